@@ -1,0 +1,77 @@
+//! The command line.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result};
+use clap::{Parser, ValueEnum};
+
+use crate::workloads::Workload;
+
+/// Measures a running server and prints one JSON line per case. Started by bench/run.sh.
+#[derive(Parser)]
+pub struct Options {
+    /// The client protocol
+    #[arg(long)]
+    pub driver: Driver,
+    /// HOST:PORT of each node
+    #[arg(long, value_delimiter = ',', required = true)]
+    pub endpoints: Vec<String>,
+    /// Process ID of each node
+    #[arg(long, value_delimiter = ',', required = true)]
+    pub pids: Vec<u32>,
+    /// HOST:PORT of each oncegate node's /metrics
+    #[arg(long, value_delimiter = ',')]
+    pub metrics: Vec<String>,
+    /// WORKLOAD:CLIENTS pairs, measured in order
+    #[arg(long, value_delimiter = ',', required = true, value_parser = parse_case)]
+    pub cases: Vec<Case>,
+    /// Measured seconds per case
+    #[arg(long, value_parser = parse_seconds)]
+    pub seconds: Duration,
+    /// Unmeasured seconds before each case
+    #[arg(long, value_parser = parse_seconds)]
+    pub warm_up: Duration,
+    /// Claims per batch
+    #[arg(long)]
+    pub batch_size: NonZeroUsize,
+    /// Completed keys to preload for replays
+    #[arg(long)]
+    pub replay_keys: NonZeroUsize,
+    /// The suite's name in the results
+    #[arg(long)]
+    pub suite: String,
+    /// The server's name in the results
+    #[arg(long)]
+    pub server: String,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Driver {
+    Oncegate,
+    Etcd,
+    Nats,
+    Redis,
+    Postgres,
+    Http,
+}
+
+#[derive(Clone, Copy)]
+pub struct Case {
+    pub workload: Workload,
+    pub clients: usize,
+}
+
+fn parse_case(text: &str) -> Result<Case> {
+    let (workload, clients) = text.split_once(':').context("expected WORKLOAD:CLIENTS")?;
+    Ok(Case {
+        workload: Workload::from_str(workload, false)
+            .map_err(Error::msg)
+            .context("unknown workload; see bench/README.md")?,
+        clients: clients.parse::<NonZeroUsize>().context("CLIENTS must be at least 1")?.get(),
+    })
+}
+
+fn parse_seconds(text: &str) -> Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}

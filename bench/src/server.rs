@@ -1,0 +1,89 @@
+//! Connects to the server under test and creates its clients.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+
+use crate::keys::Catalog;
+use crate::load::{Client, with_timeout};
+use crate::options::{Driver, Options};
+use crate::stores::{Store, etcd, nats, oncegate, postgres, redis};
+use crate::workloads::Workload;
+use crate::workloads::claims::{Operation, StoreClient, preload};
+use crate::workloads::contend::Race;
+use crate::workloads::proxy::ProxyClient;
+
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_INTERVAL: Duration = Duration::from_millis(200);
+
+pub enum Server {
+    Store { store: Box<dyn Store>, catalog: Arc<Catalog>, batch_size: usize },
+    Proxy { endpoint: String },
+}
+
+impl Server {
+    /// Waits until the server is ready, and preloads keys if a case replays them.
+    pub async fn connect(options: &Options) -> Result<Self> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        let mut server = loop {
+            match with_timeout(Self::try_connect(options)).await {
+                Ok(server) => break server,
+                Err(error) if Instant::now() > deadline => return Err(error.context("not ready")),
+                Err(_) => tokio::time::sleep(READY_INTERVAL).await,
+            }
+        };
+        if let Self::Store { store, catalog, .. } = &mut server
+            && options.cases.iter().any(|case| case.workload == Workload::Replay)
+        {
+            *catalog = Arc::new(preload(store.as_ref(), options.replay_keys.get()).await?);
+        }
+        Ok(server)
+    }
+
+    async fn try_connect(options: &Options) -> Result<Self> {
+        let endpoints = &options.endpoints;
+        let store: Box<dyn Store> = match options.driver {
+            Driver::Oncegate => Box::new(oncegate::Oncegate { endpoints: endpoints.clone() }),
+            Driver::Etcd => Box::new(etcd::Etcd::connect(endpoints).await?),
+            Driver::Nats => Box::new(nats::Nats::connect(endpoints).await?),
+            Driver::Redis => Box::new(redis::Redis::new(&endpoints[0])?),
+            Driver::Postgres => Box::new(postgres::Postgres::new(&endpoints[0])?),
+            Driver::Http => {
+                ProxyClient::passthrough(&endpoints[0]).await?.execute().await?;
+                return Ok(Self::Proxy { endpoint: endpoints[0].clone() });
+            }
+        };
+        store.prepare().await?;
+        Ok(Self::Store { store, catalog: Arc::default(), batch_size: options.batch_size.get() })
+    }
+
+    pub async fn client(
+        &self,
+        workload: Workload,
+        index: usize,
+        race: &Arc<Race>,
+    ) -> Result<Box<dyn Client>> {
+        match self {
+            Self::Proxy { endpoint } => Ok(Box::new(match workload {
+                Workload::Passthrough => ProxyClient::passthrough(endpoint).await?,
+                Workload::Protected => ProxyClient::protected(endpoint).await?,
+                _ => bail!("a proxy supports only the passthrough and protected workloads"),
+            })),
+            Self::Store { store, catalog, batch_size } => {
+                let session = store.session(index).await?;
+                let operation = match workload {
+                    Workload::Claim => Operation::Claim,
+                    Workload::Cycle => Operation::Cycle,
+                    Workload::Replay => Operation::Replay(Arc::clone(catalog)),
+                    Workload::Batch => Operation::Batch(*batch_size),
+                    Workload::Contend => return Ok(race.client(session)),
+                    Workload::Passthrough | Workload::Protected => {
+                        bail!("this workload needs a proxy, such as oncegate+gateway")
+                    }
+                };
+                Ok(Box::new(StoreClient::new(session, operation)))
+            }
+        }
+    }
+}
