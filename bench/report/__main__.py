@@ -1,0 +1,48 @@
+"""Writes report.md and latency.svg from the results of bench/run.sh, and prints the report."""
+
+import argparse
+import sys
+from pathlib import Path
+
+import plot
+import tables
+import targets
+from results import Results, load
+
+
+def write_report(directory: Path, results: Results) -> str:
+    environment = (directory / "environment.txt").read_text().splitlines()
+    parts = [
+        "# Peer benchmark",
+        "\n".join(f"- {line}" for line in dict.fromkeys(environment)),
+        "Values are medians, with the range over the runs in parentheses. Memory is the maximum.",
+        "## Targets",
+        targets.render(results),
+    ]
+    if svg := plot.render(results):
+        (directory / "latency.svg").write_text(svg)
+        parts.append("![Claim latency against throughput](latency.svg)")
+    for name in dict.fromkeys(case.suite for case in results):
+        suite = {case: runs for case, runs in results.items() if case.suite == name}
+        parts.append(f"## {name.capitalize()}")
+        parts += [tables.performance(suite), tables.checks(suite), tables.cost(suite)]
+    report = "\n\n".join(filter(None, parts))
+    (directory / "report.md").write_text(report + "\n")
+    return report
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python3 bench/report", description=__doc__)
+    parser.add_argument("directory", type=Path, help="the output directory of bench/run.sh")
+    directory = parser.parse_args().directory
+    try:
+        results = load(directory / "results.jsonl")
+        print(write_report(directory, results))
+    except (OSError, ValueError) as error:
+        sys.exit(f"error: {error}")
+    if any(runs.total("violations") for runs in results.values()):
+        sys.exit("error: a contended key did not have exactly one winner; see the report")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+"""Loads result rows and groups the runs of each case."""
+
+import json
+from dataclasses import dataclass, field
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+
+
+class Case(NamedTuple):
+    suite: str
+    server: str
+    workload: str
+    clients: int
+
+
+@dataclass
+class Runs:
+    rows: list[dict[str, Any]] = field(default_factory=list)
+
+    def values(self, name: str) -> list[float]:
+        return [row[name] for row in self.rows if row[name] is not None]
+
+    def median(self, name: str) -> float:
+        return median(self.values(name))
+
+    def total(self, name: str) -> int:
+        return int(sum(self.values(name)))
+
+    def peak_rss_mib(self) -> float:
+        return float(max(max(row["node_peak_rss_mib"]) for row in self.rows))
+
+    def has_data(self) -> bool:
+        return all(self.values("ops_per_s"))
+
+    def failures(self) -> int:
+        return self.total("errors") + self.total("violations")
+
+
+Results = dict[Case, Runs]
+
+
+def load(path: Path) -> Results:
+    results: Results = {}
+    for number, line in enumerate(path.read_text().splitlines(), 1):
+        try:
+            row = json.loads(line)
+            runs = results.setdefault(Case(*(row[name] for name in Case._fields)), Runs())
+        except (ValueError, KeyError, TypeError) as error:
+            raise ValueError(f"{path}:{number}: not a result row: {error}") from error
+        runs.rows.append(row)
+        if len(set(runs.values("batch_size"))) > 1:
+            raise ValueError(f"{path}:{number}: mixed batch sizes; use one --out for each")
+    if not results:
+        raise ValueError(f"{path} has no results")
+    return results
