@@ -1,0 +1,139 @@
+#!/usr/bin/env bash
+# Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
+#
+# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers shards nodes cores proxy)
+#   --runs N          interleaved runs [3]
+#   --seconds S       measured time per case [3]
+#   --warm-up S       unmeasured time before each case [0.5]
+#   --servers A,B     replaces each suite's servers, such as oncegate+threads=2,baseline,nats
+#   --cases A,B       replaces each server's WORKLOAD:CLIENTS cases, such as claim:64,cycle:64
+#   --baseline FILE   another oncegate binary, added to the peers and proxy suites
+#   --batch-size N    claims per batch, at most 256 [32]
+#   --replay-keys N   completed keys for the replay workload [10000]
+#   --port N          first of 22 free loopback ports [17400]
+#   --out DIR         output directory; existing results are extended [.oncegate/bench/TIME]
+# Environment: ONCEGATE_BIN (skips the build), NATS_SERVER, POSTGRES_BIN (a directory),
+# ONCEGATE_TOOLS (see install.sh), TMPDIR (holds the servers' data).
+set -euo pipefail
+here=$(dirname "$(realpath "$0")")
+root=$(dirname "$here")
+PATH=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/bin:$PATH:/usr/sbin
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+runs=3 seconds=3 warm_up=0.5 batch_size=32 replay_keys=10000 port=17400
+servers='' cases='' baseline='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
+integer='[1-9][0-9]*'
+one_case="(claim|cycle|replay|contend|batch|passthrough|protected):$integer"
+while (($#)); do
+    case $1 in
+    peers | shards | nodes | cores | proxy) suites+=("$1") && shift && continue ;;
+    -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
+    --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
+    --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
+    --cases) pattern="$one_case(,$one_case)*" ;;
+    --servers) pattern='[a-z][-a-z0-9+=,]*' ;;
+    --baseline | --out) pattern='.+' ;;
+    *) fail "unknown argument '$1'; see --help" ;;
+    esac
+    [[ ${2:-} =~ ^$pattern$ ]] || fail "invalid value '${2:-}' for $1; see --help"
+    option=${1#--}
+    printf -v "${option//-/_}" %s "$2"
+    shift 2
+done
+[[ $seconds == *[1-9]* ]] || fail "--seconds must be greater than 0"
+((batch_size <= 256)) || fail "--batch-size must be at most 256"
+((port <= 65514)) || fail "--port must be at most 65514"
+if ((${#suites[@]} == 0)); then
+    suites=(peers)
+    [[ -n $servers$cases ]] || suites+=(shards nodes cores proxy)
+fi
+
+# shellcheck source=bench/servers/process.sh
+source "$here/servers/process.sh"
+# shellcheck source=bench/servers/peers.sh
+source "$here/servers/peers.sh"
+# shellcheck source=bench/servers/oncegate.sh
+source "$here/servers/oncegate.sh"
+
+suite_servers() { # SUITE
+    [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
+    case $1 in
+    peers) echo oncegate ${baseline:+baseline} etcd nats redis postgres postgres-standby ;;
+    shards) echo oncegate+shards={1,3,16,64} ;;
+    nodes) echo oncegate+nodes={1,3,5,9} ;;
+    cores) echo oncegate{,+nodes=1}+cores={1,2} ;;
+    proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx upstream ;;
+    esac
+}
+
+default_cases() { # SUITE SERVER
+    local single=claim:1,claim:16,claim:64,claim:256,cycle:64,replay:64,contend:64
+    case $1/$2 in
+    *+gateway*) echo passthrough:64,protected:64 ;;
+    */nginx | */upstream) echo passthrough:64 ;;
+    peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
+    peers/postgres-standby) echo "${single%,replay*}" ;;
+    peers/*) echo "$single" ;;
+    *) echo claim:64 ;;
+    esac
+}
+
+build() { # DIRECTORY BINARY: prints the executable's path
+    (cd "$1" && cargo build --release --locked --bin "$2" --message-format json-render-diagnostics) |
+        jq -r '.executable // empty'
+}
+
+# Fails if a server is unknown or not installed, and prints its version otherwise.
+check_server() {
+    case $1 in
+    oncegate | baseline | oncegate+* | baseline+*) check_oncegate "$1" ;;
+    *) check_peer "$1" ;;
+    esac
+}
+
+measure() { # SUITE SERVER
+    begin_server
+    case $2 in
+    oncegate* | baseline*) start_oncegate "$2" ;;
+    *) "start_${2//-/_}" ;;
+    esac
+    local IFS=,
+    "$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}" \
+        --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" "${metrics[@]/#/--metrics=}" \
+        --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys" \
+        >>"$out/results.jsonl"
+    stop_server
+}
+
+for tool in curl jq python3; do require "$tool" "$tool"; done
+require ss iproute2
+require "${PROTOC:-protoc}" "protobuf-compiler and libprotobuf-dev"
+selected=$(for suite in "${suites[@]}"; do suite_servers "$suite"; done)
+versions=$(for server in $selected; do check_server "$server"; done | sort -u)
+if [[ $selected == *oncegate* && -z ${ONCEGATE_BIN:-} ]]; then
+    ONCEGATE_BIN=$(build "$root" oncegate)
+fi
+peerbench=$(build "$here" peerbench)
+
+mkdir -p "$out"
+cat >>"$out/environment.txt" <<END
+$(date -u +%F): ${suites[*]}; $runs runs of $seconds s after $warm_up s of warm-up
+$(nproc) cores, $(lscpu | sed -n 's/^Model name: *//p'), $(uname -sr), data on $(df --output=fstype "${TMPDIR:-/tmp}" | tail -n 1)
+$versions
+END
+for ((run = 0; run < runs; run++)); do
+    for suite in "${suites[@]}"; do
+        read -ra order <<<"$(suite_servers "$suite")"
+        for turn in "${!order[@]}"; do
+            server=${order[(turn + run) % ${#order[@]}]}
+            echo "[$SECONDS s] run $((run + 1))/$runs, $suite: $server" >&2
+            measure "$suite" "$server"
+        done
+    done
+done
+echo "[$SECONDS s] results are in $out" >&2
+python3 "$here/report" "$out"
