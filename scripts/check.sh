@@ -29,6 +29,12 @@ step "shape" shape
 step "lint" scripts/lint.sh
 step "clippy" cargo clippy --workspace --all-targets --locked -- -D warnings
 step "clippy, as released" cargo clippy --workspace --locked -- -D warnings
+benchmark() {
+    cargo fmt --manifest-path bench/Cargo.toml --check
+    cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked -- -D warnings
+    python3 -B -m unittest discover --quiet --start-directory bench/report
+}
+step "benchmark tools" benchmark
 step "docs" env RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --locked --quiet
 if command -v cargo-deny >/dev/null; then
     step "dependencies" cargo deny --locked check bans licenses sources

@@ -14,7 +14,9 @@ exempt=(':!tests/clients/stripe_sdk.py'
     ':!scripts/'{netns,partition,pause,powercut,reorder,upgrade,wan}.sh)
 files() { git ls-files -z --cached --others --exclude-standard -- "$@" "${exempt[@]}"; }
 
-files '*.sh' .ci/run | xargs -0 shellcheck
+files '*.sh' .ci/run ':!bench' | xargs -0 shellcheck
+# bench/servers is checked as part of the script that sources it.
+shellcheck --external-sources --check-sourced bench/*.sh
 files '*.py' ':!sdk' | xargs -0r ruff check --no-cache --quiet
 files '*.py' ':!sdk' ':!tests' | xargs -0r mypy --strict --cache-dir /dev/null
 files '*.js' '*.cjs' '*.mjs' ':!sdk' | xargs -0r eslint --config tests/apps/lint/eslint.config.cjs
