@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 #[cfg_attr(not(test), allow(dead_code, reason = "partly used only by the WAL tests"))]
 pub(crate) mod faulty;
 
-/// The write size for zero-filling on file systems that cannot preallocate.
-const ZEROS: usize = 1 << 20;
+/// The write size for zero-filling. Larger writes create large pages in the page cache, which make
+/// every later sync write more.
+const ZEROS: usize = 16 << 10;
 
 /// File and directory operations. A creation, rename or removal is durable only after
 /// [`Disk::sync_dir`].
@@ -137,7 +138,11 @@ impl DiskFile for OsFile {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        if reserve(&self.0, bytes)? { Ok(()) } else { fill(&self.0, bytes) }
+        // The first write to a block that is only reserved changes file system metadata, so each
+        // sync would also have to commit the journal.
+        let end = self.bytes()?;
+        reserve(&self.0, bytes)?;
+        fill(&self.0, end, bytes)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -149,31 +154,29 @@ impl DiskFile for OsFile {
     }
 }
 
-/// Preallocates space. Returns `false` if the file system does not support it.
+/// Preallocates space, if the file system supports it.
 #[cfg(target_os = "linux")]
-fn reserve(file: &File, bytes: u64) -> io::Result<bool> {
+fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     use nix::errno::Errno;
     use nix::fcntl::{FallocateFlags, fallocate};
 
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     loop {
         match fallocate(file, FallocateFlags::empty(), 0, length) {
-            Ok(()) => return Ok(true),
+            Ok(()) | Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => return Ok(()),
             Err(Errno::EINTR) => {}
-            Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => return Ok(false),
             Err(errno) => return Err(errno.into()),
         }
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn reserve(_: &File, _: u64) -> io::Result<bool> {
-    Ok(false)
+fn reserve(_: &File, _: u64) -> io::Result<()> {
+    Ok(())
 }
 
-/// Writes zeros from the end of the file up to `bytes`.
-fn fill(file: &File, bytes: u64) -> io::Result<()> {
-    let mut offset = file.metadata()?.len();
+/// Writes zeros from `offset` up to `bytes`.
+fn fill(file: &File, mut offset: u64, bytes: u64) -> io::Result<()> {
     let zeros = vec![0; ZEROS];
     while offset < bytes {
         let piece = zeros.len().min(usize::try_from(bytes - offset).unwrap_or(usize::MAX));
@@ -224,8 +227,8 @@ mod tests {
         let path = root.path().join("file");
         let file = File::create_new(&path).unwrap();
         file.write_all_at(b"head", 0).unwrap();
-        fill(&file, (2 << 20) + 5).unwrap();
-        fill(&file, 7).unwrap();
+        fill(&file, 4, (2 << 20) + 5).unwrap();
+        fill(&file, (2 << 20) + 5, 7).unwrap();
         let content = OsDisk.read(&path).unwrap();
         assert_eq!(content.len(), (2 << 20) + 5);
         assert_eq!(&content[..4], b"head");
