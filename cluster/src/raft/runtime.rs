@@ -1,7 +1,6 @@
 //! The runtime that openraft runs on: tokio, with this crate's tasks and randomness.
 
-#[cfg(feature = "testing")]
-mod fifo_watch;
+mod watch;
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use openraft_rt_tokio::TokioRuntime;
 
 use crate::{random, task};
 
-/// Tokio, with task spawning and randomness replaced.
+/// Tokio, with task spawning, randomness and watch channels replaced.
 #[derive(Debug)]
 pub(crate) struct NodeRuntime(TokioRuntime);
 
@@ -44,10 +43,7 @@ impl AsyncRuntime for NodeRuntime {
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = NodeRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    #[cfg(not(feature = "testing"))]
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
-    #[cfg(feature = "testing")]
-    type Watch = fifo_watch::FifoWatch;
+    type Watch = watch::FifoWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
