@@ -199,7 +199,8 @@ impl From<DecodeError> for CodecError {
 /// # Panics
 /// As [`encode_into`].
 pub(crate) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    // Fits most values, so that they need no reallocation.
+    let mut bytes = Vec::with_capacity(384);
     encode_into(&mut bytes, version, value);
     bytes
 }

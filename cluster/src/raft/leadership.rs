@@ -121,14 +121,13 @@ impl Replica {
 
     /// Resolves when a leader is known that is not `node`.
     pub(crate) async fn leader_changed(&self, node: Option<NodeId>) {
-        let follows = |metrics: &RaftMetrics<TypeConfig>| {
-            let leader = metrics.current_leader.filter(|_| !self.is_fenced())?;
-            let leads = leader != metrics.id || metrics.state.is_leader();
-            (leads && Some(NodeId(leader)) != node).then_some(true)
-        };
-        if !self.until(follows).await {
-            // Raft has stopped.
-            std::future::pending().await
+        // Every forwarded request waits here. The full metrics change several times per entry.
+        let mut changes = self.raft.server_metrics();
+        while self.leader().is_none_or(|leader| Some(leader) == node) {
+            if changes.changed().await.is_err() {
+                // Raft has stopped.
+                return std::future::pending().await;
+            }
         }
     }
 

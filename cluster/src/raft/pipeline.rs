@@ -25,8 +25,9 @@ use crate::rpc::Opcode;
 /// The maximum appends in flight to a follower. More would queue only during catch-up.
 const WINDOW: usize = 8;
 
-/// How long an empty commit update waits for a data request to overtake it.
-const HOLD: Duration = Duration::from_millis(3);
+/// How long an empty commit update waits for a data request to overtake it. It exceeds the gap
+/// between the entries of a busy shard. No client waits for a follower to apply an entry.
+const HOLD: Duration = Duration::from_millis(20);
 
 type Reply = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Request = AppendEntriesRequest<TypeConfig>;

@@ -196,7 +196,9 @@ impl Router {
         asked: Option<NodeId>,
         suspect_after: Duration,
     ) {
-        if let Some(replica) = self.replica(id) {
+        let (shard, meta) =
+            (self.shard(id), self.meta_group.as_ref().filter(|_| id == ShardId::META));
+        if let Some(replica) = shard.as_ref().map(|shard| shard.replica()).or(meta) {
             return replica.leader_changed(asked).await;
         }
         let Some(cache) = self.cache(id) else { return std::future::pending().await };

@@ -102,6 +102,8 @@ impl Outgoing {
             if batch.is_empty() {
                 self.written.notify_one();
                 self.filled.notified().await;
+                // Lets the other ready tasks add their frames to this write.
+                tokio::task::yield_now().await;
                 continue;
             }
             write_all(socket, &batch, signs).await?;
