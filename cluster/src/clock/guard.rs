@@ -76,8 +76,8 @@ impl ClockGuard {
 
     /// Records a sample of a peer's clock.
     pub(crate) fn sample(&self, peer: NodeId, round: PingRound) {
-        let now = self.read();
         let mut state = self.lock();
+        let now = self.read();
         if peer == self.own || !state.known.contains(&peer) {
             return;
         }
@@ -97,8 +97,10 @@ impl ClockGuard {
     /// # Errors
     /// If the wall clock is not trusted.
     pub(crate) fn stamp(&self) -> Result<Timestamp, ClockFault> {
+        // Read under the lock: samples that are judged out of order would repeat a clock jump.
+        let mut state = self.lock();
         let now = self.read();
-        self.judge(&mut self.lock(), now).trust.map(|()| now.wall)
+        self.judge(&mut state, now).trust.map(|()| now.wall)
     }
 
     /// Whether the wall clock is known to be within the allowed skew of the cluster median.
@@ -129,8 +131,7 @@ impl ClockGuard {
 
     /// The clock status reported to operators.
     pub(crate) fn reading(&self) -> Reading {
-        let now = self.read();
-        let standing = self.judge(&mut self.lock(), now);
+        let standing = self.judge(&mut self.lock(), self.read());
         Reading {
             offset_ms: standing.offset_us.map(|offset_us| offset_us / 1000),
             distrust: standing.trust.err(),

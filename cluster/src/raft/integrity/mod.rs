@@ -77,6 +77,8 @@ pub(crate) struct Integrity {
     /// Stores the ledger in its vote slot, so that it is synced, and rolled back, with the logs.
     log: ShardLog,
     state: Mutex<State>,
+    /// Held from detecting a rollback until it is fenced, so that two witnesses fence it once.
+    fencing: Mutex<()>,
 }
 
 struct State {
@@ -113,7 +115,7 @@ impl Integrity {
         let sessions = ledger.peers.iter().map(|(peer, it)| (*peer, session(*it))).collect();
         let (fenced_at, targets) = (clock::now(), BTreeMap::new());
         let state = State { ledger, sessions, open: false, fenced_at, targets };
-        Ok(Arc::new(Self { shards, log, state: Mutex::new(state) }))
+        Ok(Arc::new(Self { fencing: Mutex::default(), shards, log, state: Mutex::new(state) }))
     }
 
     /// Builds the report for `peer` on this node's `replicas`.
@@ -148,8 +150,11 @@ impl Integrity {
             }
         }
         let Serials { issued, witnessed } = report.serials;
-        if lost_entries || self.lock().ledger.has_forgotten(peer, witnessed) {
-            self.fence(peer, witnessed);
+        {
+            let _one_at_a_time = self.fencing.lock().expect("no holder panics");
+            if lost_entries || self.lock().ledger.has_forgotten(peer, witnessed) {
+                self.fence(peer, witnessed);
+            }
         }
         let mut serials = Serials::default();
         let synced = self.update(|state| {
