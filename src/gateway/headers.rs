@@ -123,10 +123,10 @@ pub(crate) struct Attempt {
 /// Builds the upstream headers for a protected or passthrough request.
 pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> HeaderMap {
     let mut headers = client.clone();
+    // Room for the headers added below.
+    headers.reserve(8);
     drop_connection_fields(&mut headers);
-    for gateways_own in [&FENCE, &ATTEMPT, &EXPECT] {
-        headers.remove(gateways_own);
-    }
+    remove_all(&mut headers, &[FENCE, ATTEMPT, EXPECT]);
     if !caller.authorization {
         caller.tenants.remove_credentials(&mut headers);
     }
@@ -178,9 +178,7 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
         headers.remove(CONTENT_LENGTH);
     }
     drop_connection_fields(&mut headers);
-    for spoken_by_the_gateway in [&REPLAYED, &OUTCOME, &STATUS, &EXPIRES, &STALE, &PROBLEM] {
-        headers.remove(spoken_by_the_gateway);
-    }
+    remove_all(&mut headers, &[REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM]);
     drop_unclear_length(&mut headers);
     headers
 }
@@ -228,7 +226,15 @@ pub(crate) fn connection_options(headers: &HeaderMap) -> impl Iterator<Item = He
 
 fn drop_connection_fields(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = connection_options(headers).collect();
-    for name in named.iter().chain(&HOP_BY_HOP) {
+    for name in named {
+        headers.remove(name);
+    }
+    remove_all(headers, &HOP_BY_HOP);
+}
+
+/// Removes a few names that are usually absent. Comparing them is cheaper than hashing each.
+fn remove_all(headers: &mut HeaderMap, names: &[HeaderName]) {
+    while let Some(name) = headers.keys().find(|name| names.contains(name)).cloned() {
         headers.remove(name);
     }
 }
@@ -236,6 +242,9 @@ fn drop_connection_fields(headers: &mut HeaderMap) {
 /// Removes underscore aliases of headers that the gateway sets or reads, and of framing and content
 /// headers. Many servers treat `_` and `-` alike, so a client could use an alias to spoof them.
 fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a HeaderName>) {
+    if !headers.keys().any(|name| name.as_str().contains('_')) {
+        return;
+    }
     let own = [KEY, FENCE, ATTEMPT, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO];
     let of_body = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, ACCEPT_ENCODING];
     let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP);
@@ -254,16 +263,15 @@ fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a Header
 /// Adds `X-Forwarded-*`, `Forwarded` (RFC 7239) and `Via`, preserving entries from earlier proxies.
 fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
     let scheme = if caller.secure { "https" } else { "http" };
-    append(headers, FORWARDED_FOR, &caller.address.to_string());
+    let address = caller.address.to_string();
+    append(headers, FORWARDED_FOR, &address);
     let host = headers.get(HOST).cloned();
-    let node = match caller.address {
-        IpAddr::V4(address) => format!("for={address}"),
-        IpAddr::V6(address) => format!("for=\"[{address}]\""),
-    };
-    let mut forwarded = format!("{node};proto={scheme}");
+    let (open, close) = if caller.address.is_ipv6() { ("\"[", "]\"") } else { ("", "") };
+    let mut forwarded = String::with_capacity(128);
+    forwarded.extend(["for=", open, &address, close, ";proto=", scheme]);
     let quotable = |host: &&str| !host.contains(['"', '\\']);
     if let Some(host) = host.as_ref().and_then(|host| host.to_str().ok()).filter(quotable) {
-        forwarded.push_str(&format!(";host=\"{host}\""));
+        forwarded.extend([";host=\"", host, "\""]);
     }
     append(headers, FORWARDED, &forwarded);
     append(headers, VIA, VIA_US);
@@ -278,13 +286,13 @@ fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
 
 /// Appends to a list header and joins it into one line, since some servers read only the first.
 pub(super) fn append(headers: &mut HeaderMap, name: HeaderName, element: &str) {
-    let mut list = Vec::new();
+    let mut list = Vec::with_capacity(element.len());
     for line in headers.get_all(&name) {
         list.extend_from_slice(line.as_bytes());
         list.extend_from_slice(b", ");
     }
     list.extend_from_slice(element.as_bytes());
-    if let Ok(value) = HeaderValue::from_bytes(&list) {
+    if let Ok(value) = HeaderValue::from_maybe_shared(bytes::Bytes::from(list)) {
         headers.insert(name, value);
     }
 }

@@ -44,7 +44,7 @@ use crate::service::request_log;
 use crate::telemetry::trace;
 
 impl<B: ClaimStore> Gateway<B> {
-    /// Stage 3: routes a request.
+    /// Stage 3: routes a request. Large branches are boxed, because this future is moved often.
     pub(super) async fn handle(&self, request: Request, client: &Client) -> Response {
         let (head, body) = request.into_parts();
         let policy = &self.shared.policy;
@@ -63,7 +63,7 @@ impl<B: ClaimStore> Gateway<B> {
             return style.render(refused);
         }
         if shadow::is_on(matched.operation) && action.uses_keys() {
-            return self.observe(head, body, &matched, client).await;
+            return Box::pin(self.observe(head, body, &matched, client)).await;
         }
         let (action, body) = match self.search_key(&head, body, &matched, action).await {
             Ok(found) => found,
@@ -75,10 +75,10 @@ impl<B: ClaimStore> Gateway<B> {
             let encodings = matched.options.compress.then(|| AcceptedEncodings::of(&head.headers));
             let origin = Origin::of(&head.headers);
             request_log::note_request_id(&origin.request_id.0);
-            let response = self.protect(head, body, &matched, client, origin).await;
+            let response = Box::pin(self.protect(head, body, &matched, client, origin)).await;
             let mut response = response.unwrap_or_else(|problem| style.render(problem));
             if let Some(encodings) = encodings {
-                response = encodings.compress(response).await;
+                response = Box::pin(encodings.compress(response)).await;
             }
             if let Some(key) = echoed {
                 response.headers_mut().insert(headers::KEY, key);

@@ -117,7 +117,8 @@ impl Upstream {
         let idle = if fresh { None } else { self.pool.reuse(replica).await };
         let result = match idle {
             Some(connection) => Ok(connection),
-            None => self.pool.open(replica, deadline).await,
+            // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
+            None => Box::pin(self.pool.open(replica, deadline)).await,
         };
         let mut connection = result.inspect_err(|error| match error {
             ConnectError::Exhausted => {}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use thiserror::Error;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// A failure to connect. Nothing was sent.
 #[derive(Debug, Error)]
@@ -39,6 +39,9 @@ pub(super) async fn race<T, F: Future<Output = Result<T, ConnectError>>>(
     deadline: Instant,
     attempt: impl Fn(usize) -> F,
 ) -> Result<T, ConnectError> {
+    if count == 1 {
+        return timeout_at(deadline, attempt(0)).await.unwrap_or(Err(ConnectError::Timeout));
+    }
     let delay = delay.min(deadline.duration_since(Instant::now()) / count.max(1) as u32);
     let mut waiting = 0..count;
     let mut running = FuturesUnordered::new();

@@ -57,8 +57,8 @@ impl BufferedRequest {
 /// The last attempt needs no reload, because the policy change may have been aborted.
 pub(crate) async fn serve(mut current: watch::Receiver<Router>, mut request: Request) -> Response {
     let deadline = Instant::now() + RELOAD_TIMEOUT;
+    let mut is_last = false;
     loop {
-        let is_last = Instant::now() >= deadline;
         let router = current.borrow_and_update().clone();
         let Ok(mut response) = router.oneshot(request).await;
         let retry = response.extensions_mut().remove().filter(|_| !is_last);
@@ -67,6 +67,7 @@ pub(crate) async fn serve(mut current: watch::Receiver<Router>, mut request: Req
             // The reload task has ended: the process is shutting down.
             return response;
         }
+        is_last = Instant::now() >= deadline;
         request = Request::from_parts(head, Body::from(body));
         request.extensions_mut().insert(Retry);
     }
