@@ -100,6 +100,11 @@ impl Client {
     /// `None` if the claim needs [`Client::submit`], as it always does on a standalone gateway.
     ///
     /// The result may miss a recent revision of the outcome.
+    pub async fn replay_local(&self, claim: &Claim) -> Option<CommandOutput> {
+        self.inner.router.replay_local(claim).await.map(|(output, _)| output)
+    }
+
+    /// Like [`Client::replay_local`], but may block the calling thread on a disk read.
     pub fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
         self.inner.router.answer_applied(claim)
     }

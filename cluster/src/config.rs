@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -165,6 +166,19 @@ pub struct NodeConfig {
     pub first_policy: Option<PolicyDocument>,
     /// The initial homes, used only if this node forms the cluster.
     pub homes: Vec<Home>,
+}
+
+/// Optional settings of a node. They may differ between nodes and between restarts.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    /// Replace the addresses in [`NodeConfig::peers`]. Host names are resolved for each connection.
+    pub addresses: Addresses,
+    /// Dedicated threads for shards and peer connections. Without them, these run on the caller's
+    /// runtime.
+    pub engine_threads: Option<NonZeroUsize>,
+    /// The size of the record store's block cache; 16 MiB by default.
+    pub block_cache_bytes: Option<u64>,
 }
 
 /// A standalone gateway's startup configuration.

@@ -9,6 +9,7 @@ mod membership;
 mod rename_recovery;
 mod replicas;
 mod resources;
+mod shard_engines;
 mod witness;
 
 use std::net::TcpListener;
@@ -22,16 +23,18 @@ use tokio::task::JoinSet;
 use self::bootstrap::Bootstrapper;
 pub(crate) use self::resources::Resources;
 use self::resources::{ReplicaFactory, Stores};
+use self::shard_engines::ShardEngines;
 use crate::address::Addresses;
 use crate::client::{Client, ReadinessCheck};
 use crate::clock::{Clock, ClockGuard};
-use crate::config::{NodeConfig, addresses_of};
+use crate::config::{NodeConfig, NodeOptions, addresses_of};
+use crate::engine::EngineThreads;
 use crate::error::StartError;
 use crate::raft::{Checkpoints, Integrity, Replica};
 use crate::random;
 use crate::router::{Eligibility, Router};
 use crate::rpc::Opcode;
-use crate::shard::{Admission, Coalescer, Quotas};
+use crate::shard::{Admission, Proposals, Quotas};
 use crate::storage::disk::{Disk, OsDisk};
 use crate::storage::identity::Directory;
 use crate::storage::permissions;
@@ -49,6 +52,8 @@ pub struct Node {
 }
 
 struct Inner {
+    /// Dropped first, so that its tasks release the stores before the directory is unlocked.
+    _threads: EngineThreads,
     config: NodeConfig,
     guard: Arc<ClockGuard>,
     bootstrapper: Arc<Bootstrapper>,
@@ -98,6 +103,26 @@ impl Node {
         peers: TcpListener,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
+        let options = NodeOptions { addresses, ..NodeOptions::default() };
+        Self::start_with_options(config, options, peers, clock).await
+    }
+
+    /// Like [`Node::start`], with `options`. Dropping the last clone of a stopped node joins its
+    /// engine threads.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub async fn start_with_options(
+        config: NodeConfig,
+        options: NodeOptions,
+        peers: TcpListener,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, StartError> {
+        let NodeOptions { addresses, engine_threads, block_cache_bytes } = options;
+        let threads = engine_threads.map(EngineThreads::start).transpose();
+        let threads = threads
+            .map_err(|error| StartError::Engine(format!("cannot start a thread: {error}")))?
+            .unwrap_or_default();
         let addresses = addresses_of(&config.peers, addresses);
         let instance = random::draw();
         let directory =
@@ -105,13 +130,13 @@ impl Node {
         permissions::restrict(&config.data_dir);
         let options = WalOptions::new(config.data_dir.join("wal"), directory.may_create_log());
         let wal = Wal::open(Arc::new(OsDisk), options)?;
-        let records = Records::open(&config.data_dir.join("records"))?;
-        let checkpoints = Checkpoints::default();
-        let resources =
-            Resources { directory, files: Arc::new(OsDisk), wal, records, clock, checkpoints };
+        let records = Records::open_cached(&config.data_dir.join("records"), block_cache_bytes)?;
+        let (checkpoints, files, engines) =
+            (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
+        let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
         Self::start_on(resources, config, addresses.clone(), |config, instance, guard, service| {
             let transport =
-                TcpTransport::start(config, &addresses, instance, peers, guard, service);
+                TcpTransport::start(config, &addresses, instance, peers, guard, service, engines);
             Ok(Arc::new(
                 transport.map_err(|error| StartError::Config(format!("peer listener: {error}")))?,
             ))
@@ -131,7 +156,7 @@ impl Node {
             Arc<dyn Service>,
         ) -> Result<Arc<dyn Transport>, StartError>,
     ) -> Result<Self, StartError> {
-        let Resources { directory, files, wal, records, clock, checkpoints } = resources;
+        let Resources { directory, files, wal, records, clock, checkpoints, threads } = resources;
         let integrity = Integrity::load(&wal, config.shards)?;
         let wal = Arc::new(wal);
         let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
@@ -148,9 +173,10 @@ impl Node {
             disk: disk.clone(),
             integrity,
             admission: Admission::new(),
-            rounds: Coalescer::default(),
+            proposals: Proposals::default(),
+            engines: ShardEngines::new(&threads.engines()),
         };
-        let meta_group = starter.replica(ShardId::META).await?;
+        let meta_group = starter.meta_group().await?;
         let router = Arc::new(starter.router(&config, addresses, &meta_group));
         let quotas = starter.begin(&router, bootstrapper.is_first_member(config.id)).await?;
         let failure = watch::Sender::new(None);
@@ -175,10 +201,9 @@ impl Node {
             client,
             stopping: AtomicBool::new(false),
             tasks: Mutex::default(),
+            _threads: threads,
         };
-        let node = Self { inner: Arc::new(inner) };
-        background::start(&node);
-        Ok(node)
+        Ok(background::start(inner))
     }
 
     /// The node's client. It keeps the data directory open.

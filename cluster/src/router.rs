@@ -20,6 +20,7 @@ pub(crate) mod shard_commands;
 pub(crate) mod timing;
 mod usage;
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
@@ -52,8 +53,8 @@ use crate::types::{NodeId, ShardId};
 
 /// A forwarded command.
 #[derive(Serialize, Deserialize)]
-struct Forward {
-    command: Command,
+struct Forward<C = Command> {
+    command: C,
     /// How long the caller still waits, in milliseconds; a duration, since the nodes' clocks
     /// differ.
     timeout_ms: u64,
@@ -84,6 +85,8 @@ pub(crate) struct Router {
     metadata: watch::Sender<Arc<Meta>>,
     /// The same with its policy chunks, for serving other processes.
     meta_state: Mutex<Arc<MetaState>>,
+    /// Held while peers are updated, so that an older version cannot overwrite a newer one.
+    updating_peers: Mutex<()>,
     /// Newer metadata whose chunks are still to be fetched, and the node that has them.
     to_download: watch::Sender<Option<(NodeId, Summary)>>,
     pub(crate) features: FeatureTable,
@@ -131,6 +134,7 @@ impl Router {
             meta_cache: LeaderCache::default(),
             metadata,
             meta_state: Mutex::default(),
+            updating_peers: Mutex::default(),
             to_download: watch::Sender::default(),
             features: FeatureTable::default(),
             newest: Mutex::default(),
@@ -279,12 +283,11 @@ impl Router {
         #[cfg(feature = "testing")]
         let command = injected_bugs::twisted(command);
         let id = self.table.shard_of(command.name());
-        let decided =
-            self.retry(id, deadline, |until| self.try_submit(id, command.clone(), until)).await;
+        let decided = self.retry(id, deadline, |until| self.try_submit(id, &command, until)).await;
         #[cfg(feature = "testing")]
         let decided = match injected_bugs::again(&command, &decided) {
             Some(again) => {
-                self.retry(id, deadline, |until| self.try_submit(id, again.clone(), until)).await
+                self.retry(id, deadline, |until| self.try_submit(id, &again, until)).await
             }
             None => decided,
         };
@@ -305,19 +308,17 @@ impl Router {
         Ok(found)
     }
 
-    async fn try_submit(&self, id: ShardId, command: Command, deadline: Instant) -> SubmitResult {
+    async fn try_submit(&self, id: ShardId, command: &Command, deadline: Instant) -> SubmitResult {
         let leader = self.require_leader(id)?;
         if leader == self.own {
             let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;
-            return submit_here(&shard, command, deadline).await;
+            return submit_here(&shard, command.clone(), deadline).await;
         }
         let remote = self.remote_leader(leader, id);
-        let answer = remote.submit(command, deadline);
-        self.note_response(
-            &remote,
-            unless_leader_changed(answer, self.leader_changed(id, Some(leader), SUSPECT_AFTER))
-                .await,
-        )
+        // Pinned here, because futures passed by value are stored twice.
+        let answer = pin!(remote.submit(command, deadline));
+        let changed = pin!(self.leader_changed(id, Some(leader), SUSPECT_AFTER));
+        self.note_response(&remote, unless_leader_changed(answer, changed).await)
     }
 
     async fn try_read(&self, id: ShardId, name: &RecordName, deadline: Instant) -> ReadResult {

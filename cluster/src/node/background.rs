@@ -57,7 +57,8 @@ const TELL_PAUSE: Duration = Duration::from_millis(20);
 const COUNT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts the tasks of a node. They end when it stops.
-pub(super) fn start(node: &Node) {
+pub(super) fn start(inner: Inner) -> Node {
+    let node = Node { inner: Arc::new(inner) };
     let inner = || node.inner.clone();
     let tasks: [BoxFuture<'static, ()>; _] = [
         Box::pin(form(inner())),
@@ -81,6 +82,8 @@ pub(super) fn start(node: &Node) {
     for task in tasks {
         spawn_into(&mut running, guarded(inner(), task));
     }
+    drop(running);
+    node
 }
 
 /// Runs an essential task. A panic fails the node, so that its supervisor restarts it.
@@ -322,7 +325,7 @@ pub(super) async fn transfer_leadership(inner: &Inner) {
             tokio::time::sleep(TRANSFER_GAP).await;
         }
         // Pending proposals resolve at the latest when the next leader makes contact.
-        inner.starter.rounds.end().await;
+        inner.starter.proposals.drained().await;
     };
     if timeout(TRANSFER_LEADER, all).await.is_err() {
         tracing::warn!("leadership transfers timed out");

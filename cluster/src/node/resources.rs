@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
+use super::shard_engines::ShardEngines;
 use crate::address::Addresses;
 use crate::clock::{Clock, ClockGuard};
 use crate::config::NodeConfig;
+use crate::engine::{Engine, EngineThreads};
 use crate::error::StartError;
 use crate::raft::{Checkpoints, Integrity, Replica, ReplicaParts, SnapshotSlots, drop_replica};
 use crate::router::{Router, RouterParts};
-use crate::shard::{Admission, Coalescer, Quotas, ShardHandle};
+use crate::shard::{Admission, Proposals, Quotas, ShardHandle};
 use crate::storage::disk::Disk;
 use crate::storage::identity::Directory;
 use crate::storage::records::Records;
 use crate::storage::space::DiskWatch;
-use crate::storage::wal::Wal;
+use crate::storage::wal::{ShardLog, Wal};
 use crate::transport::Transport;
 use crate::types::{NodeId, ShardId};
 
@@ -25,6 +27,7 @@ pub(crate) struct Resources {
     pub(crate) records: Records,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) threads: EngineThreads,
 }
 
 /// The storage shared by a node's shards.
@@ -50,36 +53,48 @@ pub(super) struct ReplicaFactory {
     pub(super) disk: Arc<DiskWatch>,
     pub(super) integrity: Arc<Integrity>,
     pub(super) admission: Admission,
-    pub(super) rounds: Coalescer,
+    pub(super) proposals: Proposals,
+    pub(super) engines: ShardEngines,
 }
 
 impl ReplicaFactory {
-    /// Recovers the replica of a group and starts it.
-    pub(super) async fn replica(&self, shard: ShardId) -> Result<Replica, StartError> {
-        Replica::start(ReplicaParts {
+    /// Recovers the meta group's replica and starts it on the caller's runtime.
+    pub(super) async fn meta_group(&self) -> Result<Replica, StartError> {
+        let log = self.stores.wal.shard(ShardId::META);
+        Replica::start(self.parts(ShardId::META, log, Engine::default())).await
+    }
+
+    fn parts(&self, shard: ShardId, log: ShardLog, engine: Engine) -> ReplicaParts {
+        ReplicaParts {
             node: self.node,
             shard,
-            log: self.stores.wal.shard(shard),
+            log,
+            engine,
             records: self.stores.records.shard(shard),
             transport: self.transport.clone(),
             guard: self.guard.clone(),
             checkpoints: self.stores.checkpoints,
             slots: self.stores.snapshot_slots.clone(),
             integrity: self.integrity.clone(),
-        })
-        .await
+        }
     }
 
-    /// Starts a shard's replica and its actor.
+    /// Starts a shard's replica and its actor on an engine thread.
     pub(super) async fn shard(
         &self,
         shard: ShardId,
         quotas: &Arc<Quotas>,
     ) -> Result<ShardHandle, StartError> {
-        let replica = self.replica(shard).await?;
+        let (engine, batcher) = self.engines.assign(shard);
+        let parts =
+            self.parts(shard, self.stores.wal.shard(shard).batched(batcher), engine.clone());
         let (guard, disk, quotas) = (self.guard.clone(), self.disk.clone(), quotas.clone());
-        let (admission, rounds) = (self.admission.clone(), self.rounds.clone());
-        Ok(ShardHandle::start(replica, guard, disk, quotas, admission, rounds))
+        let (admission, proposals) = (self.admission.clone(), self.proposals.clone());
+        let started = engine.spawn(async move {
+            let replica = Replica::start(parts).await?;
+            Ok(ShardHandle::start(replica, guard, disk, quotas, admission, proposals))
+        });
+        started.await.map_err(|error| StartError::Engine(format!("shard {shard}: {error}")))?
     }
 
     /// Creates a router with no local shard replicas.
@@ -121,6 +136,7 @@ impl ReplicaFactory {
 
     /// Deletes a removed replica's data.
     pub(super) async fn drop_replica(&self, shard: ShardId) -> Result<(), StartError> {
+        self.engines.release(shard);
         drop_replica(shard, self.stores.wal.shard(shard), self.stores.records.shard(shard)).await
     }
 }

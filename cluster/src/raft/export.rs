@@ -166,7 +166,7 @@ pub(crate) fn salvaged_meta(
 /// Applies the entries after the machine's applied position.
 fn replay(
     machine: &mut StateMachine,
-    pending: &mut PendingRecords<'_>,
+    pending: &mut PendingRecords,
     log: &ShardLog,
 ) -> Result<(), ApplyError> {
     let from = machine.position().basis().index;

@@ -20,6 +20,7 @@ use super::types::{Entry, LogId, Snapshot, TypeConfig, Vote};
 use super::{Raft, wire};
 use crate::clock::ClockGuard;
 use crate::codec::{self, CodecError};
+use crate::engine::Engine;
 use crate::rpc::Opcode;
 use crate::storage::records::ShardRecords;
 use crate::task;
@@ -41,6 +42,7 @@ pub(crate) struct Inbound {
     records: ShardRecords,
     guard: Arc<ClockGuard>,
     gate: Gate,
+    engine: Engine,
     lanes: Mutex<HashMap<u64, mpsc::Sender<Append>>>,
     receiving: Arc<tokio::sync::Mutex<SnapshotReceiver>>,
 }
@@ -81,9 +83,10 @@ impl Inbound {
         records: ShardRecords,
         guard: Arc<ClockGuard>,
         gate: Gate,
+        engine: Engine,
     ) -> Self {
         let (lanes, receiving) = (Mutex::default(), Arc::default());
-        Self { shard, raft, log, records, guard, gate, lanes, receiving }
+        Self { shard, raft, log, records, guard, gate, engine, lanes, receiving }
     }
 
     /// Accepts requests in arrival order and responds asynchronously.
@@ -99,7 +102,7 @@ impl Inbound {
             return;
         }
         let inbound = self.clone();
-        task::spawn(async move {
+        self.engine.spawn(async move {
             match inbound.answer(caller, opcode, body).await {
                 Ok(answer) => reply.send(answer),
                 Err(ServeError::Fenced) => reply.refuse(),
@@ -237,7 +240,7 @@ impl Inbound {
         let mut lanes = self.lanes.lock().expect("no holder panics");
         let lane = lanes.entry(caller.connection).or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(LANE_MAX);
-            task::spawn(run_lane(self.raft.clone(), receiver));
+            self.engine.spawn(run_lane(self.raft.clone(), receiver));
             sender
         });
         if let Err(error) = lane.try_send(Append { request, reply }) {

@@ -15,7 +15,7 @@ use crate::testing::simulation;
 /// Applies a batch with any injected bug.
 pub(super) fn decided(
     machine: &mut Machine,
-    records: &mut PendingRecords<'_>,
+    records: &mut PendingRecords,
     index: u64,
     batch: Batch,
 ) -> Result<Vec<CommandOutput>, ApplyError> {
@@ -24,7 +24,7 @@ pub(super) fn decided(
 }
 
 /// Corrupts a batch before it is applied.
-fn twisted(mut batch: Batch, records: &mut PendingRecords<'_>) -> Result<Batch, ApplyError> {
+fn twisted(mut batch: Batch, records: &mut PendingRecords) -> Result<Batch, ApplyError> {
     if is_planted(Bug::LocalClock) {
         let own = match simulation::Machine::current() {
             Some(machine) => machine.clock().wall(),

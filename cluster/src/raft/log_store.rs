@@ -141,12 +141,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let last_purged_log_id = self.purged()?;
-        let last_log_id = match self.log.last_index() {
-            Some(last) => self.read(last, last + 1, usize::MAX)?.first().map(RaftEntry::log_id),
-            None => None,
-        };
-        let last_log_id = last_log_id.or(last_purged_log_id);
+        let (purged, last) = self.log.ends();
+        let last_purged_log_id =
+            purged.map(|mark| wire::decode_log_id(&mark)).transpose().map_err(damaged)?;
+        let last = last.map(wire::decode_entry).transpose().map_err(damaged)?;
+        let last_log_id = last.map(|entry| entry.log_id).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
@@ -202,12 +201,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.log.purge(log_id.index, wire::encode_log_id(&log_id));
         Ok(())
-    }
-}
-
-impl LogStore {
-    fn purged(&self) -> Result<Option<LogId>, io::Error> {
-        self.log.purged().map(|(_, mark)| wire::decode_log_id(&mark)).transpose().map_err(damaged)
     }
 }
 

@@ -6,7 +6,7 @@
 //! leader's first own entry is always sent, and nothing commits without it.
 //!
 //! openraft counts a local answer as contact with the follower, so its quorum acknowledgement time
-//! is unreliable until a real response arrives; see [`MatchHints::answered_within`].
+//! is unreliable until a real response arrives; see [`MatchHints::last_used`].
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -78,9 +78,9 @@ impl MatchHints {
         self.lock().ends.retain(|voter, (_, end)| *voter != follower || end.index < index);
     }
 
-    /// Whether a probe was answered locally within `age`.
-    pub(super) fn answered_within(&self, age: Duration) -> bool {
-        self.lock().answered.is_some_and(|at| clock::now().saturating_duration_since(at) <= age)
+    /// The time since a probe was last answered locally.
+    pub(super) fn last_used(&self) -> Option<Duration> {
+        self.lock().answered.map(|at| clock::now().saturating_duration_since(at))
     }
 
     fn lock(&self) -> MutexGuard<'_, Hints> {
@@ -136,14 +136,13 @@ mod tests {
         assert_eq!(has(2, 0..9), None, "it said nothing");
         says(entry(1, 5), false);
         assert_eq!(has(2, 0..9), None, "it may take other entries yet");
-        assert!(!voters.answered_within(Duration::MAX));
+        assert_eq!(voters.last_used(), None);
         says(entry(1, 5), true);
         assert_eq!([has(2, 0..9), has(2, 1..3), has(2, 6..9)], [Some(5), Some(2), None]);
         assert_eq!(has(3, 0..9), None, "it said so to an earlier candidate");
         assert_eq!(voters.has(NodeId(4), &append(2, 0..9)), None, "another did not");
         tokio::time::advance(Duration::from_millis(30)).await;
-        assert!(voters.answered_within(Duration::from_millis(30)));
-        assert!(!voters.answered_within(Duration::from_millis(29)));
+        assert_eq!(voters.last_used(), Some(Duration::from_millis(30)));
         says(entry(7, 5), true);
         assert_eq!(has(2, 0..9), None, "the leader has another entry there");
         says(entry(1, 5), true);

@@ -49,7 +49,7 @@ pub(super) fn load(head: SummaryHead, records: &ShardRecords) -> Result<MetaStat
 /// Applies a log entry to `state`, and adds the chunks that it stores or drops to `pending`.
 pub(super) fn apply(
     state: &watch::Sender<Arc<MetaState>>,
-    pending: &mut PendingRecords<'_>,
+    pending: &mut PendingRecords,
     entry: &[u8],
 ) -> Result<ChangeOutcome, ApplyError> {
     let before = state.borrow().clone();

@@ -21,6 +21,7 @@ mod network;
 mod pipeline;
 mod progress;
 mod quorum;
+mod reads;
 mod record_store;
 mod runtime;
 mod settings;
@@ -41,7 +42,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
-use protocol::decide::{RecordStatus, standing};
 use protocol::{CommandOutput, Record, RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -68,6 +68,7 @@ pub(crate) use self::record_store::{ApplyError, tallies, tenant_tally};
 use self::state_machine::{Position, StateMachine};
 use self::types::{Applied, EncodedBatch, FanOut, TypeConfig};
 use crate::clock::ClockGuard;
+use crate::engine::Engine;
 use crate::error::{StartError, SubmitError};
 use crate::meta::MetaState;
 use crate::storage::records::ShardRecords;
@@ -125,6 +126,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
     pub(crate) log: ShardLog,
+    /// The engine on which the replica is started.
+    pub(crate) engine: Engine,
     pub(crate) records: ShardRecords,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) guard: Arc<ClockGuard>,
@@ -177,8 +180,9 @@ impl Replica {
         let gate = Gate::new(parts.integrity, shard);
         let failed =
             |error: &dyn std::fmt::Display| StartError::Engine(format!("shard {shard}: {error}"));
-        let machine = StateMachine::open(shard, records.clone());
-        let machine = machine.map_err(|error| failed(&error))?;
+        let stored = records.clone();
+        let machine = task::blocking(move || StateMachine::open(shard, stored)).await;
+        let machine = machine.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         let (position, meta) = (machine.position(), machine.meta_group());
         let applies = machine.applies();
         let mut store = LogStore::new(log.clone());
@@ -194,8 +198,15 @@ impl Replica {
         if lacks {
             task::spawn(membership::elect_when_whole(shard, raft.clone(), store.clone()));
         }
-        let inbound =
-            Inbound::new(shard, raft.clone(), store, records.clone(), guard, gate.clone());
+        let inbound = Inbound::new(
+            shard,
+            raft.clone(),
+            store,
+            records.clone(),
+            guard,
+            gate.clone(),
+            parts.engine,
+        );
         let (inbound, left_term) = (Arc::new(inbound), Arc::default());
         Ok(Self {
             shard,
@@ -255,8 +266,10 @@ impl Replica {
         if !self.leads_on(&metrics) || !has_applied_own_entry(&metrics) {
             return None;
         }
+        // Measured first, so that a pause between the two clock reads errs on the safe side.
+        let hint_age = self.voters.last_used();
         let age = quorum::silence(&metrics)?;
-        if self.voters.answered_within(age) {
+        if hint_age.is_some_and(|hint_age| hint_age <= age) {
             // The acknowledgement may have come from a match hint.
             return None;
         }
@@ -272,18 +285,6 @@ impl Replica {
     pub(crate) fn used_by(&self, tenant: &str) -> (u64, u64) {
         let tally = record_store::tenant_tally_in(&self.records, tenant);
         (tally.records, tally.bytes)
-    }
-
-    /// Reads a record without waiting for Raft. It is at least as recent as an earlier
-    /// [`Replica::basis`].
-    ///
-    /// # Errors
-    /// When the record store cannot be read.
-    pub(crate) fn peek(&self, name: &RecordName) -> Result<Option<Record>, Stopped> {
-        record_store::read(&self.records, name).map_err(|error| {
-            tracing::error!(shard = self.shard.0, %error, "record cannot be read");
-            Stopped
-        })
     }
 
     /// Proposes an encoded [`protocol::Batch`] as one log entry. `answer` gets the decisions once
@@ -306,86 +307,6 @@ impl Replica {
             });
         let proposed = self.raft.client_write_ff(EncodedBatch(batch), Some(responder)).await;
         proposed.map_err(|_| Stopped)
-    }
-
-    /// The record of `name` after every entry applied here so far.
-    ///
-    /// # Errors
-    /// When Raft has stopped or the record store cannot be read.
-    pub(crate) async fn find(&self, name: RecordName) -> Result<RecordLookup, Stopped> {
-        self.look(move |machine| machine.find(&name)).await
-    }
-
-    /// The status at `at` of each record in `names`, from the applied state.
-    ///
-    /// # Errors
-    /// When Raft has stopped or the record store cannot be read.
-    pub(crate) async fn standings(
-        &self,
-        at: Timestamp,
-        names: Vec<RecordName>,
-    ) -> Result<Vec<RecordStatus>, Stopped> {
-        self.look(move |machine| {
-            // One record after the other: each may hold a large response.
-            let stands = |name| {
-                let found = machine.find(name)?;
-                Ok(standing(at.max(found.basis.time), found.record.as_ref()))
-            };
-            names.iter().map(stands).collect()
-        })
-        .await
-    }
-
-    /// Names of at most `limit` records that are due at or before `until`, by this replica's
-    /// records.
-    pub(crate) async fn due(
-        &self,
-        until_ms: u64,
-        limit: usize,
-    ) -> Result<Vec<RecordName>, Stopped> {
-        // Off the engine thread: a new leader's first search skips every tombstone in the index.
-        let records = self.records.clone();
-        let due =
-            task::blocking(move || records.due(until_ms, limit)).await.map_err(|_| Stopped)?;
-        let due = due.map_err(|error| {
-            tracing::error!(shard = self.shard.0, %error, "cannot read the index of due records");
-            Stopped
-        })?;
-        Ok(due.into_iter().map(|(_, name)| RecordName::from_bytes(name)).collect())
-    }
-
-    /// Up to `limit` indeterminate records after `after`, oldest first.
-    ///
-    /// # Errors
-    /// When Raft has stopped or the record store cannot be read.
-    pub(crate) async fn unsettled(
-        &self,
-        after: Option<(Timestamp, RecordName)>,
-        limit: usize,
-    ) -> Result<Vec<IndeterminateRecord>, Stopped> {
-        self.look(move |machine| machine.unsettled(after.as_ref(), limit)).await
-    }
-
-    /// Runs `look` on the state machine.
-    async fn look<T: Send + 'static>(
-        &self,
-        look: impl FnOnce(&StateMachine) -> Result<T, ApplyError> + Send + 'static,
-    ) -> Result<T, Stopped> {
-        let seen = self
-            .raft
-            .with_state_machine(move |machine| {
-                let seen = look(machine);
-                Box::pin(std::future::ready(seen))
-            })
-            .await;
-        match seen {
-            Ok(Ok(seen)) => Ok(seen),
-            Ok(Err(error)) => {
-                tracing::error!(shard = self.shard.0, %error, "records cannot be read");
-                Err(Stopped)
-            }
-            Err(_) => Err(Stopped),
-        }
     }
 
     /// Whether `node` votes in this shard.

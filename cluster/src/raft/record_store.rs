@@ -1,14 +1,16 @@
 //! The protocol's records over the node's record store.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use protocol::{Record, RecordName, RecordStore, Timestamp};
+use foldhash::fast::RandomState;
+use protocol::{Command, Record, RecordName, RecordStore, Timestamp};
 
 use super::indeterminate::Transitions;
 use crate::codec::{self, CodecError};
 use crate::storage::records::{
-    Derived, Index, Records, RecordsError, ShardRecords, Share, Tally, WriteBatch,
+    Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Tally, WriteBatch,
 };
 
 /// Why records could not be read or written. It stops the replica.
@@ -20,31 +22,47 @@ pub(crate) enum ApplyError {
     Codec(#[from] CodecError),
     #[error("the cluster uses feature version {0}; upgrade this node's oncegate binary")]
     FeatureVersion(u16),
+    #[error("storage task: {0}")]
+    Task(#[from] tokio::task::JoinError),
 }
 
 /// The records of one shard as they will be once the entries of one `apply` call are written.
 ///
 /// Buffers changes, so that they and the resulting log position are written in one batch.
-pub(super) struct PendingRecords<'a> {
-    records: &'a ShardRecords,
-    changed: HashMap<RecordName, Option<Record>>,
+pub(super) struct PendingRecords {
+    records: ShardRecords,
+    /// The encoded records that were changed or preloaded; `None` if absent.
+    known: HashMap<RecordName, Option<Bytes>, RandomState>,
     batch: WriteBatch,
     bytes: usize,
     pub(super) transitions: Transitions,
 }
 
-impl<'a> PendingRecords<'a> {
-    pub(super) fn new(records: &'a ShardRecords) -> Self {
-        let transitions = Transitions::default();
-        Self { records, changed: HashMap::new(), batch: records.batch(), bytes: 0, transitions }
+impl PendingRecords {
+    pub(super) fn new(records: &ShardRecords) -> Self {
+        let (batch, transitions) = (records.batch(), Transitions::default());
+        Self { records: records.clone(), known: HashMap::default(), batch, bytes: 0, transitions }
     }
 
-    /// The changed records as they would be written, without writing them; `None`: removed.
+    /// Loads the records of `commands` from memory. Returns `false` if one needs a disk read.
+    pub(super) fn preload(&mut self, commands: &[Command]) -> bool {
+        self.known.reserve(commands.len());
+        self.batch.reserve(commands.len());
+        for name in commands.iter().map(Command::name).filter(|name| !name.is_too_long()) {
+            if let Entry::Vacant(entry) = self.known.entry(name.clone()) {
+                let Probe::Known(record) = self.records.probe(name.as_bytes()) else {
+                    return false;
+                };
+                entry.insert(record);
+            }
+        }
+        true
+    }
+
+    /// The records as they would be written, without writing them; `None`: removed.
     pub(super) fn into_changes(self) -> BTreeMap<Bytes, Option<Bytes>> {
-        let encoded = |record: Record| Bytes::from(codec::encode(codec::RECORD, &record));
-        let changes = self.changed.into_iter();
         let bytes = |name: RecordName| Bytes::copy_from_slice(name.as_bytes());
-        changes.map(|(name, record)| (bytes(name), record.map(encoded))).collect()
+        self.known.into_iter().map(|(name, record)| (bytes(name), record)).collect()
     }
 
     /// Stores a new policy chunk of the meta group.
@@ -72,14 +90,14 @@ impl<'a> PendingRecords<'a> {
     }
 }
 
-impl RecordStore for PendingRecords<'_> {
+impl RecordStore for PendingRecords {
     type Error = ApplyError;
 
     fn get(&self, name: &RecordName) -> Result<Option<Record>, ApplyError> {
-        if let Some(record) = self.changed.get(name) {
-            return Ok(record.clone());
+        match self.known.get(name) {
+            Some(stored) => decode(stored.as_deref()),
+            None => read(&self.records, name),
         }
-        read(self.records, name)
     }
 
     fn replace(
@@ -104,28 +122,32 @@ impl RecordStore for PendingRecords<'_> {
         }
         let share = |record: Option<&Record>| record.map(|record| share(name, record));
         self.batch.move_share(share(before), share(after));
-        match after {
-            Some(record) => {
-                let bytes = codec::encode(codec::RECORD, record);
+        let stored = after.map(|record| Bytes::from(codec::encode(codec::RECORD, record)));
+        match &stored {
+            Some(bytes) => {
                 self.bytes += bytes.len();
-                self.batch.put(name.as_bytes(), bytes);
+                self.batch.put(name.as_bytes(), bytes.clone());
             }
             None => self.batch.remove(name.as_bytes()),
         }
-        self.changed.insert(name.clone(), after.cloned());
+        match self.known.get_mut(name) {
+            Some(known) => *known = stored,
+            None => drop(self.known.insert(name.clone(), stored)),
+        }
         Ok(())
     }
 }
 
-/// The record of `name` as the store has it.
+/// The record of `name` as the store has it. May block on the disk.
 pub(super) fn read(
     records: &ShardRecords,
     name: &RecordName,
 ) -> Result<Option<Record>, ApplyError> {
-    match records.get(name.as_bytes())? {
-        Some(bytes) => Ok(Some(codec::decode(codec::RECORD, &bytes)?)),
-        None => Ok(None),
-    }
+    decode(records.get(name.as_bytes())?.as_deref())
+}
+
+pub(super) fn decode(stored: Option<&[u8]>) -> Result<Option<Record>, ApplyError> {
+    Ok(stored.map(|bytes| codec::decode(codec::RECORD, bytes)).transpose()?)
 }
 
 /// The approximate fixed overhead of a record and its index entries. Changing it would invalidate

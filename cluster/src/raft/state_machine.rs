@@ -7,18 +7,17 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use protocol::{Batch, Machine, RecordName, ShardPosition, Timestamp};
+use protocol::{Batch, Machine, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::indeterminate::Transitions;
 use super::integrity::Checksums;
 use super::meta_store;
-use super::record_store::{self, ApplyError, PendingRecords};
+use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::SnapshotData;
-use super::types::{Applied, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use super::types::{Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use super::wire::{WireLogId, WireStoredMembership};
-use super::{IndeterminateRecord, RecordLookup};
 use crate::codec;
 use crate::meta::{Meta, MetaState};
 use crate::storage::records::{RecordsError, RecordsView, ShardRecords};
@@ -69,6 +68,7 @@ impl<T> Head<T> {
 }
 
 /// A group's application state.
+#[derive(Clone)]
 enum Content {
     /// A shard's state machine.
     Shard(Machine),
@@ -197,7 +197,7 @@ impl Position {
 }
 
 impl StateMachine {
-    /// Loads a group's state machine from storage.
+    /// Loads a group's state machine from storage. Blocks.
     pub(crate) fn open(shard: ShardId, records: ShardRecords) -> Result<Self, ApplyError> {
         let content = Content::of(shard);
         let mut machine = Self {
@@ -209,7 +209,8 @@ impl StateMachine {
             position: Arc::default(),
             applies: watch::Sender::default(),
         };
-        machine.load()?;
+        let position = machine.content.load(&machine.records)?;
+        machine.resume_at(position);
         Ok(machine)
     }
 
@@ -231,38 +232,15 @@ impl StateMachine {
         }
     }
 
-    /// The record of `name` after every entry applied so far.
-    pub(super) fn find(&self, name: &RecordName) -> Result<RecordLookup, ApplyError> {
-        Ok(RecordLookup { record: record_store::read(&self.records, name)?, basis: self.basis() })
-    }
-
-    /// Up to `limit` indeterminate records after `after`, oldest first.
-    pub(super) fn unsettled(
-        &self,
-        after: Option<&(Timestamp, RecordName)>,
-        limit: usize,
-    ) -> Result<Vec<IndeterminateRecord>, ApplyError> {
-        let after = after.map(|(since, name)| (since.as_millis(), name.as_bytes()));
-        let mut found = Vec::new();
-        for (_, name) in self.records.unsettled(after, limit)? {
-            let name = RecordName::from_bytes(name);
-            let record = record_store::read(&self.records, &name)?;
-            found.extend(record.and_then(|record| IndeterminateRecord::new(name, record)));
-        }
-        Ok(found)
-    }
-
-    fn load(&mut self) -> Result<(), ApplyError> {
-        let position = self.content.load(&self.records)?;
+    fn resume_at(&mut self, position: SnapshotMeta) {
         self.applied = position.last_log_id;
         self.membership = position.last_membership;
         self.position.mark_durable(self.applied);
         self.record_checksum();
         self.show_position();
-        Ok(())
     }
 
-    fn basis(&self) -> ShardPosition {
+    pub(super) fn basis(&self) -> ShardPosition {
         self.content.basis(self.applied)
     }
 
@@ -290,10 +268,36 @@ impl StateMachine {
         self.content.encode(self.applied, &self.membership)
     }
 
-    /// Applies one entry to `pending`. Its replies are sent once `pending` is written.
+    /// Like [`Self::apply_entry`], but moves to the blocking pool if a record may be on disk. That
+    /// delays only this shard.
+    async fn apply_without_blocking(
+        &mut self,
+        mut pending: PendingRecords,
+        entry: &Entry,
+    ) -> Result<(PendingRecords, Applied), ApplyError> {
+        let (&Content::Shard(mut machine), EntryPayload::Normal(body)) =
+            (&self.content, &entry.payload)
+        else {
+            let applied = self.apply_entry(&mut pending, entry.log_id, &entry.payload)?;
+            return Ok((pending, applied));
+        };
+        let batch: Batch = codec::decode(codec::BATCH, &body.0)?;
+        let (in_memory, index) = (pending.preload(&batch.commands), entry.log_id.index);
+        let work = move || {
+            decide(&mut machine, &mut pending, index, batch).map(|it| (machine, pending, it))
+        };
+        let (machine, pending, applied) =
+            if in_memory { work()? } else { task::blocking(work).await?? };
+        self.content = Content::Shard(machine);
+        self.applied = Some(entry.log_id);
+        self.record_checksum();
+        Ok((pending, applied))
+    }
+
+    /// Applies one entry to `pending`. A batch of commands may block on the disk.
     pub(super) fn apply_entry(
         &mut self,
-        pending: &mut PendingRecords<'_>,
+        pending: &mut PendingRecords,
         log_id: LogId,
         payload: &EntryPayload<super::types::EncodedBatch, u64, ()>,
     ) -> Result<Applied, ApplyError> {
@@ -305,13 +309,7 @@ impl StateMachine {
             }
             EntryPayload::Normal(body) => match &mut self.content {
                 Content::Shard(machine) => {
-                    let batch: Batch = codec::decode(codec::BATCH, &body.0)?;
-                    #[cfg(not(feature = "testing"))]
-                    let decided = machine.apply(pending, log_id.index, &batch)?;
-                    #[cfg(feature = "testing")]
-                    let decided =
-                        super::injected_bugs::decided(machine, pending, log_id.index, batch)?;
-                    Applied::Decided(decided)
+                    decide(machine, pending, log_id.index, codec::decode(codec::BATCH, &body.0)?)?
                 }
                 Content::Meta(meta) => Applied::Changed(meta_store::apply(meta, pending, &body.0)?),
             },
@@ -333,6 +331,19 @@ impl StateMachine {
     }
 }
 
+fn decide(
+    machine: &mut Machine,
+    pending: &mut PendingRecords,
+    index: u64,
+    batch: Batch,
+) -> Result<Applied, ApplyError> {
+    #[cfg(not(feature = "testing"))]
+    let outputs = machine.apply(pending, index, &batch);
+    #[cfg(feature = "testing")]
+    let outputs = super::injected_bugs::decided(machine, pending, index, batch);
+    outputs.map(Applied::Decided)
+}
+
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;
@@ -350,9 +361,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut pending = PendingRecords::new(&records);
         let mut owed = PendingResponses::default();
         while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = self
-                .apply_entry(&mut pending, entry.log_id, &entry.payload)
-                .map_err(io::Error::other)?;
+            let applied;
+            (pending, applied) =
+                self.apply_without_blocking(pending, &entry).await.map_err(io::Error::other)?;
             // Only the proposer has a responder, so followers and log replays report nothing.
             let transitions = std::mem::take(&mut pending.transitions);
             if transitions.count > 0 && responder.is_some() {
@@ -383,10 +394,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         if self.applied != meta.last_log_id {
-            let records = self.records.clone();
-            let install = move || snapshot.into_received(&records)?.install();
-            task::blocking(install).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
-            self.load().map_err(io::Error::other)?;
+            let (records, mut content) = (self.records.clone(), self.content.clone());
+            let install = task::blocking(move || {
+                snapshot.into_received(&records)?.install()?;
+                content.load(&records).map(|position| (content, position))
+            });
+            let (content, position) = install.await?.map_err(io::Error::other)?;
+            self.content = content;
+            self.resume_at(position);
         }
         if self.applied != meta.last_log_id {
             return Err(io::Error::other(

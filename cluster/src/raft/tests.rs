@@ -81,7 +81,7 @@ async fn a_log_that_was_dropped_binds_its_replica_for_ever() {
     assert!(log.has_dropped_beyond(Some(log_id(5, 8))).unwrap());
 }
 
-/// Every shard of a node is served by one thread.
+/// Shards share engine threads.
 #[tokio::test]
 async fn the_engine_goes_on_while_the_disk_takes_its_time_over_a_snapshot() {
     let [sending, receiving] = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -157,6 +157,7 @@ async fn a_replica_that_comes_back_is_elected_only_with_what_it_had() {
         transport: Arc::new(transport),
         guard,
         checkpoints: Checkpoints::default(),
+        engine: Default::default(),
         slots: Default::default(),
         integrity: super::Integrity::load(&wal, 1).unwrap(),
     });

@@ -5,18 +5,24 @@
 //! confirmation is recent, none of those keys can have executed again, because a forgotten record
 //! blocks claims for longer than that.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::decide::answer_applied;
-use protocol::{Claim, CommandOutput};
+use protocol::{Claim, CommandOutput, Record, ShardPosition};
+use tokio::time::timeout;
 
 use super::Router;
 use super::confirmation::{Confirmation, Entry};
 use super::timing::AGE_MAX;
 use crate::clock;
 use crate::raft::QuorumConfirmation;
+use crate::shard::ShardHandle;
 use crate::transport::Reply;
 use crate::types::ShardId;
+
+/// After this long, a replay stops waiting for the local disk and goes to the leader.
+const READ_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Router {
     /// The applied index that a group's leader on another node reported recently.
@@ -24,29 +30,53 @@ impl Router {
         self.cache(id)?.known.newest(clock::now())
     }
 
-    /// Serves a retry of a completed request locally; `None` if it must go through the log.
-    pub(crate) fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
-        self.repeat(claim).map(|(decided, _)| decided)
+    /// Serves a retry of a completed request locally, and returns the age of the read index. `None`
+    /// if the claim must go through the log.
+    pub(crate) async fn replay_local(&self, claim: &Claim) -> Option<(CommandOutput, Duration)> {
+        let started = clock::now();
+        let (shard, basis, age) = self.readable_replica(claim)?;
+        let record =
+            timeout(READ_TIMEOUT, shard.replica().peek(&claim.name)).await.ok()?.ok()??;
+        if age + clock::now().saturating_duration_since(started) > AGE_MAX {
+            return None;
+        }
+        Some((self.replay(claim, &record, basis)?, age))
     }
 
-    /// Like `answer_applied`, and also returns the age of the read index.
-    pub(super) fn repeat(&self, claim: &Claim) -> Option<(CommandOutput, Duration)> {
+    /// Like [`Router::replay_local`], but may read the disk on the calling thread.
+    pub(crate) fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
+        let (shard, basis, _) = self.readable_replica(claim)?;
+        self.replay(claim, &shard.replica().peek_blocking(&claim.name).ok()??, basis)
+    }
+
+    fn replay(
+        &self,
+        claim: &Claim,
+        record: &Record,
+        basis: ShardPosition,
+    ) -> Option<CommandOutput> {
+        let outcome = answer_applied(Some(record), claim, self.guard.stamp().ok()?)?;
+        Some(CommandOutput { outcome, basis })
+    }
+
+    /// The local replica, its position and the age of its read index, if that is recent.
+    fn readable_replica(
+        &self,
+        claim: &Claim,
+    ) -> Option<(Arc<ShardHandle>, ShardPosition, Duration)> {
         if claim.name.is_too_long() {
             return None;
         }
         let id = self.table.shard_of(&claim.name);
         let shard = self.shard(id).filter(|shard| !shard.replica().is_fenced())?;
         let replica = shard.replica();
-        let local = self.guard.stamp().ok()?;
         let basis = replica.basis();
         let leads = || Some(replica.confirmed()?.age).filter(|age| *age <= AGE_MAX);
         let known = &self.shards[usize::from(id.0)].cache.known;
         // A new leader may also hold a read index from its predecessor.
         let ages = [known.covers(basis.index, clock::now()), leads()];
         let age = ages.into_iter().flatten().min()?;
-        let record = replica.peek(&claim.name).ok()?;
-        let outcome = answer_applied(record.as_ref(), claim, local)?;
-        Some((CommandOutput { outcome, basis }, age))
+        Some((shard, basis, age))
     }
 
     /// Serves this node's confirmation in the caller's wire version.

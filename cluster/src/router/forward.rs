@@ -42,7 +42,7 @@ pub(crate) struct RemoteLeader<'a> {
 
 impl RemoteLeader<'_> {
     /// Forwards a command.
-    pub(crate) async fn submit(&self, command: Command, deadline: Instant) -> SubmitResult {
+    pub(crate) async fn submit(&self, command: &Command, deadline: Instant) -> SubmitResult {
         let timeout = time_left(deadline)?;
         let forward = Forward { command, timeout_ms: timeout.as_millis() as u64 };
         let reply = self.call::<_, { codec::FORWARD }>(Opcode::Submit, &forward, timeout).await?;

@@ -1,5 +1,6 @@
 //! Hedges a claim to a distant leader with a read from the nearest replica.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::{Claim, Command, CommandOutput};
@@ -11,6 +12,7 @@ use crate::clock;
 use crate::codec;
 use crate::rpc::Opcode;
 use crate::shard::SubmitResult;
+use crate::task;
 use crate::transport::{Reply, Request};
 use crate::types::{NodeId, ShardId};
 
@@ -28,12 +30,16 @@ impl Router {
         claim: Claim,
         deadline: std::time::Instant,
     ) -> SubmitResult {
+        if claim.name.is_too_long() || self.shard(self.shard_of(&claim.name)).is_some() {
+            // The caller has already tried the local replica.
+            return self.submit(Command::Claim(claim), deadline).await;
+        }
         let asked = claim.clone();
         tokio::select! {
             biased;
             decided = self.submit(Command::Claim(claim), deadline) => decided,
             // The in-flight claim cannot be granted, because the record is complete.
-            Some(repeated) = self.read_nearby(&asked) => Ok(repeated),
+            Some(repeated) = Box::pin(self.read_nearby(&asked)) => Ok(repeated),
         }
     }
 
@@ -41,10 +47,6 @@ impl Router {
     /// the claim waits for a quorum.
     async fn read_nearby(&self, claim: &Claim) -> Option<CommandOutput> {
         let id = self.table.shard_of(&claim.name);
-        if claim.name.is_too_long() || self.shard(id).is_some() {
-            // This node's own replica was asked already.
-            return None;
-        }
         let nearest = self.nearest_replica(id)?;
         let asked = clock::now();
         let body = codec::encode(codec::FOLLOWER_READ, claim).into();
@@ -71,15 +73,17 @@ impl Router {
     }
 
     /// Serves [`Opcode::FollowerRead`].
-    pub(crate) fn serve_follower_read(&self, body: &[u8], reply: Reply) {
+    pub(crate) fn serve_follower_read(self: Arc<Self>, body: &[u8], reply: Reply) {
         let Ok(claim) = codec::decode::<Claim>(codec::FOLLOWER_READ, body) else {
             tracing::warn!("follower read request is unreadable");
             return reply.refuse();
         };
-        let repeated = self.repeat(&claim).map(|(decided, age)| {
-            // Rounded up, so that the age is never understated.
-            FollowerReplay { decided, age_ms: age.as_millis() as u64 + 1 }
+        task::spawn(async move {
+            let repeated = self.replay_local(&claim).await.map(|(decided, age)| {
+                // Rounded up, so that the age is never understated.
+                FollowerReplay { decided, age_ms: age.as_millis() as u64 + 1 }
+            });
+            reply.send(codec::encode(codec::FOLLOWER_READ_RESPONSE, &repeated).into());
         });
-        reply.send(codec::encode(codec::FOLLOWER_READ_RESPONSE, &repeated).into());
     }
 }

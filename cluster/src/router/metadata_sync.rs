@@ -37,6 +37,7 @@ impl Router {
             is_newer
         });
         if is_newer {
+            let _one_at_a_time = self.updating_peers.lock().expect("no holder panics");
             self.update_peers(&self.meta_state());
         }
     }

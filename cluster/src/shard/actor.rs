@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
 use super::Submit;
-use super::coalesce::Coalescer;
 use super::inflight::{InflightEntries, ProposalPermit};
 #[cfg(feature = "testing")]
 use super::injected_bugs;
 use super::leader_transfer::{TransferRequest, give_up};
+use super::proposals::Proposals;
 use super::quota::Quotas;
 use super::waiters::Waiters;
 use crate::clock::{self, ClockGuard};
@@ -51,7 +51,7 @@ pub(super) struct Actor {
     /// Commands received from the mailbox but not yet proposed.
     waiting: VecDeque<Submit>,
     entries: InflightEntries,
-    rounds: Coalescer,
+    proposals: Proposals,
     expiry: Interval,
     #[cfg(feature = "testing")]
     exchange: injected_bugs::Exchange,
@@ -63,7 +63,7 @@ impl Actor {
         guard: Arc<ClockGuard>,
         disk: Arc<DiskWatch>,
         quotas: Arc<Quotas>,
-        rounds: Coalescer,
+        proposals: Proposals,
         mailbox: mpsc::Receiver<Submit>,
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
@@ -78,7 +78,7 @@ impl Actor {
             transfers,
             waiting: VecDeque::new(),
             entries: InflightEntries::new(),
-            rounds,
+            proposals,
             expiry,
             #[cfg(feature = "testing")]
             exchange: injected_bugs::Exchange::default(),
@@ -118,7 +118,9 @@ impl Actor {
                     }
                 }
                 self.waiting.extend(taken.drain(..));
-                self.rounds.wait().await;
+                // The cost of an entry barely depends on its size, so first let the ready tasks
+                // and sockets deliver their commands. An idle thread returns at once.
+                tokio::task::yield_now().await;
             }
             while self.waiting.len() < BATCH_MAX
                 && let Ok(submit) = self.mailbox.try_recv()
@@ -280,7 +282,7 @@ impl Actor {
     async fn propose(&mut self, batch: Batch, waiters: Waiters, permit: ProposalPermit) {
         metrics::histogram!(metric_names::ENTRY_COMMANDS).record(batch.commands.len() as f64);
         let encoded = codec::encode(codec::BATCH, &batch);
-        let in_flight = self.rounds.begin();
+        let in_flight = self.proposals.begin();
         self.entries.begin();
         #[cfg(feature = "testing")]
         let waiters = self.exchange.of(waiters);

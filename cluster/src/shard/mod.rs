@@ -4,11 +4,11 @@
 //! holds no authoritative state: if it fails, pending responses are lost but decisions are not.
 
 mod actor;
-mod coalesce;
 mod inflight;
 #[cfg(feature = "testing")]
 mod injected_bugs;
 mod leader_transfer;
+mod proposals;
 mod quota;
 mod waiters;
 
@@ -21,9 +21,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use self::actor::Actor;
-pub(crate) use self::coalesce::Coalescer;
 pub use self::leader_transfer::TransferError;
 use self::leader_transfer::{GIVE_UP_MAX, TransferRequest, taken_over};
+pub(crate) use self::proposals::Proposals;
 pub(crate) use self::quota::Quotas;
 pub(crate) use self::waiters::Responder;
 use crate::clock::ClockGuard;
@@ -80,12 +80,14 @@ impl ShardHandle {
         disk: Arc<DiskWatch>,
         quotas: Arc<Quotas>,
         admission: Admission,
-        rounds: Coalescer,
+        proposals: Proposals,
     ) -> Self {
         let (mailbox, queue) = mpsc::channel(MAILBOX_MAX);
         // One transfer at a time: after the first, this node is no longer the leader.
         let (transfers, asked) = mpsc::channel(1);
-        task::spawn(Actor::new(replica.clone(), guard, disk, quotas, rounds, queue, asked).run());
+        task::spawn(
+            Actor::new(replica.clone(), guard, disk, quotas, proposals, queue, asked).run(),
+        );
         Self { replica, mailbox, transfers, admission }
     }
 

@@ -46,7 +46,7 @@ pub(crate) use self::keys::Index;
 pub(crate) use self::shard::ShardRecords;
 #[cfg(feature = "testing")]
 pub(crate) use self::store::MemoryEngine;
-pub(crate) use self::store::StoreStats;
+pub(crate) use self::store::{Probe, StoreStats};
 pub(crate) use self::usage::{Share, Tally};
 pub(crate) use self::view::{Chunk, Cursor, RecordsView};
 
@@ -107,7 +107,14 @@ impl Records {
     /// # Errors
     /// `Damaged` for contents that no crash explains, `InUse`, `Io`.
     pub(crate) fn open(dir: &Path) -> Result<Self, StartError> {
-        Self::open_with(dir, Tuning::default())
+        Self::open_cached(dir, None)
+    }
+
+    /// Like [`Records::open`], with a block cache of `cache_bytes` if that is set.
+    pub(crate) fn open_cached(dir: &Path, cache_bytes: Option<u64>) -> Result<Self, StartError> {
+        let mut tuning = Tuning::default();
+        tuning.cache_bytes = cache_bytes.unwrap_or(tuning.cache_bytes);
+        Self::open_with(dir, tuning)
     }
 
     fn open_with(dir: &Path, tuning: Tuning) -> Result<Self, StartError> {

@@ -83,6 +83,8 @@ async fn shake(
     local: &Arc<Local>,
     acceptor: &Acceptor,
 ) -> Result<(Connection, PeerHello), HandshakeError> {
+    // Moves the socket from the I/O driver of the accepting thread to that of this one.
+    let stream = TcpStream::from_std(stream.into_std()?)?;
     stream.set_nodelay(true)?;
     let mut stream = Connection::accepted(stream, local.tls.as_ref()).await?;
     let peer = local.identity.accept(&mut stream, &local.guard, acceptor).await?;

@@ -24,6 +24,7 @@ use super::{CallError, Request, Service, Transport};
 use crate::address::{Address, Addresses};
 use crate::clock::ClockGuard;
 use crate::config::{NodeConfig, PeerTls, RemoteConfig};
+use crate::engine::Engines;
 use crate::types::NodeId;
 
 /// How long [`TcpTransport::stop`] waits for queued frames to be written before discarding them.
@@ -50,8 +51,8 @@ pub(super) struct Local {
 }
 
 impl TcpTransport {
-    /// Starts connecting to `peers` and serving `listener`, on the current tokio
-    /// runtime. `instance` is the ID of this node's data directory.
+    /// Starts connecting to `peers` and serving `listener`, with the connections spread over
+    /// `engines`. `instance` is the ID of this node's data directory.
     ///
     /// # Errors
     /// If the listener cannot be registered with tokio.
@@ -62,13 +63,15 @@ impl TcpTransport {
         listener: std::net::TcpListener,
         guard: Arc<ClockGuard>,
         service: Arc<dyn Service>,
+        engines: Engines,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let refusals = Arc::new(Refusals::default());
         let (identity, tls) = (Identity::new(config, instance), config.tls.clone());
         let local = Arc::new(Local { identity, tls, guard, service, refusals: refusals.clone() });
-        let (slots, tasks) = (Arc::new(ConnectionSlots::default()), Arc::new(Tasks::default()));
+        let slots = Arc::new(ConnectionSlots::default());
+        let tasks = Arc::new(Tasks(Mutex::new(Running { engines, ..Running::default() })));
         let doorkeeper =
             accept::accept_all(listener, local.clone(), slots.clone(), Arc::downgrade(&tasks));
         tasks.spawn(doorkeeper);
@@ -198,10 +201,12 @@ pub(super) struct Tasks(Mutex<Running>);
 struct Running {
     set: JoinSet<()>,
     stopped: bool,
+    engines: Engines,
+    spawned: usize,
 }
 
 impl Tasks {
-    /// Runs a task until it finishes or the transport stops.
+    /// Runs a task on the next engine, until it finishes or the transport stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut running = self.lock();
         // Reap finished tasks to keep the set bounded.
@@ -211,7 +216,9 @@ impl Tasks {
             }
         }
         if !running.stopped {
-            running.set.spawn(task);
+            running.spawned += 1;
+            let runtime = running.engines.get(running.spawned).handle();
+            running.set.spawn_on(task, &runtime);
         }
     }
 

@@ -98,7 +98,16 @@ impl Cluster {
         let begin = Instant::now();
         loop {
             let listener = listener.try_clone().unwrap();
-            let node = Node::start(self.config(index), listener, Arc::new(SystemClock)).await;
+            // Mixes nodes on the runtime of the test with nodes on two and four engine threads.
+            let mut options = cluster::NodeOptions::default();
+            options.engine_threads = std::num::NonZeroUsize::new(index % 3 * 2);
+            let node = Node::start_with_options(
+                self.config(index),
+                options,
+                listener,
+                Arc::new(SystemClock),
+            )
+            .await;
             match node {
                 // A stopped node's background threads release its files shortly afterwards.
                 Err(StartError::InUse { .. }) if begin.elapsed() < PATIENCE => {

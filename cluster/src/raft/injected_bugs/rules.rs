@@ -39,7 +39,7 @@ thread_local! {
 /// Applies a batch with any injected bug.
 pub(super) fn decided(
     machine: &mut Machine,
-    records: &mut PendingRecords<'_>,
+    records: &mut PendingRecords,
     index: u64,
     batch: &Batch,
 ) -> Result<Vec<CommandOutput>, ApplyError> {
@@ -61,7 +61,7 @@ pub(super) fn decided(
 fn one_decided(
     rule: Bug,
     machine: &mut Machine,
-    records: &mut PendingRecords<'_>,
+    records: &mut PendingRecords,
     index: u64,
     mut batch: Batch,
 ) -> Result<Vec<CommandOutput>, ApplyError> {

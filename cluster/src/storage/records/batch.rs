@@ -29,12 +29,17 @@ impl WriteBatch {
         Self { shard, generation, changes: Vec::new(), tallies: Shifts::default(), due_ms: None }
     }
 
+    /// Reserves memory for `records` changes, each with a moved index entry, and the metadata.
+    pub(crate) fn reserve(&mut self, records: usize) {
+        self.changes.reserve(3 * records + 1);
+    }
+
     /// Sets the record of `name`.
     ///
     /// # Panics
     /// If the name exceeds [`NAME_BYTES_MAX`] bytes. This applies to every method that takes a
     /// name.
-    pub(crate) fn put(&mut self, name: &[u8], record: Vec<u8>) {
+    pub(crate) fn put(&mut self, name: &[u8], record: impl Into<Bytes>) {
         self.changes.push(Change::Record(checked(name), Some(record.into())));
     }
 

@@ -10,7 +10,7 @@ use super::backlog::{Backlog, BacklogCounter};
 use super::due::DueFloor;
 use super::flusher::FlushSignal;
 use super::keys::{self, Index, Kind};
-use super::store::{Batch, Tree, TreeId};
+use super::store::{Batch, Probe, Tree, TreeId};
 use super::usage::{self, Shifts, Tallies, Tally};
 use super::view::RecordsView;
 use super::write_buffer::{Change, WriteBuffer};
@@ -73,10 +73,21 @@ impl ShardRecords {
 
     /// Reads the record of `name`. Sees every committed batch, and possibly one being committed.
     pub(crate) fn get(&self, name: &[u8]) -> Result<Option<Bytes>, RecordsError> {
-        if let Some(record) = self.shard.buffer().record(name) {
+        if let Probe::Known(record) = self.probe(name) {
             return Ok(record);
         }
         Ok(self.shard.current().get(&keys::record(name))?.map(Bytes::from_owner))
+    }
+
+    /// Like [`ShardRecords::get`], but never blocks.
+    pub(crate) fn probe(&self, name: &[u8]) -> Probe<Bytes> {
+        if let Some(record) = self.shard.buffer().record(name) {
+            return Probe::Known(record);
+        }
+        match self.shard.current().probe(&keys::record(name)) {
+            Probe::Known(record) => Probe::Known(record.map(Bytes::from_owner)),
+            Probe::NeedsDisk => Probe::NeedsDisk,
+        }
     }
 
     /// The owner's most recently committed metadata.

@@ -5,6 +5,7 @@ mod directory;
 mod engine;
 #[cfg(feature = "testing")]
 mod memory;
+mod resident;
 mod tree;
 mod tuning;
 
@@ -39,12 +40,23 @@ pub(super) struct TreeId {
     pub(super) generation: u32,
 }
 
-/// One generation of a shard's data. Any method but `id` and `set_live_bytes` may block.
+/// The result of a lookup that uses only memory.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Probe<T> {
+    /// The latest value, or `None` if the key is certainly absent.
+    Known(Option<T>),
+    NeedsDisk,
+}
+
+/// One generation of a shard's data. Any method but `id`, `probe` and `set_live_bytes` may block.
 pub(super) trait KeyValueTree: Send + Sync {
     fn id(&self) -> TreeId;
 
     /// The latest value of `key`, possibly from a batch that is still being committed.
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, RecordsError>;
+
+    /// Like `get`, without disk I/O.
+    fn probe(&self, key: &[u8]) -> Probe<Slice>;
 
     /// The contents of `range` after the last committed batch. Later batches are not visible.
     fn range(&self, range: Range<Vec<u8>>) -> Items;

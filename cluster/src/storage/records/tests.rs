@@ -6,6 +6,7 @@ mod crash;
 mod images;
 mod install;
 mod migration;
+mod probe;
 mod volume;
 mod write_buffer;
 
@@ -64,8 +65,12 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// Production sizes divided by 256.
-const SMALL: Tuning =
-    Tuning { memtable_bytes: 32 << 10, table_bytes: 16 << 10, garbage_bytes_min: 32 << 10 };
+const SMALL: Tuning = Tuning {
+    memtable_bytes: 32 << 10,
+    table_bytes: 16 << 10,
+    garbage_bytes_min: 32 << 10,
+    cache_bytes: 1 << 20,
+};
 
 fn get(shard: &ShardRecords, name: &str) -> Option<Vec<u8>> {
     shard.get(name.as_bytes()).unwrap().map(|record| record.to_vec())

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use serde::{Deserialize, Serialize};
 
 use super::RecordsError;
@@ -35,7 +36,7 @@ pub(crate) struct Share {
 
 /// Usage deltas by group.
 #[derive(Debug, Default)]
-pub(super) struct Shifts(HashMap<Bytes, Shift>);
+pub(super) struct Shifts(HashMap<Bytes, Shift, RandomState>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Shift {

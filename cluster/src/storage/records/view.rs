@@ -30,7 +30,21 @@ struct Scan {
     /// The `from` that the next read must give; `None` after the last chunk or an error.
     expected: Option<Option<Cursor>>,
     /// Keeps the generation from being deleted.
-    _tree: Tree,
+    tree: Tree,
+}
+
+impl Drop for Scan {
+    /// The last reader of a compacted table deletes its file, which an engine must not wait for.
+    fn drop(&mut self) {
+        if crate::engine::is_current()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let empty: Items = Box::new(std::iter::empty());
+            let pinned =
+                (std::mem::replace(&mut self.records, empty.peekable()), self.tree.clone());
+            runtime.spawn_blocking(move || drop(pinned));
+        }
+    }
 }
 
 /// A position in a view. The next chunk starts after this name.
@@ -58,7 +72,7 @@ impl RecordsView {
     pub(super) fn new(tree: Tree, live_bytes: u64) -> Result<Self, RecordsError> {
         let meta = tree.get(keys::META)?.map(Bytes::from_owner);
         let records = tree.range(Kind::Record.range()).peekable();
-        let scan = Scan { records, expected: Some(None), _tree: tree };
+        let scan = Scan { records, expected: Some(None), tree };
         Ok(Self { scan: Arc::new(Mutex::new(scan)), meta, live_bytes })
     }
 

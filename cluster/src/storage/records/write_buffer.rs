@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 
 use super::keys::{self, Index};
 use super::store::Batch;
@@ -31,10 +32,10 @@ pub(super) struct WriteBuffer {
 #[derive(Default)]
 pub(super) struct Changes {
     /// Records by name; `None` marks a deletion.
-    records: HashMap<Bytes, Option<Bytes>>,
+    records: HashMap<Bytes, Option<Bytes>, RandomState>,
     entries: BTreeMap<(Index, u64, Bytes), IndexChange>,
     /// Usage by group; `None` marks a deletion.
-    tallies: HashMap<Bytes, Option<Tally>>,
+    tallies: HashMap<Bytes, Option<Tally>, RandomState>,
     /// The owner's metadata.
     meta: Option<Bytes>,
     bytes: usize,
@@ -130,7 +131,9 @@ impl WriteBuffer {
     pub(super) fn begin_flush(&mut self) -> Option<Arc<Changes>> {
         debug_assert!(self.flushing.is_none(), "the previous flush has not finished");
         if !self.filling.is_empty() {
-            self.flushing = Some(Arc::new(std::mem::take(&mut self.filling)));
+            let changes = std::mem::take(&mut self.filling);
+            self.filling.records.reserve(changes.records.len());
+            self.flushing = Some(Arc::new(changes));
         }
         self.flushing.clone()
     }

@@ -44,12 +44,14 @@ mod replay;
 mod segment;
 mod segment_pool;
 mod shard_log;
+mod sync_batcher;
 mod writer;
 
 #[cfg(feature = "testing")]
 pub(crate) use self::driven::Driver;
 pub(crate) use self::segment_pool::Space;
 pub(crate) use self::shard_log::ShardLog;
+pub(crate) use self::sync_batcher::SyncBatcher;
 
 /// The segment size. It holds several seconds of peak load, so rollover is rare, yet replays
 /// quickly.

@@ -10,6 +10,7 @@ use super::change::Change;
 use super::closed;
 use super::ledger::Written;
 use super::queue::{Queue, SyncCallback};
+use super::sync_batcher::SyncBatcher;
 use crate::types::ShardId;
 
 /// The memory overhead of an entry: its slot in the log and its allocation.
@@ -23,6 +24,7 @@ pub(crate) struct ShardLog {
     shard: ShardId,
     mirror: Arc<Mutex<Mirror>>,
     queue: Arc<Queue>,
+    batcher: Option<SyncBatcher>,
 }
 
 /// The in-memory copy of a shard's log, including queued changes.
@@ -38,6 +40,11 @@ struct Mirror {
 }
 
 impl ShardLog {
+    /// Requests this handle's syncs through `batcher`.
+    pub(crate) fn batched(self, batcher: SyncBatcher) -> Self {
+        Self { batcher: Some(batcher), ..self }
+    }
+
     /// The latest vote, which may not be durable yet.
     pub(crate) fn vote(&self) -> Option<Bytes> {
         self.lock().vote.clone()
@@ -47,7 +54,7 @@ impl ShardLog {
     pub(crate) fn save_vote(&self, vote: Bytes, synced: SyncCallback) {
         let mut mirror = self.lock();
         let push = |out: &mut Vec<u8>| Change::Vote(&vote).push(out, self.shard);
-        let refused = self.queue.push(push, Some(synced));
+        let refused = self.push_synced(push, synced);
         mirror.vote = Some(vote);
         drop(mirror);
         tell_closed(refused);
@@ -71,7 +78,14 @@ impl ShardLog {
         self.lock().purged.clone()
     }
 
+    /// The purge mark and the last entry, read atomically.
+    pub(crate) fn ends(&self) -> (Option<Bytes>, Option<Bytes>) {
+        let mirror = self.lock();
+        (mirror.purged.as_ref().map(|(_, mark)| mark.clone()), mirror.entries.back().cloned())
+    }
+
     /// Index of the last entry; `None` when there is none.
+    #[cfg(test)]
     pub(crate) fn last_index(&self) -> Option<u64> {
         let mirror = self.lock();
         (!mirror.entries.is_empty()).then(|| mirror.next() - 1)
@@ -138,7 +152,7 @@ impl ShardLog {
                 Change::Entry { index: *index, data }.push(out, self.shard);
             }
         };
-        let refused = self.queue.push(push, Some(synced));
+        let refused = self.push_synced(push, synced);
         for (_, data) in entries {
             mirror.bytes += footprint(&data);
             mirror.entries.push_back(data);
@@ -191,7 +205,7 @@ impl ShardLog {
     pub(crate) fn forget(&self, synced: SyncCallback) {
         let mut mirror = self.lock();
         let push = |out: &mut Vec<u8>| Change::Forget.push(out, self.shard);
-        let refused = self.queue.push(push, Some(synced));
+        let refused = self.push_synced(push, synced);
         let vote = mirror.vote.take();
         *mirror = Mirror { vote, ..Mirror::default() };
         drop(mirror);
@@ -223,6 +237,18 @@ impl ShardLog {
             }
         };
         let _ = self.queue.push(push, None);
+    }
+
+    /// Like [`Queue::push`] with a callback.
+    fn push_synced(
+        &self,
+        encode: impl FnOnce(&mut Vec<u8>),
+        synced: SyncCallback,
+    ) -> Option<SyncCallback> {
+        let Some(batcher) = &self.batcher else { return self.queue.push(encode, Some(synced)) };
+        let _ = self.queue.push(encode, None);
+        batcher.request(&self.queue, synced);
+        None
     }
 
     fn lock(&self) -> MutexGuard<'_, Mirror> {
@@ -278,7 +304,7 @@ impl Shards {
     pub(super) fn get(&self, shard: ShardId) -> ShardLog {
         let mut mirrors = self.mirrors.lock().expect(UNPOISONED);
         let mirror = Arc::clone(mirrors.entry(shard).or_default());
-        ShardLog { shard, mirror, queue: Arc::clone(&self.queue) }
+        ShardLog { shard, mirror, queue: Arc::clone(&self.queue), batcher: None }
     }
 
     /// The memory used by the unpurged entries of all shards, in bytes.

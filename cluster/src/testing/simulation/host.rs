@@ -268,8 +268,8 @@ impl Site {
             keep_entries: pace.keep_entries,
             ..Checkpoints::default()
         };
-        let resources =
-            Resources { directory, files: Arc::new(disk), wal, records, clock, checkpoints };
+        let (files, threads) = (Arc::new(disk), crate::engine::EngineThreads::default());
+        let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
         let id = config.id;
         let addresses = crate::config::addresses_of(&config.peers, [].into());
         Node::start_on(resources, config, addresses, |_, _, guard, service| {

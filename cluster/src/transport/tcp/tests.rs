@@ -33,9 +33,16 @@ impl Node {
         let (guard, mock) = (guard(&clock, config.id.0), MockService::new());
         let instance = [config.id.0 as u8; 16];
         let peers = crate::config::addresses_of(&config.peers, [].into());
-        let transport =
-            TcpTransport::start(&config, &peers, instance, listener, guard.clone(), mock.clone())
-                .unwrap();
+        let transport = TcpTransport::start(
+            &config,
+            &peers,
+            instance,
+            listener,
+            guard.clone(),
+            mock.clone(),
+            Default::default(),
+        )
+        .unwrap();
         Self { config, clock, guard, mock, transport }
     }
 

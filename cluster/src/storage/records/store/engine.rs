@@ -8,7 +8,7 @@ use std::time::Duration;
 use lsm_tree::{AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
 
 use super::tree::DiskTree;
-use super::tuning::{self, CACHE_BYTES, OPEN_FILES};
+use super::tuning::{self, OPEN_FILES};
 use super::{Directory, Tree, TreeId, Tuning};
 use crate::storage::records::RecordsError;
 
@@ -56,7 +56,7 @@ impl DiskEngine {
             directory,
             tuning,
             open_files: Arc::new(DescriptorTable::new(OPEN_FILES)),
-            cache: Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)),
+            cache: Arc::new(Cache::with_capacity_bytes(tuning.cache_bytes)),
             trees: Mutex::default(),
             events: Mutex::default(),
             notified: Condvar::new(),

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Batch, Items, KeyValueTree, Slice, Tree, TreeId};
+use super::{Batch, Items, KeyValueTree, Probe, Slice, Tree, TreeId};
 use crate::storage::records::RecordsError;
 
 /// A store that outlives the simulated process using it. Clones share it.
@@ -77,6 +77,12 @@ impl KeyValueTree for MemoryTree {
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, RecordsError> {
         Ok(self.engine.lock().trees.get(&self.id).and_then(|tree| tree.visible.get(key).cloned()))
+    }
+
+    /// Treats a quarter of the keys as on disk, so that simulations take both paths.
+    fn probe(&self, key: &[u8]) -> Probe<Slice> {
+        let value = self.get(key).ok().filter(|_| !crc32fast::hash(key).is_multiple_of(4));
+        value.map_or(Probe::NeedsDisk, Probe::Known)
     }
 
     fn range(&self, range: Range<Vec<u8>>) -> Items {

@@ -12,8 +12,9 @@ use lsm_tree::file::{BLOBS_FOLDER, CURRENT_VERSION_FILE};
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo, SequenceNumberCounter};
 
 use super::engine::DiskEngine;
+use super::resident::Resident;
 use super::tuning::L0_RUNS_MAX;
-use super::{Batch, Items, KeyValueTree, Slice, TreeId, directory};
+use super::{Batch, Items, KeyValueTree, Probe, Slice, TreeId, directory};
 use crate::storage::records::RecordsError;
 
 /// The garbage-collection watermark that retains only the latest values and manifest.
@@ -38,6 +39,7 @@ pub(in crate::storage::records) struct DiskTree {
     /// Held by a sync from before it waits for back-pressure.
     syncing: Mutex<()>,
     state: Mutex<TreeState>,
+    resident: Resident,
 }
 
 /// The inputs of compaction scheduling, cached because the engine's locks are held across fsyncs.
@@ -71,6 +73,7 @@ impl DiskTree {
             writer: Mutex::default(),
             syncing: Mutex::default(),
             state: Mutex::default(),
+            resident: Resident::default(),
         }
     }
 
@@ -85,6 +88,7 @@ impl DiskTree {
         }
         let lsm = self.engine.open_lsm(&path, self.versions.clone())?;
         self.next_seqno.fetch_max(lsm.get_highest_seqno().unwrap_or(0) + 1, Ordering::AcqRel);
+        self.resident.add_memtable(lsm.active_memtable());
         self.refresh(&lsm, &lsm.get_flush_lock());
         Ok(self.lsm.get_or_init(|| lsm))
     }
@@ -102,8 +106,9 @@ impl DiskTree {
         self.state.lock().expect("no holder panics")
     }
 
-    /// Updates the cached sizes after the manifest changed. The engine's flush lock orders updates.
+    /// Updates the cached state after the manifest changed. The engine's flush lock orders updates.
     pub(super) fn refresh(&self, lsm: &AnyTree, _flush_lock: &MutexGuard<'_, ()>) {
+        self.resident.refresh(lsm);
         let sizes = (lsm.disk_space(), lsm.l0_run_count(), lsm.current_version().l0().size());
         let mut state = self.state();
         (state.disk_bytes, state.level0_runs, state.level0_bytes) = sizes;
@@ -121,6 +126,7 @@ impl DiskTree {
             if lsm.rotate_memtable().is_none() {
                 return Ok(());
             }
+            self.resident.add_memtable(lsm.active_memtable());
         }
         let result = lsm.flush(&flush_lock, NO_HISTORY).and_then(|_| sync_blob_names(lsm));
         if let Err(error) = &result {
@@ -151,10 +157,16 @@ impl KeyValueTree for DiskTree {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, RecordsError> {
+        debug_assert!(!crate::engine::is_current(), "disk read on an engine thread");
         self.lsm.get().map_or(Ok(None), |lsm| Ok(lsm.get(key, SeqNo::MAX)?))
     }
 
+    fn probe(&self, key: &[u8]) -> Probe<Slice> {
+        self.resident.probe(key)
+    }
+
     fn range(&self, range: Range<Vec<u8>>) -> Items {
+        debug_assert!(!crate::engine::is_current(), "disk read on an engine thread");
         let Some(lsm) = self.lsm.get() else { return Box::new(std::iter::empty()) };
         // Without the lock, a newer batch could be flushed before the iterator pins its files, and
         // discard values that the iterator must see.
@@ -168,7 +180,9 @@ impl KeyValueTree for DiskTree {
         let writer = self.writer.lock().expect("no holder panics");
         let lsm = self.lsm.get().map_or_else(|| self.create(), Ok)?;
         let seqno = self.next_seqno.fetch_add(1, Ordering::AcqRel);
+        let memtable = self.resident.active();
         for (key, value) in batch.changes {
+            memtable.add_key(&key);
             match value {
                 Some(value) => lsm.insert(key, value, seqno),
                 None => lsm.remove(key, seqno),

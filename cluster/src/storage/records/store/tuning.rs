@@ -4,9 +4,6 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy};
 use lsm_tree::{Config, KvSeparationOptions};
 
-/// The block cache of a node. It is small because the page cache serves most reads.
-pub(super) const CACHE_BYTES: u64 = 16 << 20;
-
 /// Files that a node keeps open for reads.
 pub(super) const OPEN_FILES: usize = 200;
 
@@ -38,11 +35,18 @@ pub(in crate::storage::records) struct Tuning {
     pub(in crate::storage::records) table_bytes: u64,
     /// Less garbage than this in a tree is not worth a full compaction.
     pub(in crate::storage::records) garbage_bytes_min: u64,
+    /// The block cache of the node. The default is small because the page cache serves most reads.
+    pub(in crate::storage::records) cache_bytes: u64,
 }
 
 impl Default for Tuning {
     fn default() -> Self {
-        Self { memtable_bytes: 8 << 20, table_bytes: 4 << 20, garbage_bytes_min: 8 << 20 }
+        Self {
+            memtable_bytes: 8 << 20,
+            table_bytes: 4 << 20,
+            garbage_bytes_min: 8 << 20,
+            cache_bytes: 16 << 20,
+        }
     }
 }
 
@@ -62,9 +66,9 @@ pub(super) fn configure(config: Config) -> Config {
         .separation_threshold(BLOB_BYTES_MIN)
         .staleness_threshold(BLOB_GARBAGE_MAX)
         .age_cutoff(1.0);
-    // Most claims look up an absent key. With every filter in memory, 99% of those probes read
+    // Most claims look up an absent key. With every filter in memory, 99.8% of those probes read
     // nothing; the rest load one index partition rather than a table's whole index.
-    let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
+    let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(14.0));
     config
         .with_kv_separation(Some(blobs))
         .filter_policy(FilterPolicy::all(filter))

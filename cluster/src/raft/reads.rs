@@ -1,0 +1,123 @@
+//! Reads of a replica's applied records. Disk reads run on the blocking pool.
+
+use protocol::decide::{RecordStatus, standing};
+use protocol::{Record, RecordName, ShardPosition, Timestamp};
+use tokio::sync::Semaphore;
+
+use super::record_store::{self, ApplyError};
+use super::{IndeterminateRecord, RecordLookup, Replica, Stopped};
+use crate::storage::records::{Probe, ShardRecords};
+use crate::task;
+
+/// Bounds the threads, files and memory that the replays of a process use for disk reads.
+static DISK_READS: Semaphore = Semaphore::const_new(32);
+
+impl Replica {
+    /// Reads a record without waiting for Raft. It is at least as recent as an earlier
+    /// [`Replica::basis`].
+    ///
+    /// # Errors
+    /// When the record store cannot be read.
+    pub(crate) async fn peek(&self, name: &RecordName) -> Result<Option<Record>, Stopped> {
+        if let Probe::Known(stored) = self.records.probe(name.as_bytes()) {
+            return self.checked(record_store::decode(stored.as_deref()));
+        }
+        let permit = DISK_READS.acquire().await.map_err(|_| Stopped)?;
+        let (records, name) = (self.records.clone(), name.clone());
+        let read = task::blocking(move || {
+            // The read outlives a cancelled caller.
+            let _permit = permit;
+            record_store::read(&records, &name)
+        });
+        self.checked(read.await.map_err(|_| Stopped)?)
+    }
+
+    /// Like [`Replica::peek`], but reads the disk on the calling thread.
+    pub(crate) fn peek_blocking(&self, name: &RecordName) -> Result<Option<Record>, Stopped> {
+        self.checked(record_store::read(&self.records, name))
+    }
+
+    /// The record of `name` after every entry applied here so far.
+    ///
+    /// # Errors
+    /// When Raft has stopped or the record store cannot be read.
+    pub(crate) async fn find(&self, name: RecordName) -> Result<RecordLookup, Stopped> {
+        self.between_entries(move |records, basis| {
+            Ok(RecordLookup { record: record_store::read(records, &name)?, basis })
+        })
+        .await
+    }
+
+    /// The status at `at` of each record in `names`, from the applied state.
+    ///
+    /// # Errors
+    /// When Raft has stopped or the record store cannot be read.
+    pub(crate) async fn standings(
+        &self,
+        at: Timestamp,
+        names: Vec<RecordName>,
+    ) -> Result<Vec<RecordStatus>, Stopped> {
+        self.between_entries(move |records, basis| {
+            // One record at a time, because each may hold a large response.
+            let status = |name| {
+                Ok(standing(at.max(basis.time), record_store::read(records, name)?.as_ref()))
+            };
+            names.iter().map(status).collect()
+        })
+        .await
+    }
+
+    /// The names of up to `limit` records that are due at or before `until_ms`.
+    pub(crate) async fn due(
+        &self,
+        until_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<RecordName>, Stopped> {
+        let records = self.records.clone();
+        let due = task::blocking(move || Ok(records.due(until_ms, limit)?));
+        let due = self.checked(due.await.map_err(|_| Stopped)?)?;
+        Ok(due.into_iter().map(|(_, name)| RecordName::from_bytes(name)).collect())
+    }
+
+    /// Up to `limit` indeterminate records after `after`, oldest first.
+    ///
+    /// # Errors
+    /// When Raft has stopped or the record store cannot be read.
+    pub(crate) async fn unsettled(
+        &self,
+        after: Option<(Timestamp, RecordName)>,
+        limit: usize,
+    ) -> Result<Vec<IndeterminateRecord>, Stopped> {
+        self.between_entries(move |records, _| {
+            let after = after.as_ref().map(|(since, name)| (since.as_millis(), name.as_bytes()));
+            let mut found = Vec::new();
+            for (_, name) in records.unsettled(after, limit)? {
+                let name = RecordName::from_bytes(name);
+                let record = record_store::read(records, &name)?;
+                found.extend(record.and_then(|record| IndeterminateRecord::new(name, record)));
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Runs `read` while this shard applies nothing, so the records match the position.
+    async fn between_entries<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&ShardRecords, ShardPosition) -> Result<T, ApplyError> + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let records = self.records.clone();
+        let result = self.raft.with_state_machine(move |machine| {
+            let basis = machine.basis();
+            Box::pin(task::blocking(move || read(&records, basis)))
+        });
+        self.checked(result.await.map_err(|_| Stopped)?.map_err(|_| Stopped)?)
+    }
+
+    fn checked<T>(&self, result: Result<T, ApplyError>) -> Result<T, Stopped> {
+        result.map_err(|error| {
+            tracing::error!(shard = self.shard.0, %error, "records cannot be read");
+            Stopped
+        })
+    }
+}

@@ -1,0 +1,43 @@
+//! Lookups that use only memory.
+
+use super::*;
+
+#[test]
+fn only_records_in_tables_need_the_disk() {
+    let fixture = Fixture::new();
+    let (shard, known) = (fixture.shard(), Probe::Known(Some(Bytes::from("record"))));
+    commit(&shard, |batch| batch.put(b"a", b"record".to_vec()));
+    assert_eq!(shard.probe(b"a"), known, "in the write buffer");
+    shard.flush().unwrap();
+    assert_eq!(shard.probe(b"a"), known, "in the memtable");
+    shard.sync().unwrap();
+    assert_eq!(shard.probe(b"a"), Probe::NeedsDisk);
+    commit(&shard, |batch| batch.remove(b"a"));
+    shard.flush().unwrap();
+    assert_eq!(shard.probe(b"a"), Probe::Known(None), "a deletion hides the table's record");
+}
+
+#[test]
+fn flushes_compactions_and_restarts_never_hide_a_record() {
+    let folder = TempDir::new().unwrap();
+    let records = Records::open_with(&folder.path().join("records"), SMALL).unwrap();
+    let fixture = Fixture { folder, records };
+    let name = |number: u32| crc32fast::hash(&number.to_le_bytes()).to_be_bytes();
+    let is_absent = |shard: &ShardRecords, number| shard.probe(&name(number)) == Probe::Known(None);
+    let shard = fixture.shard();
+    for end in (200..=4000).step_by(200) {
+        commit(&shard, |batch| (end - 200..end).for_each(|it| batch.put(&name(it), vec![0; 100])));
+        std::thread::scope(|scope| {
+            let sync = scope.spawn(|| shard.sync().unwrap());
+            while !sync.is_finished() {
+                assert!(!(0..end).any(|number| is_absent(&shard, number)));
+            }
+        });
+    }
+    drop(shard);
+    let fixture = fixture.reopened();
+    let shard = fixture.shard();
+    assert!(!(0..4000).any(|number| is_absent(&shard, number)));
+    let absent = (4000..8000).filter(|number| is_absent(&shard, *number)).count();
+    assert!(absent > 3600, "only {absent} of 4,000 new keys avoid the disk");
+}
