@@ -189,23 +189,22 @@ impl<B: ClaimStore> Driver<B> {
         let claims = matches!(command, Command::Claim(_));
         // Other replay modes need the latest revision, which a lagging replica may lack.
         let may_repeat = self.job.terms.replay == ReplayMode::Snapshot;
-        if let Command::Claim(claim) = &command
-            && may_repeat
-            && let Some(decided) = backend.answer_applied(claim)
-        {
-            super::metrics::answered_here();
-            let reply = (Event::Reply { number, reply: Ok(decided) }, None);
-            return self.replies.push(Box::pin(std::future::ready(reply)));
-        }
         let wait = if claims { self.claim_wait() } else { SUBMIT_WAIT };
         let span = trace::command(&command);
         let submission = async move {
+            if let Command::Claim(claim) = &command
+                && may_repeat
+                && let Some(decided) = backend.replay_local(claim).await
+            {
+                super::metrics::answered_here();
+                return (Event::Reply { number, reply: Ok(decided) }, None);
+            }
             let until = started + wait;
             let reply = match command {
                 Command::Claim(claim) if may_repeat => {
-                    in_time(backend.submit_or_repeat(claim, until)).await
+                    in_time(Box::pin(backend.submit_or_repeat(claim, until))).await
                 }
-                command => in_time(backend.submit(command, until)).await,
+                command => in_time(Box::pin(backend.submit(command, until))).await,
             };
             if claims {
                 super::metrics::claimed(started.elapsed(), reply.is_ok());

@@ -21,7 +21,7 @@ const TRIES_MAX: usize = 64;
 /// The delay after a lost response, to avoid spinning on a failing connection.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Submits a claim until it is decided. A lost or superseded claim is resubmitted with the same
+/// Submits a new claim until it is decided. A lost or superseded claim is resubmitted with the same
 /// holder, which recovers any earlier grant. A claim rejected as key reuse is resubmitted if
 /// `input` matches under the record's own fingerprint rules.
 ///
@@ -38,15 +38,18 @@ pub(crate) async fn claim<B: ClaimStore>(
 ) -> Result<CommandOutput, Problem> {
     request_log::note_record(backend, &claim.name);
     let mut reported: Option<ShardPosition> = None;
-    for _ in 0..TRIES_MAX {
-        claim.seen = freshest(backend.seen(&claim.name)?, reported);
-        // A replica may miss a revision that the log has.
+    for attempt in 0..TRIES_MAX {
+        if attempt > 0 {
+            claim.seen = freshest(backend.seen(&claim.name)?, reported);
+        }
+        // A replica may miss a revision that the log has. Submissions are boxed, because each
+        // enclosing future would otherwise copy their kilobytes of state.
         let decided = match replay {
-            ReplayMode::Snapshot => match backend.answer_applied(claim) {
+            ReplayMode::Snapshot => match backend.replay_local(claim).await {
                 Some(decided) => Ok(decided),
-                None => backend.submit_or_repeat(claim.clone(), deadline).await,
+                None => Box::pin(backend.submit_or_repeat(claim.clone(), deadline)).await,
             },
-            _ => backend.submit(Command::Claim(claim.clone()), deadline).await,
+            _ => Box::pin(backend.submit(Command::Claim(claim.clone()), deadline)).await,
         };
         match decided {
             Ok(CommandOutput { outcome: Outcome::Superseded, basis }) => reported = Some(basis),
@@ -76,7 +79,7 @@ pub(crate) async fn command<B: ClaimStore>(
 ) -> Result<CommandOutput, Problem> {
     request_log::note_record(backend, command.name());
     for _ in 0..TRIES_MAX {
-        match backend.submit(command.clone(), deadline).await {
+        match Box::pin(backend.submit(command.clone(), deadline)).await {
             Ok(decided) => return Ok(decided),
             Err(error) => wait_or_give_up(error, deadline)
                 .await

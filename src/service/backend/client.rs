@@ -81,6 +81,10 @@ impl ClaimStore for ClusterBackend {
         self.encryption.answer_applied(&self.client, claim)
     }
 
+    fn replay_local(&self, claim: &Claim) -> impl Future<Output = Option<CommandOutput>> + Send {
+        self.encryption.replay_local(&self.client, claim)
+    }
+
     fn read(
         &self,
         name: &RecordName,

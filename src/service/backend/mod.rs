@@ -62,6 +62,11 @@ pub trait ClaimStore: Clock {
     /// Decides a claim from the local replica, or returns `None` if it must be submitted.
     fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput>;
 
+    /// Like [`Self::answer_applied`], without blocking the calling thread on the disk.
+    fn replay_local(&self, claim: &Claim) -> impl Future<Output = Option<CommandOutput>> + Send {
+        std::future::ready(self.answer_applied(claim))
+    }
+
     /// Reads a record through the log.
     fn read(
         &self,

@@ -49,11 +49,25 @@ impl Encryption {
         client: &Client,
         claim: &Claim,
     ) -> Option<CommandOutput> {
+        let claim = self.with_stored_name(claim)?;
+        self.decrypt(&claim.name, client.answer_applied(&claim)?).ok()
+    }
+
+    pub(in crate::service) async fn replay_local(
+        &self,
+        client: &Client,
+        claim: &Claim,
+    ) -> Option<CommandOutput> {
+        let claim = self.with_stored_name(claim)?;
+        self.decrypt(&claim.name, client.replay_local(&claim).await?).ok()
+    }
+
+    fn with_stored_name<'a>(&self, claim: &'a Claim) -> Option<Cow<'a, Claim>> {
         let mut claim = Cow::Borrowed(claim);
         if self.hides_keys() {
             claim.to_mut().name = self.stored_name(&claim.name).ok()?;
         }
-        self.decrypt(&claim.name, client.answer_applied(&claim)?).ok()
+        Some(claim)
     }
 
     pub(in crate::service) async fn read(
