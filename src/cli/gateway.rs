@@ -16,9 +16,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
-use crate::server::runtime::{
-    BoundPort, HostedGateway, ProcessContext, gateway_runtime, serve_api,
-};
+use crate::server::runtime::{BoundPort, HostedGateway, ProcessContext, http_runtime, serve_api};
 use crate::service::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
 
@@ -58,7 +56,7 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     };
     let memory = BodyMemory::new(process.body_memory);
     let folder = folder(&args.config);
-    gateway_runtime()?.block_on(serve(
+    http_runtime(options.resources.http_threads(0))?.block_on(serve(
         config,
         api,
         (gateway, settings),

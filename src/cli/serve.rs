@@ -21,7 +21,7 @@ use crate::net::shutdown;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
-    BoundPort, HostedGateway, NodePlan, ProcessContext, gateway_runtime, start_nodes,
+    BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes,
 };
 use crate::service::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
@@ -75,7 +75,12 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         first_policy,
         homes: homes.unwrap_or_default(),
     };
-    gateway_runtime()?.block_on(serve(
+    // Unprotected gateway traffic leaves the engines idle, so it may use their cores too.
+    let reserved = match gateway {
+        Some(_) => 0,
+        None => options.resources.engine_threads(config.shards).get(),
+    };
+    http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
         NodePlan { config, peers, api },
         gateway,
         folder(&args.files.config),
@@ -97,7 +102,11 @@ async fn serve(
     let region = gateway.as_ref().map(|(_, settings)| settings.region.clone());
     let finish_within = gateway.as_ref().map(|(_, settings)| settings.finish_within);
     let metrics = telemetry::metrics()?;
-    let limits = ConnectionLimits::for_process(Workload::Node { gateway: gateway.is_some() })?;
+    let engine_threads = options.resources.engine_threads(plan.config.shards).get();
+    let limits = ConnectionLimits::for_process(Workload::Node {
+        gateway: gateway.is_some(),
+        engine_threads,
+    })?;
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let shared =

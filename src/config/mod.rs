@@ -81,6 +81,7 @@ mod profile;
 pub(crate) mod reconcile;
 pub(crate) mod references;
 pub(crate) mod reserved;
+mod resources;
 mod rest_routes;
 mod route;
 mod route_match;

@@ -12,6 +12,7 @@ use super::network::NetworkOptions;
 use super::profile::WEBHOOK;
 use super::reconcile::{self, Reconcile, ReconcilerSettings};
 use super::references::{self, Reference};
+use super::resources::ResourceSettings;
 use super::section::Section;
 use super::upstream::GatewayOptions;
 use super::webhook::{self, WebhookSettings};
@@ -69,6 +70,8 @@ pub(crate) struct ProcessOptions {
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
     pub(crate) gateway: GatewayOptions,
+    /// Read together with `[node]`.
+    pub(crate) resources: ResourceSettings,
     pub(crate) reconciler: ReconcilerSettings,
     pub(crate) webhook: Option<WebhookSettings>,
 }
@@ -82,6 +85,7 @@ impl ProcessOptions {
             encryption,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
+            resources: ResourceSettings::default(),
             reconciler: ReconcilerSettings::read(root)?,
             webhook: webhook?,
         })

@@ -17,6 +17,7 @@ use super::address::{distinct, host_and_port, listen_addr, unreachable_address};
 use super::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use super::file::document;
 use super::limits::{NODE_IDS, invalid_region, read_file};
+use super::resources::ResourceSettings;
 use super::section::{Located, Section};
 use super::upstream::GatewayOptions;
 use super::{
@@ -89,15 +90,23 @@ impl Process {
             let section = Section::new(&diagnostics, "the file", at, &table, None);
             audit(&section);
             let options = ProcessOptions::read(&section);
-            let mut gateway = GatewayOptions::default();
-            read(&section, &mut gateway).zip(options.map(|it| ProcessOptions { gateway, ..it }))
+            let (mut gateway, mut resources) = Default::default();
+            read(&section, &mut gateway, &mut resources).zip(options.map(|it| ProcessOptions {
+                gateway,
+                resources,
+                ..it
+            }))
         });
         let ((process, options), warnings) = diagnostics.conclude(process)?;
         Ok((process, options, warnings))
     }
 }
 
-fn read(section: &Section<'_>, options: &mut GatewayOptions) -> Option<Process> {
+fn read(
+    section: &Section<'_>,
+    options: &mut GatewayOptions,
+    resources: &mut ResourceSettings,
+) -> Option<Process> {
     let cluster = section.require("cluster", section.table("cluster"));
     let cluster = cluster.and_then(|table| cluster_settings(&table));
     if !section.has("node") && !section.has("gateway") {
@@ -105,7 +114,9 @@ fn read(section: &Section<'_>, options: &mut GatewayOptions) -> Option<Process> 
         section.findings.error_of_file("nothing-to-run", message);
     }
     let peer_tls = tls::of_peers(section);
-    let node = section.table("node").map(|table| node_settings(&table, cluster.as_ref()));
+    resources.read_http(section);
+    let node = section.table("node").inspect(|table| resources.read_node(table));
+    let node = node.map(|table| node_settings(&table, cluster.as_ref()));
     let api = match section.table("api") {
         Some(table) => api_settings(&table),
         None => (!section.has("api")).then(|| default_api(section)),

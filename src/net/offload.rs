@@ -1,6 +1,6 @@
 //! Moves CPU-intensive body processing to blocking threads.
 //!
-//! Processing a large body inline would stall every shard that shares the thread. Small bodies stay
+//! Processing a large body inline would stall the other requests on that thread. Small bodies stay
 //! inline, because switching threads costs more than the work.
 
 use std::panic::resume_unwind;

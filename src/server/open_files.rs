@@ -11,8 +11,11 @@ use crate::net::listener::CONNECTIONS_MAX;
 /// Standard streams, runtimes, listeners, and certificate and key files while they are reloaded.
 const PROCESS_FILES: usize = 32;
 
-/// Per node: 200 cached record files, 64 for compaction, and 16 for the log and the node's runtime.
+/// Per node: 200 cached record files, 64 for compaction, and 16 for the log and two runtimes.
 const NODE_FILES: usize = 200 + 64 + 16;
+
+/// Per engine thread after the first.
+const RUNTIME_FILES: usize = 4;
 
 /// A node keeps a quarter of its limit above this for full compactions, which open every partly
 /// expired blob file of a shard.
@@ -34,7 +37,7 @@ const SOFT_LIMITS: [u64; 2] = [1 << 20, 10_240];
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Workload {
     /// One node, with or without a gateway.
-    Node { gateway: bool },
+    Node { gateway: bool, engine_threads: usize },
     /// A gateway without a node.
     Gateway,
     /// A whole cluster, a gateway and the sample API.
@@ -88,16 +91,18 @@ impl ConnectionLimits {
                  the hard limit to 65536 (`ulimit -n`, or LimitNOFILE in a systemd unit)"
             )));
         }
-        let compaction = match workload {
-            Workload::Node { .. } => limit.saturating_sub(SMALL_LIMIT) / 4,
+        let further = match workload {
+            Workload::Node { engine_threads, .. } => {
+                limit.saturating_sub(SMALL_LIMIT) / 4 + RUNTIME_FILES * (engine_threads - 1)
+            }
             Workload::Gateway | Workload::Dev { .. } => 0,
         };
-        let free = limit - reserve - compaction;
+        let free = (limit - reserve).saturating_sub(further).max(CONNECTIONS_MIN);
         let (api_listeners, files_per_upstream) = match workload {
-            Workload::Node { gateway: false } => {
+            Workload::Node { gateway: false, .. } => {
                 return Ok(Self { api: free.min(CONNECTIONS_MAX), clients: 0, upstream: 0 });
             }
-            Workload::Node { gateway: true } | Workload::Gateway => (1, 1),
+            Workload::Node { gateway: true, .. } | Workload::Gateway => (1, 1),
             // The sample API holds the other end of each upstream connection.
             Workload::Dev { nodes } => (nodes, 2),
         };
@@ -115,12 +120,13 @@ mod tests {
 
     #[test]
     fn the_limit_is_divided_as_documented() {
-        let node = Workload::Node { gateway: true };
+        let node = Workload::Node { gateway: true, engine_threads: 1 };
         for (limit, workload, [api, clients, upstream]) in [
             (536, node, [16, 24, 24]),
             (1024, node, [138, 207, 207]),
             (65_536, node, [8192, 8192, 32_552]),
-            (1024, Workload::Node { gateway: false }, [552, 0, 0]),
+            (1024, Workload::Node { gateway: false, engine_threads: 1 }, [552, 0, 0]),
+            (1024, Workload::Node { gateway: false, engine_threads: 9 }, [520, 0, 0]),
             (1024, Workload::Gateway, [240, 360, 360]),
             (1024, Workload::Dev { nodes: 3 }, [11, 33, 34]),
         ] {

@@ -9,10 +9,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use cluster::{Client, Node, NodeConfig, StartError, SystemClock};
+use cluster::{Client, Node, NodeConfig, NodeOptions, StartError, SystemClock};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpSocket;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use super::ServerError;
@@ -35,14 +35,10 @@ use crate::{api, telemetry};
 /// The API's drain timeout. With leadership transfer, shutdown normally takes under ten seconds.
 pub(super) const DRAIN: Duration = Duration::from_secs(6);
 
-/// The maximum thread count of the gateway runtime, which is mostly I/O-bound.
-const GATEWAY_THREADS_MAX: usize = 8;
-
 /// The length of a listener's accept queue, where clients wait while it is at its connection limit.
 const ACCEPT_QUEUE: u32 = 4096;
 
-/// A node and its API. They share one thread, because cross-thread handoffs cost more than they
-/// gain on few cores.
+/// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
     client: Client,
     stopper: Stopper,
@@ -105,7 +101,8 @@ struct StartingNode {
     ended: oneshot::Receiver<NodeExit>,
 }
 
-/// Starts nodes concurrently, and stops them all if one fails. Each serves its API after recovery.
+/// Starts nodes concurrently, and stops them all if one fails. After recovery, each serves its API
+/// on the current runtime.
 pub(crate) fn start_nodes(
     plans: Vec<NodePlan>,
     shared: &ProcessContext,
@@ -138,9 +135,12 @@ impl StartingNode {
         let (ended_sender, ended) = oneshot::channel();
         let name = format!("node-{}", plan.config.id);
         let cluster = plan.config.cluster.clone();
+        let api = (port(plan.api, shared.limits.api)?, Handle::current());
+        let options = node_options(&shared.options, plan.config.shards);
         let life = async move {
-            match start(plan, &shared).await {
-                Ok((node, api)) => {
+            let clock = Arc::new(SystemClock);
+            match Node::start_with_options(plan.config, options, plan.peers, clock).await {
+                Ok(node) => {
                     // `StartingNode::wait` receives this.
                     let _ = started_sender.send(Ok(node.client().clone()));
                     if let Some(settings) = shared.options.webhook.clone() {
@@ -149,7 +149,7 @@ impl StartingNode {
                     run_node(node, api, shared, stop, ended_sender).await;
                 }
                 Err(failure) => {
-                    let _ = started_sender.send(Err(failure));
+                    let _ = started_sender.send(Err(failure.into()));
                 }
             }
         };
@@ -169,12 +169,12 @@ impl StartingNode {
     }
 }
 
-/// Starts a node on the current runtime and returns it with its API listener.
-async fn start(plan: NodePlan, context: &ProcessContext) -> Result<(Node, Port), ServerError> {
-    let api = port(plan.api, context.limits.api)?;
-    let (addresses, clock) = (context.options.network.peers.clone(), Arc::new(SystemClock));
-    let node = Node::start_with_addresses(plan.config, addresses, plan.peers, clock).await?;
-    Ok((node, api))
+fn node_options(process: &ProcessOptions, shards: u16) -> NodeOptions {
+    let mut options = NodeOptions::default();
+    options.addresses = process.network.peers.clone();
+    options.engine_threads = Some(process.resources.engine_threads(shards));
+    options.block_cache_bytes = process.resources.block_cache.map(|size| size.as_u64());
+    options
 }
 
 impl HostedNode {
@@ -229,7 +229,7 @@ impl HostedGateway {
         let served = listener::serve(listener, router, edge, finish_within);
         let served = tokio::spawn(served);
         let (sender, gateway) = watch::channel(None);
-        tokio::spawn(watch_policy(backend.clone(), folder, move |policy| {
+        tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
             let tenants = Tenants::new(&policy);
             let next = match &*sender.borrow() {
                 Some(present) => Gateway::under(present, policy, tenants),
@@ -239,7 +239,7 @@ impl HostedGateway {
                     Gateway::with_upstreams(backend, policy, tenants, settings, memory, upstreams)
                 }
             };
-            reloadable.put(next.router());
+            reloadable.put(next.router(), version);
             sender.send_replace(Some(next));
         }));
         Ok(Self { gateway, served, finish_within })
@@ -289,9 +289,10 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Router {
     let router = request_log::wrap(reloadable.router(), Listener::Api, backend.clone());
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
-    tokio::spawn(watch_policy(backend.clone(), folder, move |policy| {
+    tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);
-        reloadable.put(api::router(backend.clone(), policy, metrics.clone(), memory.clone()));
+        reloadable
+            .put(api::router(backend.clone(), policy, metrics.clone(), memory.clone()), version);
     }));
     router
 }
@@ -311,7 +312,7 @@ pub(crate) fn stop_nodes(nodes: Vec<HostedNode>) {
 /// Serves a node's API until the node stops or fails.
 async fn run_node(
     node: Node,
-    api: Port,
+    (api, http): (Port, Handle),
     shared: ProcessContext,
     mut stop: Stop,
     ended: oneshot::Sender<NodeExit>,
@@ -319,7 +320,7 @@ async fn run_node(
     let router = reloading_api(node.client().clone(), &shared);
     let ProcessContext { metrics, edge, .. } = shared;
     let upkeep = tokio::spawn(telemetry::upkeep(metrics));
-    let serve = tokio::spawn(listener::serve(api, router, edge.clone(), DRAIN));
+    let mut serve = http.spawn(listener::serve(api, router, edge.clone(), DRAIN));
     let (draining, mut drain) = (node.clone(), edge.clone());
     tokio::spawn(async move {
         drain.requested().await;
@@ -328,7 +329,7 @@ async fn run_node(
     tokio::select! {
         () = stop.requested() => {
             // The API is not draining if the stop is due to another node that failed to start.
-            if edge.is_requested() && serve.await.is_ok_and(|finished| !finished) {
+            if edge.is_requested() && (&mut serve).await.is_ok_and(|finished| !finished) {
                 tracing::warn!("shutdown aborted some API requests");
             }
             node.stop().await;
@@ -341,20 +342,17 @@ async fn run_node(
                 stop.requested().await;
                 node.stop().await;
             }
-            serve.abort();
         }
     }
+    serve.abort();
     upkeep.abort();
 }
 
-/// Builds the runtime for the gateway and everything else outside the nodes.
-pub(crate) fn gateway_runtime() -> Result<Runtime, ServerError> {
-    // Leave one core for the node.
-    let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-    let threads = cores.saturating_sub(1).clamp(1, GATEWAY_THREADS_MAX);
+/// Builds the runtime for the API, the gateway and everything else outside the nodes.
+pub(crate) fn http_runtime(threads: usize) -> Result<Runtime, ServerError> {
     Builder::new_multi_thread()
         .worker_threads(threads)
-        .thread_name("gateway")
+        .thread_name("http")
         .enable_all()
         .build()
         .map_err(runtime_failed)

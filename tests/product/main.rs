@@ -65,6 +65,7 @@ mod storage_logs;
 mod streams;
 mod support;
 mod terminal;
+mod threads;
 mod tls;
 mod transparency;
 mod unreadable_policy;

@@ -20,6 +20,10 @@ peers = [{ id = 1, addr = "${PEER:-localhost}:7101" }]
 id_from_ordinal = "${POD:-oncegate-0}"
 data_dir = "${D}"
 peer_listen = "${LISTEN:-localhost}:7101"
+engine_threads = "${ENGINES:-2}"
+block_cache = "${CACHE:-1GiB}"
+[http]
+threads = "${HTTP:-2}"
 [api]
 listen = "${LISTEN:-[::1]}:7201"
 [gateway]
@@ -45,6 +49,9 @@ fn config_check_validates_expanded_values() {
         ("D", "", false, "node.toml:8:12: error[environment]: environment variable D is not set"),
         ("SHARDS", "many", false, "must be a whole number, not \"many\""),
         ("SHARDS", "0", false, "must be 1 to 4096"),
+        ("ENGINES", "0", false, "\"engine_threads\" must be 1 to 256"),
+        ("HTTP", "257", false, "\"threads\" must be 1 to 256"),
+        ("CACHE", "64", false, "\"block_cache\" must be a size with a unit"),
         ("POD", "oncegate", false, "must end in an ordinal"),
         ("POD", "pay-2-node-11.nodes.svc", true, "node 12 is not listed"),
         ("GATEWAY", "localhost:7101", false, "localhost:7101 is already used"),

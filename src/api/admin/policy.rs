@@ -155,13 +155,17 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
     });
     let applied = applied.await.map_err(|_| Problem::new(Code::Internal, "internal error"))?;
     let applied = applied.map_err(apply_problem)?;
-    Ok(rendered(&ApplyPolicyResponse {
+    let mut response = rendered(&ApplyPolicyResponse {
         version: applied.version,
         applied: !body.check,
         renames: applied.renames,
         difference: applied.difference,
         warnings: applied.warnings,
-    }))
+    });
+    if !body.check {
+        response.extensions_mut().insert(policy::PolicyApplied(applied.version));
+    }
+    Ok(response)
 }
 
 fn apply_problem(error: ApplyError) -> Problem {

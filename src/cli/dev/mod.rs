@@ -5,6 +5,7 @@ pub(crate) mod sample_api;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::num::NonZeroUsize;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -22,14 +23,14 @@ use self::sample_api::SampleApi;
 use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
 use super::{CliError, InitialPolicy, LogArgs, bind, folder, hex, read_policy};
-use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, parse_upstream};
+use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, ProcessOptions, parse_upstream};
 use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
 use crate::net::tls::ClientTls;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
-    HostedGateway, HostedNode, NodePlan, ProcessContext, gateway_runtime, start_nodes, stop_nodes,
+    HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
 use crate::service::backend::ClusterBackend;
 use crate::service::policy::{self, ApplyError, PolicyUpdate};
@@ -107,7 +108,15 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     let first = InitialPolicy::of(&policy, text);
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
-    gateway_runtime()?.block_on(serve(args, first, ports))
+    http_runtime(options().resources.http_threads(ports.nodes.len()))?
+        .block_on(serve(args, first, ports))
+}
+
+/// The nodes share one machine, so each gets a single engine thread.
+fn options() -> ProcessOptions {
+    let mut options = ProcessOptions::default();
+    options.resources.engine_threads = Some(NonZeroUsize::MIN);
+    options
 }
 
 async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), CliError> {
@@ -126,7 +135,7 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
         edge: stop.clone(),
         memory,
         limits,
-        options: Default::default(),
+        options: options().into(),
         encryption: Default::default(),
     };
     let nodes = start_nodes(plans, &shared)?;

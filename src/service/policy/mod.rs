@@ -13,4 +13,4 @@ mod tests;
 pub(crate) use apply::{ApplyError, PolicyUpdate, apply};
 use document::read;
 pub(crate) use document::{document, place, refuse_empty};
-pub(crate) use reload::{ReloadableRouter, watch_policy};
+pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};

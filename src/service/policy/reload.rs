@@ -1,12 +1,15 @@
 //! Reloads the active policy without dropping requests.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
 use cluster::meta::PolicyDocument;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::document::pin_meaning;
 use super::{place, read};
@@ -16,12 +19,15 @@ use crate::service::backend::ClusterAdmin;
 use crate::service::policy::retry;
 use crate::telemetry::metrics::process::{POLICY_DEGRADED, POLICY_VERSION};
 
-/// Calls `take` with the active policy and with each later one, until the backend stops. Paths in a
-/// policy are relative to `folder`.
+/// How long the response to a policy change waits for this listener to load the policy.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Calls `take` with the active policy and its version, and with each later one, until the backend
+/// stops. Paths in a policy are relative to `folder`.
 pub(crate) async fn watch_policy<B: ClusterAdmin>(
     backend: B,
     folder: PathBuf,
-    mut take: impl FnMut(Arc<Policy>) + Send + 'static,
+    mut take: impl FnMut(Arc<Policy>, u64) + Send + 'static,
 ) {
     let mut updates = backend.meta();
     let mut loaded = None;
@@ -34,7 +40,7 @@ pub(crate) async fn watch_policy<B: ClusterAdmin>(
             let bytes = metadata.policy.as_ref().map_or(0, |policy| policy.text.len());
             take = offload::run_unqueued(bytes, move || {
                 if let Some(document) = &metadata.policy {
-                    take(Arc::new(load(document, &folder)));
+                    take(Arc::new(load(document, &folder)), document.version);
                     metrics::gauge!(POLICY_VERSION).set(document.version as f64);
                     tracing::info!(version = document.version, "policy loaded");
                 }
@@ -79,23 +85,45 @@ fn load(document: &PolicyDocument, folder: &Path) -> Policy {
     }
 }
 
+/// A response extension that delays the response until this policy version serves the listener, so
+/// that the client's next request sees its own change.
+#[derive(Clone, Copy)]
+pub(crate) struct PolicyApplied(pub(crate) u64);
+
 /// A replaceable router. In-flight requests finish on the router they started with.
-pub(crate) struct ReloadableRouter(watch::Sender<Router>);
+pub(crate) struct ReloadableRouter {
+    router: watch::Sender<Router>,
+    version: watch::Sender<u64>,
+}
 
 impl ReloadableRouter {
     /// Sets the initial router.
     pub(crate) fn new(first: Router) -> Self {
-        Self(watch::Sender::new(first))
+        Self { router: watch::Sender::new(first), version: watch::Sender::new(0) }
     }
 
-    /// Replaces the router for subsequent requests.
-    pub(crate) fn put(&self, next: Router) {
-        drop(self.0.send_replace(next));
+    /// Serves subsequent requests with the router for policy `version`.
+    pub(crate) fn put(&self, next: Router, version: u64) {
+        drop(self.router.send_replace(next));
+        self.version.send_replace(version);
     }
 
     /// Returns a router that delegates each request to the current one.
     pub(crate) fn router(&self) -> Router {
-        let current = self.0.subscribe();
-        Router::new().fallback(move |request: Request| retry::serve(current.clone(), request))
+        let shared = Arc::new((self.router.subscribe(), self.version.subscribe()));
+        Router::new().fallback_service(tower::service_fn(move |request: Request| {
+            let shared = Arc::clone(&shared);
+            async move {
+                let (current, loaded) = &*shared;
+                let response = retry::serve(current.clone(), request).await;
+                let applied = response.extensions().get().copied();
+                if let Some(PolicyApplied(version)) = applied {
+                    let mut loaded = loaded.clone();
+                    // The change is committed even if this times out.
+                    let _ = timeout(LOAD_TIMEOUT, loaded.wait_for(|it| *it >= version)).await;
+                }
+                Ok::<_, Infallible>(response)
+            }
+        }))
     }
 }
