@@ -125,6 +125,8 @@ impl Common<'_> {
         } else {
             text +=
                 &format!("[node]\nid = {id}\ndata_dir = \"data/{id}\"\npeer_listen = \"{peer}\"\n");
+            // Several threads whatever the machine, so that every run can expose thread races.
+            text += "engine_threads = 3\n[http]\nthreads = 2\n";
         }
         text
     }
