@@ -5,7 +5,7 @@
 #   --keys N            keys that are kept at the same time           [1000000000]
 #   --rate N            protected requests a second, at the peak      [100000]
 #   --response BYTES    what of an answer is stored, on average       [500]
-#   --processors N      of a node; its shards use one at most         [1]
+#   --processors N      cores of a node                               [1]
 #   --disk GB           of a node, for its data_dir                   [1000]
 #   --spare SHARE       of processors and disks that stays free       [0.5]
 set -euo pipefail
@@ -26,21 +26,27 @@ done
 awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$processors" -v disk="$disk" -v spare="$spare" '
 function up(x) { return x == int(x) ? x : int(x) + 1 }
 function most(a, b) { return a > b ? a : b }
+# CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
+function claim(n) { return (n <= 5 ? 243 + (n - 3) * (409 - 243) / 2 : n <= 9 ? 409 + (n - 5) * (588 - 409) / 4 : 588) / 1e6 }
 BEGIN {
     replicas = 3
     record = 410       # bytes on disk for a key, without its response
-    command = 0.00033  # seconds of a processor for a claim or an outcome, on all three replicas together
+    request = 2.3      # the cost of a claim and its completion, in claims
     shard = 8000       # commands a second that one shard was seen to take
     merging = 2.4      # disk per byte of live data: garbage and the free-space reserve
     other = 1          # GB of a node for the Raft log
 
     commands = 2 * rate
     for_disk = up(replicas * keys * (record + response) * merging / 1e9 / ((disk - other) * (1 - spare)))
-    usable = processors < 1 ? processors : 1  # all shards of a node run on one thread
-    for_processors = up(commands * command / (usable * (1 - spare)))
+    engines = most(1, int(processors / 2))
+    usable = engines / 0.57 < processors ? engines / 0.57 : processors  # engine threads do 57% of the work
+    demand = rate * request / (usable * (1 - spare))
+    for_processors = 3
+    while (for_processors < 9 && for_processors < demand * claim(for_processors)) for_processors++
+    for_processors = most(for_processors, up(demand * claim(for_processors)))
     nodes = most(3, most(for_disk, for_processors))
     shards = 16
-    while (shards < 4 * nodes || shards < 2 * commands / shard) shards *= 2
+    while (shards < most(4, engines) * nodes || shards < 2 * commands / shard) shards *= 2
     printf "records on disk, all replicas   %.0f GB\n", replicas * keys * (record + response) / 1e9
     printf "nodes for their disks           %d\n", for_disk
     printf "nodes for their processors      %d\n", for_processors
@@ -48,5 +54,5 @@ BEGIN {
     printf "shards                          %d\n", shards
     printf "records of a shard              %.1f million\n", keys / shards / 1e6
     if (nodes > 100) print "this exceeds the limit of 100 nodes: split the load across clusters"
-    else if (nodes > 3) print "this assumes linear scaling from three nodes, which has not been measured"
+    else if (nodes > 9) print "this assumes the cost per claim of nine nodes; larger clusters have not been measured"
 }'
