@@ -142,7 +142,9 @@ async fn answered(order: &Order, gateway: SocketAddr) -> Answer {
 #[test]
 fn c08_one_key_many_times_in_one_batch_is_granted_once() {
     run(async {
-        let (cluster, upstream) = start().await;
+        // Default leases: on a busy machine, the burst outlasts a short one.
+        let upstream = Upstream::start().await;
+        let cluster = Setup::new(policy(&["a"], ""), upstream.address).start().await;
         let keys: Vec<_> = (0..5).map(|_| fresh_key()).collect();
         let mut posts = JoinSet::new();
         for index in 0..500 {
