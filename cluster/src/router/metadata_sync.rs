@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use super::Router;
 use super::timing::AGE_MAX;
 use crate::codec;
-use crate::features::FeatureStatus;
+use crate::features::{BASELINE, FeatureStatus};
 use crate::meta::chunks::{CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
 use crate::meta::{Meta, MetaState, Summary};
 use crate::rpc::Opcode;
@@ -51,17 +51,21 @@ impl Router {
     }
 
     /// Serves [`Opcode::GetMetadata`]. The response is empty if the caller is up to date.
+    /// Otherwise it includes the feature version, which a process needs before its first claim.
     pub(crate) fn serve_meta(&self, body: &[u8], reply: Reply) {
         let Ok(known) = codec::decode::<u64>(codec::META_KNOWN, body) else {
             return reply.refuse();
         };
-        let state = self.meta_state();
+        // Activation does not publish a new state, so the state's own feature version may be old.
+        let (state, feature_version) = (self.meta_state(), self.features.active());
         if state.version <= known {
             reply.send(Bytes::new());
-        } else if state.summary.is_plain() {
+        } else if feature_version == BASELINE && state.summary.is_plain() {
             reply.send(codec::encode(codec::META_SHOWN, &*state.meta).into());
         } else {
-            reply.send(codec::encode(codec::META_SUMMARY, &*state.summary).into());
+            let mut summary = Summary::clone(&state.summary);
+            summary.feature_version = feature_version;
+            reply.send(codec::encode(codec::META_SUMMARY, &summary).into());
         }
     }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster::features::SUPPORTED;
 use cluster::{
     NodeId, Peer, Readiness, Remote, RemoteConfig, Secret, ShardId, SubmitError, SystemClock,
 };
@@ -69,6 +70,23 @@ async fn a_gateway_without_a_node_gets_the_verdicts_that_nodes_get() {
     assert_eq!(one.client().unsettled(None, 10, Instant::now() + PATIENCE).await, Ok(vec![]));
     one.stop().await;
     other.stop().await;
+}
+
+/// Otherwise its first claims would lack the request details that the reconciler needs.
+#[tokio::test]
+async fn a_gateway_learns_the_feature_version_no_later_than_the_metadata() {
+    let cluster = Cluster::started(1, 1).await;
+    until("the version is active", || cluster.node(0).feature_version() == SUPPORTED).await;
+    let remote = Remote::start(config(&cluster), Arc::new(SystemClock));
+    let (client, key) = (remote.client(), name("key"));
+    let version_with_metadata = async {
+        drop(client.meta().wait_for(|meta| meta.version > 0).await.unwrap());
+        client.feature_version()
+    };
+    // A waiting request makes the gateway poll for leaders and metadata early.
+    let request = client.read(&key, Instant::now() + PATIENCE);
+    assert_eq!(tokio::join!(version_with_metadata, request).0, SUPPORTED);
+    remote.stop().await;
 }
 
 #[tokio::test]
