@@ -33,7 +33,7 @@ mod write_buffer;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,6 +75,9 @@ pub(crate) enum RecordsError {
     /// The storage engine failed.
     #[error(transparent)]
     Engine(#[from] lsm_tree::Error),
+    /// A stored tree cannot be opened.
+    #[error("{}: {source}", path.display())]
+    Open { path: PathBuf, source: Box<Self> },
     /// An earlier flush or compaction failed for this reason.
     #[error("{0}")]
     Failed(String),
@@ -206,8 +209,17 @@ impl Records {
 }
 
 fn start_error(dir: &Path, error: RecordsError) -> StartError {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
+
     match error {
-        RecordsError::Engine(lsm_tree::Error::Io(source)) => failed("open records", dir)(source),
+        RecordsError::Open { path, source } => start_error(&path, *source),
+        RecordsError::Engine(lsm_tree::Error::Io(source)) => match source.kind() {
+            // `InvalidInput` is a failed seek to the trailer of a file that is too short.
+            InvalidData | InvalidInput | NotFound | UnexpectedEof => {
+                damaged(dir, &format!("a file is missing, truncated or corrupt ({source})"))
+            }
+            _ => failed("open records", dir)(source),
+        },
         other => damaged(dir, &other),
     }
 }

@@ -70,7 +70,10 @@ impl DiskEngine {
     pub(super) fn recover(self: &Arc<Self>) -> Result<Vec<Tree>, RecordsError> {
         let open = |id| {
             let tree = self.new_tree(id);
-            tree.open()?;
+            tree.open().map_err(|error| RecordsError::Open {
+                path: self.directory.tree_path(id),
+                source: Box::new(error),
+            })?;
             Ok(tree as Tree)
         };
         self.directory.recover()?.into_iter().map(open).collect()

@@ -62,7 +62,33 @@ fn a_missing_file_is_refused_rather_than_read_as_no_records() {
         let image = images::image(&fixture.folder.path().join("records"));
         let dir = image.path().join("records");
         fs::rename(dir.join("shards/3-0").join(file), image.path().join("lost")).unwrap();
-        assert!(Records::open(&dir).is_err(), "opened without {file}");
+        let error = Records::open(&dir).err();
+        assert!(matches!(error, Some(StartError::Damaged { .. })), "{file}: {error:?}");
+    }
+}
+
+/// These are the files that a power loss leaves on a disk that ignores syncs.
+#[test]
+fn a_truncated_or_zeroed_file_is_reported_as_damage_to_its_shard() {
+    let fixture = Fixture::new();
+    write(&fixture.shard(), 1, 2000);
+    drop(fixture.records);
+    let source = fixture.folder.path().join("records");
+    for name in ["current", "v1", "tables/1", "blobs/0"] {
+        let bytes = fs::read(source.join("shards/3-0").join(name)).unwrap();
+        for damaged in [&[], &bytes[..3], &bytes[..bytes.len() / 4], &vec![0; bytes.len()]] {
+            let image = images::image(&source);
+            let dir = image.path().join("records");
+            let tree = dir.join("shards/3-0");
+            fs::remove_file(tree.join(name)).unwrap();
+            fs::write(tree.join(name), damaged).unwrap();
+            let error = Records::open(&dir).err();
+            assert!(
+                matches!(&error, Some(StartError::Damaged { file, .. }) if *file == tree),
+                "{name} with {} bytes: {error:?}",
+                damaged.len()
+            );
+        }
     }
 }
 
