@@ -56,6 +56,12 @@ pub(crate) trait DiskFile: Send + Sync {
     /// within that length cannot fail on a full disk.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
+    /// Like [`DiskFile::allocate`], but also writes the zeros, which makes later syncs cheaper: the
+    /// first write to a block that is only reserved changes file system metadata.
+    fn zero_fill(&self, bytes: u64) -> io::Result<()> {
+        self.allocate(bytes)
+    }
+
     /// Syncs the contents and the metadata needed to read them.
     fn sync_data(&self) -> io::Result<()>;
 
@@ -138,8 +144,12 @@ impl DiskFile for OsFile {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        // The first write to a block that is only reserved changes file system metadata, so each
-        // sync would also have to commit the journal.
+        reserve(&self.0, bytes)?;
+        // Writes nothing unless the file system cannot reserve space.
+        fill(&self.0, self.bytes()?, bytes)
+    }
+
+    fn zero_fill(&self, bytes: u64) -> io::Result<()> {
         let end = self.bytes()?;
         reserve(&self.0, bytes)?;
         fill(&self.0, end, bytes)
@@ -213,7 +223,9 @@ mod tests {
         let path = root.path().join("file");
         let file = OsDisk.create(&path).unwrap();
         file.write_at(b"head", 0).unwrap();
+        file.zero_fill(2 << 20).unwrap();
         file.allocate(3 << 20).unwrap();
+        file.zero_fill(1 << 20).unwrap();
         file.allocate(1 << 20).unwrap();
         assert_eq!(file.bytes().unwrap(), 3 << 20);
         let content = OsDisk.read(&path).unwrap();

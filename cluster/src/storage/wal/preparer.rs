@@ -2,14 +2,34 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::super::disk::{Disk, DiskFile};
 use super::failure::Failure;
 use super::segment::{self, Header, Segment};
+use crate::clock;
 
 /// The maximum number of files kept for reuse. A checkpoint frees several segments at once, but
 /// they are reused one at a time, so more would only take space from the record store.
 pub(super) const SPARES_MAX: usize = 2;
+
+/// New segments are not zero-filled while two last less than this. Zero-filling doubles the bytes
+/// written, and at that rate disk bandwidth matters more than the cost of each sync.
+const FAST_TURNOVER: Duration = Duration::from_secs(4);
+
+/// When the last two segments were prepared, oldest first. It takes two to measure a rate, because
+/// startup prepares two at once.
+#[derive(Default)]
+struct Turnover([Option<Instant>; 2]);
+
+impl Turnover {
+    /// Records a new segment and returns whether segments are filling fast.
+    fn observe(&mut self, now: Instant) -> bool {
+        let [oldest, last] = self.0;
+        self.0 = [last, Some(now)];
+        oldest.is_some_and(|oldest| now.saturating_duration_since(oldest) < FAST_TURNOVER)
+    }
+}
 
 /// Manages the files in the WAL directory. Used by a single thread.
 pub(super) struct Preparer {
@@ -19,6 +39,7 @@ pub(super) struct Preparer {
     segment_bytes: u64,
     spares: Vec<u64>,
     next_spare: u64,
+    turnover: Turnover,
 }
 
 impl Preparer {
@@ -31,7 +52,7 @@ impl Preparer {
         spares: Vec<u64>,
     ) -> Self {
         let next_spare = spares.iter().max().map_or(0, |last| last + 1);
-        Self { disk, dir, log, segment_bytes, spares, next_spare }
+        Self { disk, dir, log, segment_bytes, spares, next_spare, turnover: Turnover::default() }
     }
 
     /// Returns a preallocated segment whose header and name are durable.
@@ -61,7 +82,7 @@ impl Preparer {
     }
 
     fn build(
-        &self,
+        &mut self,
         spare: &Path,
         exists: bool,
         header: Header,
@@ -70,7 +91,9 @@ impl Preparer {
         let failed = |action, error| Failure::new(action, spare, &error);
         let opened = if exists { self.disk.open(spare) } else { self.disk.create(spare) };
         let file = opened.map_err(|error| failed("create", error))?;
-        file.allocate(bytes).map_err(|error| failed("allocate", error))?;
+        let is_fast = self.turnover.observe(clock::now());
+        let allocated = if is_fast { file.allocate(bytes) } else { file.zero_fill(bytes) };
+        allocated.map_err(|error| failed("allocate", error))?;
         file.write_at(&header.encode(), 0).map_err(|error| failed("write", error))?;
         file.sync_all().map_err(|error| failed("sync", error))?;
         let capacity = file.bytes().map_err(|error| failed("get length", error))?;
@@ -117,5 +140,18 @@ impl From<PrepareError> for super::WalError {
         match trouble {
             PrepareError::Full(failure) | PrepareError::Broken(failure) => failure.into(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turnover_is_fast_during_a_burst_but_not_at_startup() {
+        let (mut turnover, start) = (Turnover::default(), Instant::now());
+        let observe = |second| turnover.observe(start + Duration::from_secs(second));
+        let is_fast = [0, 0, 60, 61, 62, 63, 120].map(observe);
+        assert_eq!(is_fast, [false, false, false, false, true, true, false]);
     }
 }
