@@ -3,18 +3,23 @@
 //! For power loss, each node has an ext4 file system on a loop device, which is shut down without
 //! writeback so that unsynced data is lost. A preloaded library, driven by a control file, makes
 //! fsync fail, stall or report success without syncing.
+//!
+//! A disk that ignores syncs can lose files that the node had to trust. The node must then either
+//! recover or exit with a report of the damage. In the second case, restoring the files that a
+//! working disk would have kept stands in for replacing the node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use rand::RngExt;
 use tokio::process::Command;
 
 use crate::cluster::Cluster;
-use crate::history::Installation;
+use crate::history::{EventKind, Installation};
 use crate::layout::NODES;
-use crate::nemesis::{Context, Fault};
+use crate::nemesis::{Context, Fault, RECOVERY_TIMEOUT};
 
 /// How long fsync is a no-op before the power is cut.
 const LIE: Duration = Duration::from_secs(2);
@@ -56,6 +61,11 @@ fn file(cluster: &Cluster, node: u8) -> PathBuf {
     cluster.folder.join(format!("{node}.fsync"))
 }
 
+/// Where a node's data directory is copied before its disk loses synced writes.
+fn intact(cluster: &Cluster, node: u8) -> PathBuf {
+    cluster.folder.join(format!("{node}.intact"))
+}
+
 fn arm(cluster: &Cluster, node: u8, how: &str) -> Result<(), Installation> {
     fs::write(file(cluster, node), how)
         .map_err(|error| Installation::Indeterminate(error.to_string()))
@@ -77,7 +87,11 @@ pub(super) async fn inject(
         Fault::FsyncLies => {
             arm(&context.cluster, victim, "lie")?;
             tokio::time::sleep(LIE).await;
+            context.cluster.signal(victim, Signal::SIGSTOP);
+            let saved =
+                copy(&context.cluster.data(victim), &intact(&context.cluster, victim)).await;
             cut(context, &[victim]).await?;
+            saved.map_err(Installation::Indeterminate)?;
             Ok(Installation::Installed(format!("fsync of {victim} lied, then its power failed")))
         }
         Fault::FsyncLiesAll => {
@@ -110,6 +124,53 @@ async fn cut(context: &mut Context, victims: &[u8]) -> Result<Installation, Inst
     victims.iter().for_each(|victim| context.cluster.reap(*victim));
     done.map_err(Installation::Indeterminate)?;
     Ok(Installation::Installed(format!("cut the power of {victims:?}")))
+}
+
+/// Starts each node that lost synced writes, and restores its files if it reports damage.
+///
+/// # Errors
+/// Fails if a node cannot be spawned or its files cannot be restored.
+pub(super) async fn repair(context: &mut Context) -> Result<(), String> {
+    let cluster = &mut context.cluster;
+    for node in 1..=NODES {
+        let (saved, data) = (intact(cluster, node), cluster.data(node));
+        if !saved.exists() {
+            continue;
+        }
+        if let Some(report) = damage_at_start(cluster, node).await? {
+            context.recorder.record(0, 0, EventKind::Note(format!("repaired {node}: {report}")));
+            run(Command::new("find").arg(&data).args(["-mindepth", "1", "-delete"])).await?;
+            copy(&saved, &data).await?;
+            run(Command::new("sync").arg("--file-system").arg(&data)).await?;
+        }
+        fs::remove_dir_all(&saved).map_err(|error| format!("{}: {error}", saved.display()))?;
+    }
+    Ok(())
+}
+
+/// Starts a node. If it exits because its data is damaged, returns that line of its log.
+async fn damage_at_start(cluster: &mut Cluster, node: u8) -> Result<Option<String>, String> {
+    let (log_start, begin) = (cluster.log(node).len(), Instant::now());
+    cluster.start(node).map_err(|error| format!("cannot start node {node}: {error}"))?;
+    while cluster.runs(node) {
+        if cluster.readiness(node).await.is_some() || begin.elapsed() > RECOVERY_TIMEOUT {
+            return Ok(None);
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let log = cluster.log(node);
+    let mut lines = log.get(log_start..).unwrap_or_default().lines();
+    Ok(lines.find(|line| line.contains(": damaged at byte ")).map(str::to_owned))
+}
+
+async fn copy(from: &Path, to: &Path) -> Result<(), String> {
+    run(Command::new("cp").args(["--archive", "--no-target-directory"]).args([from, to])).await
+}
+
+async fn run(command: &mut Command) -> Result<(), String> {
+    let output = command.output().await.map_err(|error| format!("{command:?}: {error}"))?;
+    let error = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    output.status.success().then_some(()).ok_or_else(error)
 }
 
 /// Restores normal fsync on every node.

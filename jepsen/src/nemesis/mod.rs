@@ -449,6 +449,7 @@ async fn heal(context: &mut Context, fault: Fault, healing: Healing) -> Result<(
     }
     if fault.needs_fsync() {
         disk::heal(&context.cluster)?;
+        disk::repair(context).await?;
     }
     if fault == Fault::DiskFull {
         space::heal(&context.cluster)?;
