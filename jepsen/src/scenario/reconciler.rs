@@ -84,5 +84,8 @@ async fn retry(driver: &Driver, mut keys: Vec<Name>, event: &str) -> Result<(), 
         keys.retain(|_| responses.next().is_some_and(|response| !response.has_outcome()));
         keys.is_empty().then_some(())
     };
-    wait_for(event, all_answered).await
+    wait_for(event, all_answered).await.map_err(|error| {
+        let keys: Vec<_> = keys.iter().map(|name| name.key.as_str()).collect();
+        format!("{error}: {}", keys.join(", "))
+    })
 }
