@@ -75,9 +75,18 @@ async fn admin_get(cluster: &Cluster, path: &str) -> Value {
 
 #[test]
 fn a_data_directory_of_5d35907_replays_every_record() {
+    check_data_directory("5d35907");
+}
+
+#[test]
+fn a_data_directory_of_effb367_replays_every_record() {
+    check_data_directory("effb367");
+}
+
+fn check_data_directory(release: &str) {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = unpack("5d35907", &upstream);
+        let mut cluster = unpack(release, &upstream);
         // The second start reads what the first one migrated.
         for _ in 0..2 {
             cluster.start_under(None, 0, &[]);
@@ -117,9 +126,18 @@ fn a_key_in_a_large_policy_of_5d35907_can_be_revoked_after_the_upgrade() {
 
 #[test]
 fn a_backup_of_5d35907_restores_its_records_and_its_large_policy() {
+    check_backup("5d35907");
+}
+
+#[test]
+fn a_backup_of_effb367_restores_its_records_and_its_large_policy() {
+    check_backup("effb367");
+}
+
+fn check_backup(release: &str) {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = unpack("5d35907", &upstream);
+        let mut cluster = unpack(release, &upstream);
         fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
         let policy = read(&cluster, "policy.toml");
         let (without_tenants, _) = policy.split_once("[[tenant]]").unwrap();
