@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use cluster::{Certainty, Client, SubmitError};
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use protocol::command::Claim;
 use protocol::execution::{
     Action, ClientResponse, Disposition, Event, Execution, Failure, RecordAt, Upstream as News,
@@ -151,7 +151,8 @@ impl Run {
         let (node, history) = (self.driver.node.clone(), self.driver.history.clone());
         let command = Box::new(command);
         if let Command::Claim(claim) = &*command {
-            if let Some(decided) = node.answer_applied(claim) {
+            // Simulated disk reads complete at once.
+            if let Some(decided) = node.replay_local(claim).now_or_never().flatten() {
                 let heard = Heard { reply: Ok(decided), later: None };
                 let word = Word::Submitted { number, command, heard };
                 return self.replies.push(Box::pin(std::future::ready(word)));
