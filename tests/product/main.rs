@@ -11,6 +11,7 @@
 
 mod authentication;
 mod backups;
+mod bench;
 mod bodies;
 mod claims_api;
 mod clients;

@@ -23,7 +23,7 @@ pub(super) async fn run(args: &ClaimsArgs) -> Result<(), String> {
         all.add(measured.map_err(|error| error.to_string())??)?;
     }
     let name = format!("claims, {} connections", args.load.connections);
-    print(args.json, &summary(&name, &all.latency, args.load.seconds));
+    print(args.json, &summary(&name, &all.latency, args.load.seconds as f64));
     if args.by_second {
         let longest: Vec<_> = all.longest.iter().map(Duration::as_millis).collect();
         print(args.json, &json!({ "what": "longest wait by second", "ms": longest }));

@@ -22,8 +22,8 @@ pub(super) async fn run(args: &GatewayArgs) -> Result<(), String> {
         all.protected.add(measured.protected).map_err(|error| error.to_string())?;
         all.passed.add(measured.passed).map_err(|error| error.to_string())?;
     }
-    print(args.json, &summary("protected", &all.protected, args.load.seconds));
-    print(args.json, &summary("passed through", &all.passed, args.load.seconds));
+    print(args.json, &summary("protected", &all.protected, args.load.seconds as f64));
+    print(args.json, &summary("passed through", &all.passed, args.load.seconds as f64));
     let added =
         all.protected.value_at_quantile(0.5) as f64 - all.passed.value_at_quantile(0.5) as f64;
     let added = serde_json::json!({ "what": "added", "p50_ms": added / 1000.0 });

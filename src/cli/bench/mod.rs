@@ -202,11 +202,11 @@ fn record(latency: &mut Latency, took: Duration) {
 }
 
 /// Summarizes throughput and latency for one kind of request.
-fn summary(name: &str, latency: &Latency, seconds: u64) -> serde_json::Value {
+fn summary(name: &str, latency: &Latency, seconds: f64) -> serde_json::Value {
     serde_json::json!({
         "what": name,
         "requests": latency.len(),
-        "per_second": latency.len() as f64 / seconds as f64,
+        "per_second": latency.len() as f64 / seconds,
         "p50_ms": latency.value_at_quantile(0.5) as f64 / 1000.0,
         "p99_ms": latency.value_at_quantile(0.99) as f64 / 1000.0,
         "max_ms": latency.max() as f64 / 1000.0,

@@ -39,8 +39,9 @@ pub(super) async fn run(args: &GatewayArgs) -> Result<(), String> {
         passed.add(measured.passed).map_err(|error| error.to_string())?;
     }
     // Each kind had half of the time.
-    print(args.json, &summary("replayed", &replayed, args.load.seconds.div_ceil(2)));
-    print(args.json, &summary("passed through", &passed, args.load.seconds.div_ceil(2)));
+    let seconds = args.load.seconds as f64 / 2.0;
+    print(args.json, &summary("replayed", &replayed, seconds));
+    print(args.json, &summary("passed through", &passed, seconds));
     let ratio = replayed.len() as f64 / passed.len().max(1) as f64;
     print(args.json, &serde_json::json!({ "what": "replays", "of_the_pass_through_rate": ratio }));
     Ok(())
