@@ -3,7 +3,7 @@
 #
 # usage: bench/install.sh [packages] [nats]     (default: both)
 #   packages  Debian packages; needs root. Debian may also start them as services, which run.sh does not use.
-#   nats      Builds nats-server with Go, or with conda-forge's Go if only micromamba is installed.
+#   nats      Unpacks nats-server from Debian testing, without changing the system's packages or sources.
 # Environment: ONCEGATE_TOOLS is the installation directory [.oncegate/tools].
 set -euo pipefail
 tools=$(realpath -m "${ONCEGATE_TOOLS:-$(dirname "$0")/../.oncegate/tools}")
@@ -16,12 +16,18 @@ install_packages() {
 
 # Debian 12 has NATS 2.9, which cannot sync every write.
 install_nats() {
-    PATH+=:$tools/go/bin
-    if ! command -v go >/dev/null; then
-        command -v micromamba >/dev/null || { echo "install Go 1.21 or later, or micromamba, to build NATS" >&2 && exit 1; }
-        micromamba create --quiet -y -p "$tools/go" -c conda-forge go-nocgo
-    fi
-    CGO_ENABLED=0 GOBIN=$tools/bin go install github.com/nats-io/nats-server/v2@v2.15.1
+    local work=$tools/nats mirror
+    # shellcheck disable=SC2016 # apt expands the field
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    [[ -n $mirror ]] || { echo "no Debian mirror is known; run 'apt-get update' or set NATS_SERVER" >&2 && exit 1; }
+    mkdir -p "$work/lists/partial" "$tools/bin"
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror testing main" >"$work/sources.list"
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=-
+        -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work")
+    "${apt[@]}" update
+    (cd "$work" && "${apt[@]}" download nats-server/testing && dpkg-deb --extract nats-server_*.deb .)
+    install "$work"/usr/*bin/nats-server "$tools/bin"
+    rm -r "$work"
 }
 
 (($#)) || set -- packages nats
