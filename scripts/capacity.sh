@@ -27,11 +27,11 @@ awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$proc
 function up(x) { return x == int(x) ? x : int(x) + 1 }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
-function claim(n) { return (n <= 5 ? 243 + (n - 3) * (409 - 243) / 2 : n <= 9 ? 409 + (n - 5) * (588 - 409) / 4 : 588) / 1e6 }
+function claim(n) { return (n <= 5 ? 283 + (n - 3) * (404 - 283) / 2 : n <= 9 ? 404 + (n - 5) * (565 - 404) / 4 : 565) / 1e6 }
 BEGIN {
     replicas = 3
     record = 410       # bytes on disk for a key, without its response
-    request = 2.3      # the cost of a claim and its completion, in claims
+    request = 2        # the cost of a claim and its completion, in claims
     shard = 8000       # commands a second that one shard was seen to take
     merging = 2.4      # disk per byte of live data: garbage and the free-space reserve
     other = 1          # GB of a node for the Raft log
