@@ -322,3 +322,40 @@ fn operators_see_and_use_the_original_key_under_key_digests() {
         assert!(!on_disk(&cluster, "private-"));
     });
 }
+
+#[test]
+fn an_undecryptable_approval_request_hides_no_record_and_approves_nothing() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let more = admin("second", "operator") + "[defaults]\nsecond_approval = true\n";
+        let cluster = start(1, &upstream, &more).await;
+        let order = Order::new("lost").path("/orders?drop=after");
+        assert_eq!(order.post(cluster.gateway(0)).await.code(), "outcome-unknown");
+        let get = async |path: &str| {
+            let (path, token) = (format!("/v1/admin/{path}"), [("authorization", "Bearer ops")]);
+            let response = send(cluster.api(0), Method::GET, &path, &token, "").await.unwrap();
+            assert_eq!(response.status, 200, "{path}: {}", response.text());
+            response.json()
+        };
+        until("it is listed", async || get("records").await["records"][0].is_object()).await;
+        let listed = &get("records").await["records"][0];
+        let record = format!("record?record={}", listed["record"].as_str().unwrap());
+        let release = json!({
+            "record": listed["record"], "fence": listed["fence"],
+            "verdict": "released", "force": true, "reason": "checked",
+        });
+        assert_eq!(admin_post(&cluster, "ops", "resolve", &release).await.status, 202);
+
+        reload_keys(&cluster, &["cd"]).await;
+        for shown in [&get("records").await["records"][0], &get(&record).await] {
+            assert_eq!(shown["state"], "indeterminate");
+            assert_eq!(shown["pending_approval"], Value::Null);
+        }
+        let refused = admin_post(&cluster, "second", "resolve", &release).await;
+        assert_eq!(refused.code(), "config-mismatch");
+
+        reload_keys(&cluster, &["cd", "ab"]).await;
+        assert_eq!(get(&record).await["pending_approval"]["by"], "ops");
+        assert_eq!(admin_post(&cluster, "second", "resolve", &release).await.status, 200);
+    });
+}

@@ -232,7 +232,8 @@ impl Slot {
     }
 }
 
-/// The request that awaits approval for a record, if any.
+/// The request that awaits approval for a record, if any. A request that this node cannot decrypt
+/// is omitted, so that the record and the rest of its page remain visible.
 pub(super) async fn pending<B: Backend>(
     api: &Api<B>,
     target: &Target<'_>,
@@ -246,9 +247,11 @@ pub(super) async fn pending<B: Backend>(
     if !applies {
         return Ok(None);
     }
-    match Slot::of(&target.scope, &api.backend.stored_name(&target.name)?, now, record) {
-        Some(slot) => Ok(slot.load(&api.backend, deadline).await?.map(|(_, request)| request)),
-        None => Ok(None),
+    let name = api.backend.stored_name(&target.name)?;
+    let Some(slot) = Slot::of(&target.scope, &name, now, record) else { return Ok(None) };
+    match slot.load(&api.backend, deadline).await {
+        Err(problem) if problem.code() == Code::ConfigMismatch => Ok(None),
+        loaded => Ok(loaded?.map(|(_, request)| request)),
     }
 }
 
