@@ -47,7 +47,19 @@ pub(crate) fn pretended_free_bytes(data_dir: &Path) -> Option<u64> {
 /// that contains this log segment.
 #[cfg(feature = "testing")]
 pub(crate) fn hang_log(segment: &Path) {
-    if let Ok(file) = std::fs::File::open(segment.with_file_name("../hang-log")) {
+    wait_for_lock(&segment.with_file_name("../hang-log"));
+}
+
+/// Simulates a slow read: blocks while a test holds the lock on `hang-reads` in the data directory
+/// that contains this record store.
+#[cfg(feature = "testing")]
+pub(crate) fn hang_reads(store: &Path) {
+    wait_for_lock(&store.with_file_name("hang-reads"));
+}
+
+#[cfg(feature = "testing")]
+fn wait_for_lock(path: &Path) {
+    if let Ok(file) = std::fs::File::open(path) {
         file.lock_shared().expect("the test's file can be locked");
     }
 }

@@ -1,11 +1,13 @@
 //! A node with several engine and HTTP threads. Debug builds panic on a disk read on an engine.
 
 use std::fs;
+use std::net::SocketAddr;
 
 use ::http::Method;
+use futures_util::future::join_all;
 
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::{self, Order};
+use crate::support::http::{self, Answer, Order};
 use crate::support::policy::{admin, api_key, digest, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run};
@@ -28,12 +30,16 @@ fn prepare(upstream: &Upstream) -> (Cluster, String) {
     (cluster, base)
 }
 
+fn new_orders(count: usize) -> Vec<Order> {
+    (0..count).map(|_| Order::new(&fresh_key())).collect()
+}
+
 #[test]
 fn records_replay_from_disk_after_the_thread_count_changes() {
     run(async {
         let upstream = Upstream::start().await;
         let (mut cluster, base) = prepare(&upstream);
-        let orders: Vec<_> = (0..40).map(|_| Order::new(&fresh_key()).tenant("a")).collect();
+        let orders = new_orders(40);
         for engines in [4, 1, 3] {
             start(&mut cluster, &base, engines).await;
             for order in &orders {
@@ -48,6 +54,64 @@ fn records_replay_from_disk_after_the_thread_count_changes() {
                 assert_eq!(names.iter().filter(|it| it.starts_with("engine-")).count(), engines);
             }
             assert_eq!(cluster.stop(0).await, Some(0));
+        }
+        assert_eq!(upstream.ledger().len(), orders.len());
+    });
+}
+
+/// Sends the orders at once, without retries.
+async fn post_all(orders: &[Order], gateway: SocketAddr) -> Vec<Answer> {
+    join_all(orders.iter().map(async |order| order.try_post(gateway).await.unwrap())).await
+}
+
+#[test]
+fn a_blocked_disk_read_delays_only_its_shard() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (mut cluster, base) = prepare(&upstream);
+        let (gateway, cold) = (cluster.gateway(0), Order::new("cold"));
+        start(&mut cluster, &base, 1).await;
+        assert_eq!(cold.post(gateway).await.status, 201);
+        assert_eq!(cluster.stop(0).await, Some(0));
+        start(&mut cluster, &base, 1).await;
+
+        let hang = cluster.hang_reads(0);
+        assert_eq!(cold.try_post(gateway).await.unwrap().code(), "shard-unavailable");
+        // One key in 16 belongs to the blocked shard.
+        let responses = post_all(&new_orders(32), gateway).await;
+        let created = responses.iter().filter(|response| response.status == 201).count();
+        assert!(created >= 16, "{created} of 32 succeeded");
+
+        drop(hang);
+        assert!(cold.post(gateway).await.is_replay());
+        assert_eq!(upstream.executions("cold"), 1);
+    });
+}
+
+#[test]
+fn a_replay_goes_to_the_leader_while_the_local_disk_is_blocked() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = Setup::new(policy_for("a"), upstream.address).start().await;
+        let (gateway, orders) = (cluster.gateway(2), new_orders(32));
+        for order in &orders {
+            assert_eq!(order.post(gateway).await.status, 201);
+        }
+        // The restart leaves the node's records on disk only.
+        assert_eq!(cluster.stop(2).await, Some(0));
+        cluster.start(2, &[]);
+        cluster.ready().await;
+
+        let hang = cluster.hang_reads(2);
+        let responses = post_all(&orders, gateway).await;
+        // The node may lead a third of the shards, which cannot answer without its disk.
+        let (replays, others): (Vec<_>, Vec<_>) = responses.iter().partition(|it| it.is_replay());
+        assert!(replays.len() >= 8, "{} of 32 were replayed", replays.len());
+        assert!(others.iter().all(|response| response.code() == "shard-unavailable"));
+
+        drop(hang);
+        for order in &orders {
+            assert!(order.post(gateway).await.is_replay());
         }
         assert_eq!(upstream.ledger().len(), orders.len());
     });

@@ -213,7 +213,16 @@ impl Cluster {
 
     /// Blocks writes to a node's write-ahead log until the returned file is dropped.
     pub(crate) fn hang_log(&self, index: usize) -> File {
-        let file = File::create(self.file(format!("data/{}/hang-log", index + 1))).unwrap();
+        self.hang(index, "hang-log")
+    }
+
+    /// Blocks a node's record lookups on disk until the returned file is dropped.
+    pub(crate) fn hang_reads(&self, index: usize) -> File {
+        self.hang(index, "hang-reads")
+    }
+
+    fn hang(&self, index: usize, name: &str) -> File {
+        let file = File::create(self.file(format!("data/{}/{name}", index + 1))).unwrap();
         file.lock().unwrap();
         file
     }

@@ -158,6 +158,8 @@ impl KeyValueTree for DiskTree {
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, RecordsError> {
         debug_assert!(!crate::engine::is_current(), "disk read on an engine thread");
+        #[cfg(feature = "testing")]
+        crate::failpoint::hang_reads(self.engine.directory.path());
         self.lsm.get().map_or(Ok(None), |lsm| Ok(lsm.get(key, SeqNo::MAX)?))
     }
 
