@@ -30,7 +30,7 @@ function most(a, b) { return a > b ? a : b }
 function claim(n) { return (n <= 5 ? 283 + (n - 3) * (404 - 283) / 2 : n <= 9 ? 404 + (n - 5) * (565 - 404) / 4 : 565) / 1e6 }
 BEGIN {
     replicas = 3
-    record = 410       # bytes on disk for a key, without its response
+    record = 445       # bytes on disk for a key, without its response
     request = 2        # the cost of a claim and its completion, in claims
     shard = 8000       # commands a second that one shard was seen to take
     merging = 2.4      # disk per byte of live data: garbage and the free-space reserve
