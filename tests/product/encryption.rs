@@ -353,6 +353,9 @@ fn an_undecryptable_approval_request_hides_no_record_and_approves_nothing() {
         }
         let refused = admin_post(&cluster, "second", "resolve", &release).await;
         assert_eq!(refused.code(), "config-mismatch");
+        let reject = json!({"record": listed["record"], "reason": "unreadable"});
+        let refused = admin_post(&cluster, "second", "reject", &reject).await;
+        assert_eq!(refused.code(), "config-mismatch");
 
         reload_keys(&cluster, &["cd", "ab"]).await;
         assert_eq!(get(&record).await["pending_approval"]["by"], "ops");
