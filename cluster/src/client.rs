@@ -2,9 +2,11 @@
 
 mod backup;
 mod extension;
+pub(crate) mod gauges;
 mod metadata;
 mod naming;
 mod queue;
+pub(crate) mod remote;
 pub(crate) mod scan;
 mod traffic;
 
@@ -17,13 +19,13 @@ use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timesta
 use crate::clock::{AcceptError, Clock, ClusterTime};
 use crate::config::Secret;
 use crate::control::ControlPlane;
+use crate::control::report::{NodeStatus, Readiness};
+use crate::control::stats::Stats;
 use crate::error::SubmitError;
 use crate::health::{Health, NodeReplication, QuorumRisk};
 use crate::raft::{IndeterminateRecord, RecordLookup, ShardDigest};
 use crate::router::Router;
 use crate::shard::TransferError;
-use crate::stats::Stats;
-use crate::status::{NodeStatus, Readiness};
 use crate::types::{NodeId, ShardId};
 
 /// Submits commands to local or remote replicas. Clones share state.

@@ -10,8 +10,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
-use crate::address::Addresses;
 use crate::meta::{Home, PolicyDocument};
+use crate::types::address::Addresses;
 
 #[doc(hidden)]
 pub use crate::compat::config::*;
@@ -155,7 +155,7 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// The initial members, used for discovery: one, three or five.
     pub peers: Vec<Peer>,
-    /// Number of shards, fixed when the cluster is created. 1 to [`crate::placement::SLOTS`].
+    /// Number of shards, fixed when the cluster is created. 1 to [`crate::meta::placement::SLOTS`].
     pub shards: u16,
     /// Authenticates this process to its peers.
     pub secret: Secret,

@@ -7,7 +7,9 @@ pub(crate) mod census;
 mod formats;
 mod metadata;
 mod policy_upload;
+pub(crate) mod report;
 mod scan_limiter;
+pub mod stats;
 mod status;
 
 use std::sync::Arc;
@@ -18,9 +20,9 @@ use self::census::Census;
 pub(crate) use self::formats::formats;
 use self::metadata::MetadataService;
 use self::scan_limiter::ScanLimiter;
+use self::stats::Stats;
 use self::status::StatusReporter;
 use crate::router::Router;
-use crate::stats::Stats;
 
 /// The control services of one process.
 pub(crate) struct ControlPlane {

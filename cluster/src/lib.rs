@@ -12,49 +12,41 @@ pub mod clock;
 pub mod config;
 pub mod error;
 pub mod features;
-pub mod placement;
-pub mod stats;
 
-mod address;
 mod client;
 mod codec;
 mod compat;
 mod control;
-mod engine;
-pub mod failpoint;
-mod gauges;
 mod health;
 pub mod meta;
-mod metric_names;
 mod node;
 mod raft;
-mod random;
-mod remote;
 mod router;
-mod rpc;
+mod runtime;
 mod shard;
-mod status;
 mod storage;
-mod task;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod transport;
 mod types;
 
-pub use address::{Address, Addresses, InvalidAddress};
 pub use client::Client;
+pub use client::remote::Remote;
 pub use client::scan::{ScanCursor, ScanPage};
 pub use clock::{AcceptError, Clock, ClusterTime, SystemClock};
 pub use config::{NodeConfig, NodeOptions, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
 pub use control::census::{CensusGroup, CensusPage, CensusRequest, RecordCount};
+pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
+pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
 pub use health::{IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
-pub use metric_names::register_metrics;
+pub use meta::placement;
 pub use node::Node;
 pub use raft::{IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, ShardDigest};
-pub use remote::Remote;
+pub use runtime::failpoint;
+pub use runtime::metric_names::register_metrics;
 pub use shard::TransferError;
-pub use status::{MemberStatus, NodeStatus, Readiness, ShardStatus};
+pub use types::address::{Address, Addresses, InvalidAddress};
 pub use types::{NodeId, Quota, ShardId};
 
 #[doc(hidden)]

@@ -9,6 +9,7 @@ mod change;
 pub(crate) mod chunks;
 mod extension;
 mod history;
+pub mod placement;
 mod requests;
 mod scheduler;
 mod state;

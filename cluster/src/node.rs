@@ -27,16 +27,15 @@ use self::resources::{ReplicaFactory, Stores};
 #[cfg(feature = "testing")]
 pub(crate) use self::saved_time::SavedTime;
 use self::shard_engines::ShardEngines;
-use crate::address::Addresses;
 use crate::client::{Client, ReadinessCheck};
 use crate::clock::{Clock, ClockGuard};
 use crate::config::{NodeConfig, NodeOptions, addresses_of};
-use crate::engine::EngineThreads;
 use crate::error::StartError;
 use crate::raft::{Checkpoints, Integrity, Replica};
-use crate::random;
 use crate::router::{Eligibility, Router};
-use crate::rpc::Opcode;
+use crate::runtime::engine::EngineThreads;
+use crate::runtime::random;
+use crate::runtime::task;
 use crate::shard::{Admission, Proposals, Quotas};
 use crate::storage::disk::{Disk, OsDisk};
 use crate::storage::identity::Directory;
@@ -44,8 +43,9 @@ use crate::storage::permissions;
 use crate::storage::records::Records;
 use crate::storage::space::DiskWatch;
 use crate::storage::wal::{Wal, WalOptions};
-use crate::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Caller, PeerHello, Reply, Request, Service, TcpTransport, Transport};
+use crate::types::address::Addresses;
 use crate::types::{NodeId, ShardId};
 
 /// A running node. Clones share it.

@@ -75,12 +75,12 @@ pub(crate) use self::record_store::{ApplyError, tallies, tenant_tally};
 use self::state_machine::{Position, StateMachine};
 use self::types::{Applied, EncodedBatch, FanOut, TypeConfig};
 use crate::clock::ClockGuard;
-use crate::engine::Engine;
 use crate::error::{StartError, SubmitError};
 use crate::meta::MetaState;
+use crate::runtime::engine::Engine;
+use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::storage::wal::ShardLog;
-use crate::task;
 use crate::transport::Transport;
 use crate::types::{NodeId, ShardId};
 

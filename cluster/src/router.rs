@@ -41,17 +41,17 @@ pub(crate) use self::forward::RemoteLeader;
 use self::forward::{under_one_policy, unless_leader_changed, wait_until_visible};
 use self::leader_cache::LeaderCache;
 use self::timing::deadline_after;
-use crate::address::Addresses;
 use crate::clock::{self, ClockGuard};
 use crate::codec;
 use crate::config::Peer;
 use crate::error::SubmitError;
+use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, MetaState, Summary};
-use crate::placement::SlotTable;
 use crate::raft::{Inbound, RecordLookup, Replica};
+use crate::runtime::task;
 use crate::shard::{Responder, ShardHandle, SubmitResult};
-use crate::task;
 use crate::transport::{Reply, Transport};
+use crate::types::address::Addresses;
 use crate::types::{NodeId, ShardId};
 
 /// A forwarded command.

@@ -31,10 +31,10 @@ pub(crate) use self::quota::Quotas;
 pub(crate) use self::waiters::Responder;
 use crate::clock::ClockGuard;
 use crate::error::SubmitError;
-use crate::metric_names::OVERLOAD;
 use crate::raft::Replica;
+use crate::runtime::metric_names::OVERLOAD;
+use crate::runtime::task;
 use crate::storage::space::DiskWatch;
-use crate::task;
 use crate::types::NodeId;
 
 /// The mailbox capacity per shard. At 20,000 commands per second this is 200 ms of work, beyond

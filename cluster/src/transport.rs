@@ -27,6 +27,7 @@ pub(crate) mod memory;
 mod outgoing;
 mod pending;
 mod refusals;
+pub(crate) mod rpc;
 mod tcp;
 
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use futures_util::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::address::Address;
+use crate::types::address::Address;
 use crate::types::{NodeId, ShardId};
 
 #[cfg(feature = "testing")]

@@ -1,5 +1,7 @@
 //! Identifiers and value types shared by all modules of this crate.
 
+pub(crate) mod address;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};

@@ -11,7 +11,7 @@ use super::{BackupError, Progress, unusable};
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::raft::{RecoveredShard, salvaged_meta};
-use crate::random;
+use crate::runtime::random;
 use crate::storage::disk::OsDisk;
 use crate::storage::identity::{ClusterId, Directory};
 use crate::storage::records::Records;

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use super::Client;
-use crate::address::{Address, Addresses};
 use crate::error::SubmitError;
 use crate::features::METADATA_EXTENSION;
 use crate::meta::{Change, ChangeOutcome, Constants, MemberAddress, MetaCommand, Refusal};
+use crate::types::address::{Address, Addresses};
 
 impl Client {
     /// The address at which this process first tries to reach each node.

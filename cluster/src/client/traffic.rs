@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 
 use super::Client;
+use crate::control::report::Readiness;
 use crate::health::traffic::{Level, Offer, POLL_INTERVAL};
-use crate::status::Readiness;
 
 impl Client {
     /// Ready unless another process would serve better. `fault` is the caller's own reason why it

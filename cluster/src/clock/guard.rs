@@ -12,7 +12,7 @@ pub use self::cluster_time::{AcceptError, ClusterTime};
 use super::Clock;
 use super::offsets::{ClockFault, ClockSample, Offsets, PingRound};
 use super::timeline::{STEP_MIN, Timeline};
-use crate::metric_names::{CLOCK_JUMPS, CLOCK_OFFSET, node_label};
+use crate::runtime::metric_names::{CLOCK_JUMPS, CLOCK_OFFSET, node_label};
 use crate::types::NodeId;
 
 /// The maximum gap for two clock reads to count as simultaneous. Far above the cost of a read and

@@ -14,11 +14,11 @@ use crate::error::SubmitError;
 use crate::raft::{LogPosition, ShardState};
 use crate::router::timing::time_left;
 use crate::router::{RemoteLeader, Router};
-use crate::rpc::Opcode;
+use crate::runtime::task;
 use crate::storage::identity::ClusterId;
 use crate::storage::records::{Cursor, RecordsView};
-use crate::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::{NodeId, ShardId};
 
 /// The page size. A larger record gets its own page.
@@ -256,7 +256,7 @@ impl BackupPages {
                     return Ok(Page { view: 0, state, chunk: None, extension });
                 }
                 let held = PinnedView { state, view, touched: clock::now() };
-                let view = crate::random::draw();
+                let view = crate::runtime::random::draw();
                 self.views.hold(view, held.clone())?;
                 (view, held, None, extension)
             }

@@ -17,10 +17,10 @@ use crate::codec;
 use crate::error::SubmitError;
 use crate::router::timing::{deadline_after, time_left};
 use crate::router::{Router, submit_here};
-use crate::rpc::Opcode;
+use crate::runtime::task;
 use crate::shard::ShardHandle;
-use crate::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::ShardId;
 
 /// A page ends after reading this many bytes of records, after this many bytes of groups, or with

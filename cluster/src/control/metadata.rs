@@ -16,8 +16,8 @@ use crate::error::SubmitError;
 use crate::meta::{self, Change, INLINE_POLICY_BYTES_MAX, MetaCommand, Proposal};
 use crate::router::timing::{deadline_after, time_left};
 use crate::router::{RemoteLeader, Router};
-use crate::rpc::Opcode;
-use crate::task;
+use crate::runtime::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Reply, Request};
 use crate::types::ShardId;
 

@@ -14,7 +14,7 @@ use crate::meta::{
     Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, MetaCommand,
     NamingsChange, POLICY_BYTES_MAX, Refusal,
 };
-use crate::task;
+use crate::runtime::task;
 
 /// How long a new cluster may take to activate its feature version, and a new process to learn it.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);

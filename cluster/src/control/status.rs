@@ -7,11 +7,11 @@ use protocol::Millis;
 use super::scan_limiter::ScanLimiter;
 use crate::clock::ClockFault;
 use crate::config::Peer;
+use crate::control::report::{MemberStatus, NodeStatus, ShardStatus};
 use crate::error::SubmitError;
 use crate::meta::MemberState;
 use crate::raft::ShardDigest;
 use crate::router::Router;
-use crate::status::{MemberStatus, NodeStatus, ShardStatus};
 use crate::types::{NodeId, ShardId};
 
 /// How long a rename may run before readiness fails. It normally delays claims by a few round

@@ -9,9 +9,9 @@ use super::tracker::{LAG_MAX, STALL_TIMEOUT, Stall, Tracker};
 use crate::clock;
 use crate::meta::MemberAddress;
 use crate::router::Router;
-use crate::rpc::Opcode;
 use crate::storage::records::Records;
 use crate::storage::wal::Wal;
+use crate::transport::rpc::Opcode;
 use crate::types::{NodeId, ShardId};
 
 /// How often replicas are sampled, which adds to the time that a node takes to become ready.

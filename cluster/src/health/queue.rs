@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::report::TIMEOUT;
 use crate::codec;
 use crate::router::Router;
-use crate::rpc::{NO_SHARD, Opcode};
 use crate::storage::records::Backlog;
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
 use crate::types::NodeId;
 

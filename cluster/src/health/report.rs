@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::rpc::{NO_SHARD, Opcode};
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
 

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::router::Router;
-use crate::rpc::{NO_SHARD, Opcode};
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{CallError, Reply, Request};
 use crate::types::NodeId;
 use crate::{clock, codec};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Meta, Refusal};
-use crate::address::Address;
 use crate::types::NodeId;
+use crate::types::address::Address;
 
 /// Cluster-wide values by name. Each is written once, and is part of backups.
 pub(crate) type Constants = BTreeMap<String, [u8; 32]>;

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use super::scheduler::has_majority;
 use super::{Change, Member, MemberState, Meta};
-use crate::address::{Address, Addresses};
 use crate::types::NodeId;
+use crate::types::address::{Address, Addresses};
 
 /// Why a topology request was refused. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -13,19 +13,19 @@ use super::{
     Inner, Node, balance, feature_activation, joining, membership, rename_recovery, saved_time,
     witness,
 };
+use crate::client::gauges;
 use crate::clock;
 use crate::error::StartError;
-use crate::failpoint;
-use crate::gauges;
 use crate::meta::{self, Change, POLICY_BYTES_MAX};
-use crate::metric_names;
 use crate::raft::tallies;
-use crate::random;
 use crate::router::Eligibility;
+use crate::runtime::failpoint;
+use crate::runtime::metric_names;
+use crate::runtime::random;
+use crate::runtime::task::{self, spawn_into};
 use crate::shard::ShardHandle;
 use crate::storage::space::FREE_MIN;
 use crate::storage::wal::Space;
-use crate::task::{self, spawn_into};
 use crate::transport::Refusal;
 use crate::types::{NodeId, ShardId};
 

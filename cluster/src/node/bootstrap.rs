@@ -20,9 +20,9 @@ use crate::control::backup_pages::ClusterIdSource;
 use crate::error::StartError;
 use crate::meta::{Member, MemberState};
 use crate::raft::Replica;
-use crate::random;
-use crate::rpc::Opcode;
+use crate::runtime::random;
 use crate::storage::identity::{Directory, Formation};
+use crate::transport::rpc::Opcode;
 use crate::transport::{PeerHello, Request, Transport};
 use crate::types::{NodeId, ShardId};
 

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use super::shard_engines::ShardEngines;
-use crate::address::Addresses;
 use crate::clock::{Clock, ClockGuard};
 use crate::config::NodeConfig;
-use crate::engine::{Engine, EngineThreads};
 use crate::error::StartError;
 use crate::raft::{Checkpoints, Integrity, Replica, ReplicaParts, SnapshotSlots, drop_replica};
 use crate::router::{Router, RouterParts};
+use crate::runtime::engine::{Engine, EngineThreads};
 use crate::shard::{Admission, Proposals, Quotas, ShardHandle};
 use crate::storage::disk::Disk;
 use crate::storage::identity::Directory;
@@ -17,6 +16,7 @@ use crate::storage::records::Records;
 use crate::storage::space::DiskWatch;
 use crate::storage::wal::{ShardLog, Wal};
 use crate::transport::Transport;
+use crate::types::address::Addresses;
 use crate::types::{NodeId, ShardId};
 
 /// A node's storage and clock, real or simulated.

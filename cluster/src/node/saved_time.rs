@@ -16,8 +16,8 @@ use crate::clock::{self, Clock, ClockGuard, TimeReport};
 use crate::codec;
 use crate::codec::sealed::{seal, unseal};
 use crate::config::NodeConfig;
+use crate::runtime::task;
 use crate::storage::disk::Disk;
-use crate::task;
 
 const FILE: &str = "clock";
 const TEMPORARY: &str = "clock.tmp";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::engine::{Engine, Engines};
+use crate::runtime::engine::{Engine, Engines};
 use crate::storage::wal::SyncBatcher;
 use crate::types::ShardId;
 

@@ -13,13 +13,14 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
 use super::Inner;
-use crate::metric_names;
+use crate::clock;
 use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica};
 use crate::router::{Router, fetch_confirmation};
-use crate::rpc::Opcode;
+use crate::runtime::metric_names;
+use crate::runtime::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Reply, Request};
 use crate::types::{NodeId, ShardId};
-use crate::{clock, task};
 
 /// Time between reports to a peer. A snapshot of a running node has witnesses after this long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,8 +13,8 @@ use super::record_store::ApplyError;
 use super::snapshot::CHUNK_BYTES;
 use super::{Replica, Stopped};
 use crate::codec;
+use crate::runtime::task;
 use crate::storage::records::ShardRecords;
-use crate::task;
 
 /// A digest of a replica's state at one log index. Replicas at the same index have equal digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

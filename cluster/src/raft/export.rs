@@ -15,9 +15,9 @@ use super::snapshot::CHUNK_BYTES;
 use super::state_machine::StateMachine;
 use super::{Replica, Stopped, wire};
 use crate::meta::MetaState;
+use crate::runtime::task;
 use crate::storage::records::{Chunk, RecordsView, ShardRecords};
 use crate::storage::wal::ShardLog;
-use crate::task;
 use crate::types::ShardId;
 
 /// The end of a shard's log. If either of two replicas has every committed entry, the one with the

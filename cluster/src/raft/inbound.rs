@@ -19,10 +19,10 @@ use super::types::{Entry, LogId, Snapshot, TypeConfig, Vote};
 use super::{Raft, log_entry, wire};
 use crate::clock::ClockGuard;
 use crate::codec::{self, CodecError};
-use crate::engine::Engine;
-use crate::rpc::Opcode;
+use crate::runtime::engine::Engine;
+use crate::runtime::task;
 use crate::storage::records::ShardRecords;
-use crate::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Caller, Reply};
 use crate::types::{NodeId, ShardId};
 

@@ -9,7 +9,7 @@ use protocol::{Batch, Command, CommandOutput, Record, RecordStore, Timestamp};
 use super::record_store::{ApplyError, PendingRecords};
 use crate::clock::{Clock, SystemClock};
 use crate::codec;
-use crate::failpoint::{Bug, is_planted};
+use crate::runtime::failpoint::{Bug, is_planted};
 use crate::storage::records::Chunk;
 use crate::testing::simulation;
 

@@ -41,7 +41,7 @@ use super::Replica;
 use super::types::LogId;
 use crate::clock;
 use crate::error::StartError;
-use crate::metric_names;
+use crate::runtime::metric_names;
 use crate::storage::wal::{ShardLog, Wal};
 use crate::types::{NodeId, ShardId};
 

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wire::{self, Promise};
 use crate::codec::{self, CodecError};
-use crate::failpoint;
+use crate::runtime::failpoint;
 use crate::storage::wal::ShardLog;
 
 /// The size limit of an append. A larger entry is sent alone.

@@ -14,9 +14,9 @@ use super::types::TypeConfig;
 use super::{Raft, Replica, has_applied_own_entry, record_store};
 use crate::codec;
 use crate::error::StartError;
+use crate::runtime::task;
 use crate::storage::records::{Chunk, ShardRecords};
 use crate::storage::wal::ShardLog;
-use crate::task;
 use crate::types::{NodeId, ShardId};
 
 /// The maximum lag, in entries, of a replica that counts as caught up.

@@ -24,10 +24,10 @@ use super::snapshot::{
 };
 use super::types::{LogId, Snapshot, TypeConfig, Vote};
 use super::{pipeline, snapshot, wire};
-use crate::random;
-use crate::rpc::Opcode;
+use crate::runtime::random;
+use crate::runtime::task;
 use crate::storage::records::RecordsView;
-use crate::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::network::{APPEND_TIMEOUT, PeerReplica, unreadable};
 use super::types::TypeConfig;
 use super::wire;
-use crate::rpc::Opcode;
+use crate::transport::rpc::Opcode;
 
 /// The maximum appends in flight to a follower. More would queue only during catch-up.
 const WINDOW: usize = 8;

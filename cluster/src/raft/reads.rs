@@ -8,8 +8,8 @@ use super::record_store::{self, ApplyError};
 use super::snapshot::CHUNK_BYTES;
 use super::{IndeterminateRecord, RecordLookup, Replica, Stopped};
 use crate::codec;
+use crate::runtime::task;
 use crate::storage::records::{Index, Probe, ShardRecords};
-use crate::task;
 
 /// Bounds the threads, files and memory that the replays of a process use for disk reads.
 static DISK_READS: Semaphore = Semaphore::const_new(32);

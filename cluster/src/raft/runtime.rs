@@ -8,7 +8,7 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 
-use crate::{random, task};
+use crate::runtime::{random, task};
 
 /// Tokio, with task spawning, randomness and watch channels replaced.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use openraft::{Config, SnapshotPolicy};
 
 use crate::error::StartError;
 #[cfg(feature = "testing")]
-use crate::failpoint;
+use crate::runtime::failpoint;
 
 /// openraft uses this as both heartbeat interval and heartbeat timeout. An idle leader has no other
 /// quorum contact, so it must exceed any round trip.

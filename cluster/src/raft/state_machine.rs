@@ -21,8 +21,8 @@ use super::snapshot::SnapshotData;
 use super::types::{Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{log_entry, meta_store};
 use crate::meta::MetaState;
+use crate::runtime::task;
 use crate::storage::records::{RecordsError, RecordsView, ShardRecords};
-use crate::task;
 use crate::types::ShardId;
 
 /// Most bytes of records that are gathered before they are written: entries of one `apply` call
@@ -409,7 +409,7 @@ impl PendingResponses {
 /// Whether checkpoints sync the records: always, unless a test injects that bug.
 fn makes_durable() -> bool {
     #[cfg(feature = "testing")]
-    if crate::failpoint::is_planted(crate::failpoint::Bug::CheckpointNotSynced) {
+    if crate::runtime::failpoint::is_planted(crate::runtime::failpoint::Bug::CheckpointNotSynced) {
         return false;
     }
     true

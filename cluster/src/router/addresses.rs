@@ -1,10 +1,10 @@
 //! Chooses the addresses at which this process dials each node.
 
 use super::Router;
-use crate::address::{Address, Addresses};
 use crate::features::METADATA_EXTENSION;
 use crate::meta::{Change, MemberAddress, MetaCommand, MetaState};
 use crate::types::NodeId;
+use crate::types::address::{Address, Addresses};
 
 impl Router {
     /// The preferred address of each member, or of each initial member before bootstrap.

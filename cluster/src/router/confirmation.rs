@@ -11,7 +11,7 @@ use super::timing::AGE_MAX;
 use crate::clock;
 use crate::codec::{self, CodecError};
 use crate::raft::Leadership;
-use crate::rpc::Opcode;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Request, Transport};
 use crate::types::{NodeId, ShardId};
 

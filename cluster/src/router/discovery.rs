@@ -14,12 +14,12 @@ use super::leader_cache::{LeaderEntry, Members};
 use super::read_index::Sample;
 use super::timing::POLL_INTERVAL;
 use super::{RemoteLeader, Router};
-use crate::address::Address;
 use crate::clock;
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::meta::{MemberState, Meta, MetaState};
 use crate::raft::Leadership;
+use crate::types::address::Address;
 use crate::types::{NodeId, ShardId};
 
 /// The minimum poll interval, used while a request waits for a leader.

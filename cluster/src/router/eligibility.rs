@@ -9,8 +9,8 @@ use super::confirmation::{Eligibility, fetch_confirmation};
 use super::timing::POLL_INTERVAL;
 use crate::clock;
 use crate::codec;
+use crate::runtime::task;
 use crate::shard::{ShardHandle, TransferError};
-use crate::task;
 use crate::transport::Reply;
 use crate::types::{NodeId, ShardId};
 

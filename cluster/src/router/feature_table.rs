@@ -13,7 +13,7 @@ use super::timing::{AGE_MAX, POLL_INTERVAL};
 use crate::clock;
 use crate::codec;
 use crate::features::{BASELINE, FeatureStatus, SUPPORTED};
-use crate::rpc::{NO_SHARD, Opcode};
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Caller, Request, Transport};
 use crate::types::NodeId;
 

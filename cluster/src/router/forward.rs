@@ -14,9 +14,9 @@ use super::{Forward, ForwardRead, ReadResult, Router};
 use crate::clock;
 use crate::codec::{self, CodecError};
 use crate::error::{Certainty, SubmitError};
-use crate::random;
-use crate::rpc::Opcode;
+use crate::runtime::random;
 use crate::shard::{SubmitResult, TransferError};
+use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
 

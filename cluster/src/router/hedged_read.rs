@@ -11,9 +11,9 @@ use super::Router;
 use super::timing::AGE_MAX;
 use crate::clock;
 use crate::codec;
-use crate::rpc::Opcode;
+use crate::runtime::task;
 use crate::shard::SubmitResult;
-use crate::task;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Reply, Request};
 use crate::types::{NodeId, ShardId};
 

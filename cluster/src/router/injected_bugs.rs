@@ -7,8 +7,8 @@ use protocol::{Claim, Command, HolderId, IdempotencyKey, RecordName};
 
 use super::ReadResult;
 use crate::error::{Certainty, SubmitError};
-use crate::failpoint::{Bug, is_planted};
-use crate::random;
+use crate::runtime::failpoint::{Bug, is_planted};
+use crate::runtime::random;
 use crate::shard::{ShardHandle, SubmitResult};
 
 /// Alters the command according to the injected bug.

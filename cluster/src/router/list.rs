@@ -11,9 +11,9 @@ use super::{RemoteLeader, Router};
 use crate::codec;
 use crate::error::SubmitError;
 use crate::raft::IndeterminateRecord;
-use crate::rpc::Opcode;
-use crate::task;
+use crate::runtime::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::ShardId;
 
 /// The maximum page size, which keeps each shard's read short.

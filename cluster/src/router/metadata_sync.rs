@@ -14,9 +14,9 @@ use crate::error::SubmitError;
 use crate::features::{BASELINE, FeatureStatus};
 use crate::meta::chunks::{self, CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
 use crate::meta::{Meta, MetaState, PolicyDocument, Summary};
-use crate::rpc::Opcode;
-use crate::task;
+use crate::runtime::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::{NodeId, ShardId};
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,9 +22,9 @@ use crate::clock;
 use crate::codec;
 use crate::error::SubmitError;
 use crate::features::FORMER_NAMINGS;
-use crate::rpc::Opcode;
-use crate::task;
+use crate::runtime::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::ShardId;
 
 /// How long a process without a replica waits for the nearest one before it tries the leader.

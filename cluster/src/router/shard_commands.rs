@@ -15,9 +15,9 @@ use crate::clock;
 use crate::codec;
 use crate::error::SubmitError;
 use crate::raft::encode_log_entry;
-use crate::rpc::Opcode;
-use crate::task;
+use crate::runtime::task;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::ShardId;
 
 /// The timeout per attempt, so that one lost response does not use up the deadline.

@@ -12,7 +12,7 @@ use super::timing::AGE_MAX;
 use crate::clock::{self, AcceptError, TimeReport};
 use crate::codec;
 use crate::features::CLUSTER_TIME;
-use crate::rpc::{NO_SHARD, Opcode};
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
 use crate::types::NodeId;
 

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::Router;
 use crate::codec;
 use crate::error::SubmitError;
-use crate::rpc::Opcode;
 use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
 use crate::types::{NodeId, ShardId};
 
 /// The request timeout. A later response would be stale.

@@ -23,8 +23,8 @@ use super::stamper::{Stamp, Stamper};
 use super::waiters::Waiters;
 use crate::clock::{self, ClockGuard};
 use crate::error::SubmitError;
-use crate::metric_names;
 use crate::raft::{Replica, encode_log_entry};
+use crate::runtime::metric_names;
 use crate::storage::space::DiskWatch;
 
 /// The maximum number of commands per entry.
@@ -320,7 +320,7 @@ impl Actor {
         let waiters = self.exchange.of(waiters);
         let response = move |decided| {
             drop((permit, in_flight));
-            crate::failpoint::hit("decided-before-reply");
+            crate::runtime::failpoint::hit("decided-before-reply");
             waiters.respond(decided);
         };
         if self.replica.propose(encoded, response).await.is_err() {

@@ -57,7 +57,7 @@ const NEVER_CLOSED: &str = "the actor never closes its own semaphore";
 /// The batching delay. Zero under the injected bug that needs overlapping entries.
 fn gather_max() -> Duration {
     #[cfg(feature = "testing")]
-    if crate::failpoint::is_planted(crate::failpoint::Bug::EntriesOutOfOrder) {
+    if crate::runtime::failpoint::is_planted(crate::runtime::failpoint::Bug::EntriesOutOfOrder) {
         return Duration::ZERO;
     }
     GATHER_MAX

@@ -6,7 +6,7 @@ use protocol::CommandOutput;
 
 use super::waiters::Waiters;
 use crate::error::SubmitError;
-use crate::failpoint::{Bug, is_planted};
+use crate::runtime::failpoint::{Bug, is_planted};
 
 /// The waiters of the latest entry, while it is in flight.
 #[derive(Default)]

@@ -28,7 +28,7 @@ use self::shard_log::Shards;
 use self::writer::Writer;
 use super::disk::Disk;
 use crate::error::StartError;
-use crate::random;
+use crate::runtime::random;
 use crate::types::ShardId;
 
 mod change;

@@ -58,8 +58,10 @@ pub fn formats() -> Vec<Format> {
     all.push(Format::of::<crate::health::Report, { codec::HEALTH }>("health report"));
     all.push(Format::of::<Level, { codec::TRAFFIC_LEVEL }>("traffic level"));
     all.push(Format::of::<Offers, { codec::TRAFFIC_OFFERS }>("traffic offers"));
-    all.push(Format::of::<crate::stats::Report, { codec::STATS_REPORT }>("stats report"));
-    all.push(Format::of::<crate::stats::History, { codec::STATS_HISTORY }>("stats history"));
+    all.push(Format::of::<crate::control::stats::Report, { codec::STATS_REPORT }>("stats report"));
+    all.push(Format::of::<crate::control::stats::History, { codec::STATS_HISTORY }>(
+        "stats history",
+    ));
     all.push(Format::of::<crate::clock::TimeReport, { codec::TIME_REPORT }>("time report"));
     all.push(Format::of::<Result<i64, crate::AcceptError>, { codec::ACCEPT_RESPONSE }>(
         "clock step acceptance",

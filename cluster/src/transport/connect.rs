@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use super::connection::Connection;
 use super::handshake::HandshakeError;
 use super::tcp::Local;
-use crate::address::Address;
 use crate::config::PeerTls;
 use crate::types::NodeId;
+use crate::types::address::Address;
 
 /// Allows for one SYN retransmission, which happens after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,8 +16,8 @@ use tokio_rustls::rustls::ConnectionCommon;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::handshake::HandshakeError;
-use crate::address::Address;
 use crate::config::PeerTls;
+use crate::types::address::Address;
 
 /// The TLS handshake timeout. Allows several slow round trips to the most distant peer.
 const TLS_TIMEOUT: Duration = Duration::from_secs(5);

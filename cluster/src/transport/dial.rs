@@ -22,10 +22,10 @@ use super::outgoing::{EnqueueError, Outgoing};
 use super::pending::{Pending, Waiting};
 use super::tcp::Local;
 use super::{CallError, OWN_KINDS, Request, Response, deadline};
-use crate::address::Address;
 use crate::clock::PingRound;
-use crate::random;
+use crate::runtime::random;
 use crate::types::NodeId;
+use crate::types::address::Address;
 
 /// The initial reconnect delay. It doubles after each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);

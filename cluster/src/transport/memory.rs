@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 use self::connection::Connection;
 use super::{CallError, Caller, Refusal, Request, Service, Transport, deadline};
-use crate::address::Address;
 use crate::clock::ClockGuard;
 use crate::codec;
 #[cfg(feature = "testing")]
 use crate::testing::simulation::Machine;
 use crate::types::NodeId;
+use crate::types::address::Address;
 
 /// A shared handle to the nodes and the links between them.
 #[derive(Clone)]

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::address::Address;
-use crate::metric_names::{REFUSED, STRANGERS};
+use crate::runtime::metric_names::{REFUSED, STRANGERS};
 use crate::types::NodeId;
+use crate::types::address::Address;
 
 /// The limit on stored rejections, up to two per peer. It exceeds any cluster's needs, and only
 /// authenticated peers can add entries.

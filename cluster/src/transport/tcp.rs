@@ -21,11 +21,11 @@ use super::dial::Link;
 use super::handshake::{HandshakeError, Identity};
 use super::refusals::{Refusal, Refusals};
 use super::{CallError, Request, Service, Transport};
-use crate::address::{Address, Addresses};
 use crate::clock::ClockGuard;
 use crate::config::{NodeConfig, PeerTls, RemoteConfig};
-use crate::engine::Engines;
+use crate::runtime::engine::Engines;
 use crate::types::NodeId;
+use crate::types::address::{Address, Addresses};
 
 /// How long [`TcpTransport::stop`] waits for queued frames to be written before discarding them.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::super::offsets::ClockSample;
 use super::super::timeline::{TimeReport, shifted, step_ms};
 use super::{ClockGuard, State};
-use crate::random;
+use crate::runtime::random;
 use crate::types::NodeId;
 
 /// The clock that stamps log entries, as one process sees it.

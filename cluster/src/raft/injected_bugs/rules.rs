@@ -13,7 +13,7 @@ use protocol::{
 };
 
 use super::super::record_store::{ApplyError, PendingRecords};
-use crate::failpoint::{Bug, is_planted};
+use crate::runtime::failpoint::{Bug, is_planted};
 
 /// The rules that are broken here.
 const RULES: [Bug; 13] = [

@@ -22,7 +22,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::network::APPEND_TIMEOUT;
 use crate::raft::types::{LeaderId, LogId, Vote};
 use crate::raft::{Leadership, Replica, wire};
-use crate::rpc::Opcode;
+use crate::transport::rpc::Opcode;
 use crate::transport::{Request, Transport};
 use crate::types::NodeId;
 

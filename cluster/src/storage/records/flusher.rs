@@ -62,7 +62,7 @@ impl Flusher {
     pub(super) fn start_task(shards: Shards, signal: Arc<FlushSignal>) -> Self {
         let failure = watch::Sender::new(None);
         let guard = FailureGuard { failed: failure.clone(), shards };
-        crate::task::spawn(async move {
+        crate::runtime::task::spawn(async move {
             loop {
                 let round: Vec<_> =
                     guard.shards.lock().expect("no holder panics").values().cloned().collect();

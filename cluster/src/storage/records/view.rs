@@ -36,7 +36,7 @@ struct Scan {
 impl Drop for Scan {
     /// The last reader of a compacted table deletes its file, which an engine must not wait for.
     fn drop(&mut self) {
-        if crate::engine::is_current()
+        if crate::runtime::engine::is_current()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let empty: Items = Box::new(std::iter::empty());

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::closed;
 use super::queue::{Queue, SyncCallback};
-use crate::task;
+use crate::runtime::task;
 
 /// Clones share the batch. They must be used with one WAL and on one runtime.
 #[derive(Clone, Default)]

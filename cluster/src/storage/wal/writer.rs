@@ -11,7 +11,7 @@ use super::queue::{Batch, Queue};
 use super::segment::{HEADER_BYTES, Header, Segment};
 use super::segment_pool::SegmentPool;
 use super::shard_log::Shards;
-use crate::metric_names::WAL_FSYNC;
+use crate::runtime::metric_names::WAL_FSYNC;
 use crate::types::ShardId;
 
 /// The rewrite budget per group, which limits the added commit latency.
@@ -45,7 +45,7 @@ impl Writer {
         while queue.drain(&mut batch) {
             queue.timed(|| {
                 #[cfg(feature = "testing")]
-                crate::failpoint::hang_log(&self.active.path);
+                crate::runtime::failpoint::hang_log(&self.active.path);
                 self.settle(&mut batch);
             });
         }

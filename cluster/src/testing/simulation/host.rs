@@ -17,12 +17,12 @@ use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::node::{Node, Resources};
 use crate::raft::Checkpoints;
+use crate::runtime::{random, task};
 use crate::storage::disk::faulty::FaultyDisk;
 use crate::storage::identity::Directory;
 use crate::storage::records::{MemoryEngine, Records};
 use crate::storage::wal::{Driver, Wal, WalOptions};
 use crate::types::{NodeId, ShardId};
-use crate::{random, task};
 
 /// Simulated sizes and latencies. The defaults are small so that short runs reach the edge cases.
 #[derive(Clone, Debug)]
@@ -268,7 +268,7 @@ impl Site {
             keep_entries: pace.keep_entries,
             ..Checkpoints::default()
         };
-        let (files, threads) = (Arc::new(disk), crate::engine::EngineThreads::default());
+        let (files, threads) = (Arc::new(disk), crate::runtime::engine::EngineThreads::default());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
         let id = config.id;
         let addresses = crate::config::addresses_of(&config.peers, [].into());

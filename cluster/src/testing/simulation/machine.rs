@@ -233,7 +233,7 @@ mod tests {
         let machine = machine(1);
         let (sender, receiver) = oneshot::channel::<()>();
         let grandchild = async move {
-            crate::task::spawn(async move {
+            crate::runtime::task::spawn(async move {
                 let _sender = sender;
                 std::future::pending::<()>().await;
             });
@@ -264,7 +264,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_seed_draws_the_same_numbers_twice() {
         async fn drawn(seed: u64) -> Vec<u64> {
-            let draw = async { (0..4).map(|_| crate::random::draw()).collect() };
+            let draw = async { (0..4).map(|_| crate::runtime::random::draw()).collect() };
             machine(seed).spawn(draw).await.unwrap()
         }
         assert_eq!(drawn(7).await, drawn(7).await);

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::{Buf, BufMut};
 use protocol::Timestamp;
 
-use crate::random;
+use crate::runtime::random;
 use crate::types::NodeId;
 
 /// The first bytes of every connection, in either direction.

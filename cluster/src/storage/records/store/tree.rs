@@ -157,10 +157,10 @@ impl KeyValueTree for DiskTree {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, RecordsError> {
-        debug_assert!(!crate::engine::is_current(), "disk read on an engine thread");
+        debug_assert!(!crate::runtime::engine::is_current(), "disk read on an engine thread");
         self.engine.read(self.id, || {
             #[cfg(feature = "testing")]
-            crate::failpoint::hang_reads(self.engine.directory.path());
+            crate::runtime::failpoint::hang_reads(self.engine.directory.path());
             self.lsm.get().map_or(Ok(None), |lsm| Ok(lsm.get(key, SeqNo::MAX)?))
         })
     }
@@ -170,7 +170,7 @@ impl KeyValueTree for DiskTree {
     }
 
     fn range(&self, range: Range<Vec<u8>>) -> Items {
-        debug_assert!(!crate::engine::is_current(), "disk read on an engine thread");
+        debug_assert!(!crate::runtime::engine::is_current(), "disk read on an engine thread");
         let Some(lsm) = self.lsm.get() else { return Box::new(std::iter::empty()) };
         // Without the lock, a newer batch could be flushed before the iterator pins its files, and
         // discard values that the iterator must see.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::router::Router;
-use crate::rpc::{NO_SHARD, Opcode};
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
 use crate::types::NodeId;
 

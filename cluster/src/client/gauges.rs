@@ -10,10 +10,10 @@ use metrics::gauge;
 
 use self::indeterminate_log::IndeterminateLog;
 use crate::client::Client;
+use crate::control::report::Readiness;
 use crate::health::IndeterminateSummary;
-use crate::metric_names as names;
 use crate::router::Router;
-use crate::status::Readiness;
+use crate::runtime::metric_names as names;
 use crate::types::{NodeId, ShardId};
 
 const INTERVAL: Duration = Duration::from_millis(250);

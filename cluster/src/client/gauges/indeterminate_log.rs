@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::metric_names::TRANSITIONS;
 use crate::raft::Transitions;
+use crate::runtime::metric_names::TRANSITIONS;
 use crate::types::ShardId;
 
 /// A node names at most this many records per window, and then logs how many it left out.

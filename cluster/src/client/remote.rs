@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 
 use tokio::task::JoinSet;
 
-use crate::address::Addresses;
 use crate::client::Client;
+use crate::client::gauges;
 use crate::clock::{Clock, ClockGuard};
 use crate::config::{RemoteConfig, addresses_of};
-use crate::gauges;
-use crate::random;
 use crate::router::{Router, RouterParts};
+use crate::runtime::random;
 use crate::transport::{Caller, PeerHello, Reply, Request, Service, TcpTransport, Transport};
 use crate::types::NodeId;
+use crate::types::address::Addresses;
 
 /// Access to a cluster without being one of its nodes. Clones share it.
 #[derive(Clone)]

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use crate::task;
+use crate::runtime::task;
 
 /// Task polls between I/O polls on a busy thread. Batched socket writes and log syncs start after
 /// an I/O poll, so this also bounds their delay.
