@@ -39,7 +39,7 @@ pub use file::Kind;
 pub use homes::HomeSettings;
 pub(crate) use lint::is_name;
 pub(crate) use operation::KEY_MAX;
-pub(crate) use options::{OperationOptions, ProcessOptions};
+pub(crate) use options::ProcessOptions;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
 pub use profile::{Profile, ReplayMode};
 pub(crate) use route::{PathParameter, normalize_path, parse_unlisted};
@@ -48,6 +48,7 @@ pub use route_match::RouteMatch;
 pub(crate) use route_match::sub_account_of;
 pub use scope_by::Field;
 pub(crate) use scope_by::Source;
+pub(crate) use settings::OperationSettings;
 pub(crate) use stored::is_always_stored;
 pub(crate) use tenant_blocks::TenantBlocks;
 pub(crate) use time::parse_time;
@@ -82,13 +83,12 @@ pub(crate) mod reconcile;
 pub(crate) mod references;
 pub(crate) mod reserved;
 mod resources;
-mod rest_routes;
 mod route;
 mod route_match;
 mod scope_by;
 mod section;
 pub(crate) mod services;
-mod spelling;
+mod settings;
 pub(crate) mod storage;
 mod stored;
 mod tenant_blocks;
@@ -194,14 +194,13 @@ pub struct Policy {
     /// Home names by tenant.
     at_home: HashMap<String, String>,
     /// The operations, most specific route first. The first match wins.
-    operations: Vec<Operation>,
+    operations: Vec<Arc<OperationSettings>>,
+    /// The public views of `operations`.
+    views: Vec<Operation>,
     /// Indexes into `operations`, by name.
     by_name: HashMap<String, usize>,
     /// The settings for unlisted routes.
-    unlisted: Operation,
-    /// The options of listed operations, by name.
-    options: HashMap<String, Arc<OperationOptions>>,
-    unlisted_options: Arc<OperationOptions>,
+    unlisted: Arc<OperationSettings>,
     /// The headers that name the tenant or caller to the upstream. Clients cannot set them.
     pub(crate) tenant_headers: Vec<HeaderName>,
     /// Assigns requests to services.

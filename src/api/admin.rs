@@ -121,7 +121,7 @@ impl RecordSelector {
             (None, Some(tenant), Some(operation), Some(key)) => {
                 let matched = api.policy.of_stored(operation);
                 let listed =
-                    sub_account::listed(&matched.options.scope_by, self.sub_account.as_deref());
+                    sub_account::listed(&matched.settings.scope_by, self.sub_account.as_deref());
                 let mut call = naming::Call::reference(operation, key, listed?);
                 call.key_max = Some(KEY_MAX as usize);
                 let credential = self.credential.as_deref().unwrap_or_default();

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use http::{HeaderName, Method};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::diagnostic::{Diagnostics, Validation};
+use super::diagnostic::{Diagnostic, Diagnostics, Severity, Validation};
 use super::route::{RequestPath, parse_unlisted};
 use super::section::Section;
 use super::{Policy, Route, policy};
@@ -162,4 +163,34 @@ fn reject_if(is_disabled: bool) -> Result<(), Problem> {
         "this process cannot read the policy settings for this request; the request was not \
          executed, retry later",
     ))
+}
+
+/// Release 0.1.0 read `{*name}` as one segment, and named the keys of longer paths after those
+/// paths. Widening such a route renames them, so only applying the policy again may do it.
+impl Policy {
+    /// The routes that match the rest of the path.
+    pub(crate) fn rest_routes(&self) -> impl Iterator<Item = &Route> {
+        self.operations.iter().filter_map(|it| it.route.as_ref()).filter(|it| it.has_rest())
+    }
+
+    /// Warns of each `{*name}` route in a stored policy that release 0.1.0 activated.
+    pub(crate) fn rest_route_warnings(&self, file: &Path) -> Vec<Diagnostic> {
+        let warning = |route: &Route| {
+            let message = format!(
+                "{:?} matches only one segment, because release 0.1.0 activated this policy; run \
+                 `oncegate policy apply` again to match the rest of the path",
+                route.path()
+            );
+            let finding = Diagnostic::of_file(file, "rest-of-path", message);
+            Diagnostic { severity: Severity::Warning, ..finding }
+        };
+        self.rest_routes().map(warning).collect()
+    }
+
+    /// Makes every `{*name}` match one segment.
+    pub(crate) fn disable_rest_routes(&mut self) {
+        let views = self.operations.iter_mut().map(|it| &mut Arc::make_mut(it).view);
+        let views = views.chain(&mut self.views);
+        views.filter_map(|it| it.route.as_mut()).for_each(Route::disable_rest);
+    }
 }

@@ -59,8 +59,8 @@ pub(crate) fn setting_after_0_2(text: &str) -> Option<String> {
 impl Policy {
     /// Names one value of a released setting that 0.2.0 would reject, if there is any.
     pub(crate) fn value_after_0_2(&self) -> Option<String> {
-        let options = self.with_unlisted().map(|operation| self.options(operation));
-        let mut sources = options.flat_map(|it| it.scope_by.iter().chain(&it.keys.natural));
+        let mut sources =
+            self.with_unlisted().flat_map(|it| it.scope_by.iter().chain(&it.keys.natural));
         let mut pairs = self.tenants.iter().flat_map(|tenant| tenant.credentials.windows(2));
         let has_list = pairs.any(|pair| pair[0].name == pair[1].name);
         let source = sources.find(|it| it.is_after_0_2()).map(|it| format!("\"{it}\""));

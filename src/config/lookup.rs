@@ -7,7 +7,9 @@ use std::sync::Arc;
 use cluster::Quota;
 use http::{HeaderMap, Method};
 
-use super::{ForwardTenant, Operation, OperationOptions, Policy, Protect, RouteMatch, lint, route};
+use super::{
+    ForwardTenant, Operation, OperationSettings, Policy, Protect, RouteMatch, lint, route,
+};
 
 /// Maximum operation name length in bytes: a method plus the longest request path.
 pub(super) const OPERATION_BYTES_MAX: usize = 8 + crate::net::listener::validate::TARGET_BYTES_MAX;
@@ -45,7 +47,7 @@ impl Policy {
         let wanted = route::RequestPath::new(path);
         let listed = self.operations.iter().find(|operation| {
             operation.route.as_ref().is_some_and(|route| route.matches(method, &wanted))
-                && self.options(operation).service.as_deref().is_none_or(|own| Some(own) == service)
+                && operation.service.as_deref().is_none_or(|own| Some(own) == service)
         });
         let matched = match listed {
             Some(operation) => self.of_listed(operation),
@@ -54,32 +56,24 @@ impl Policy {
         matched.within(service)
     }
 
-    /// The options of one of this policy's operations.
-    pub(crate) fn options(&self, operation: &Operation) -> &Arc<OperationOptions> {
-        self.options.get(&operation.name).unwrap_or(&self.unlisted_options)
-    }
-
-    fn of_listed<'a>(&'a self, operation: &'a Operation) -> RouteMatch<'a> {
-        let name = operation.name.as_str().into();
-        let options = self.options(operation);
+    fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
+        let name = settings.name.as_str().into();
         RouteMatch {
-            operation,
-            options,
+            operation: settings,
+            settings,
             name,
             listed: true,
             auth: &self.auth_options,
-            service: options.service.as_deref(),
+            service: settings.service.as_deref(),
             at_home: &self.at_home,
         }
     }
 
     fn of_unlisted(&self, name: String) -> RouteMatch<'_> {
-        let (operation, name) = (&self.unlisted, name.into());
-        let options = &self.unlisted_options;
         RouteMatch {
-            operation,
-            options,
-            name,
+            operation: &self.unlisted,
+            settings: &self.unlisted,
+            name: name.into(),
             listed: false,
             auth: &self.auth_options,
             service: None,
@@ -131,12 +125,22 @@ impl Policy {
 
     /// The listed operations.
     pub fn operations(&self) -> &[Operation] {
-        &self.operations
+        &self.views
+    }
+
+    /// Every setting of the listed operations.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = &OperationSettings> {
+        self.operations.iter().map(Arc::as_ref)
+    }
+
+    /// Every setting of unlisted routes.
+    pub(crate) fn defaults(&self) -> &OperationSettings {
+        &self.unlisted
     }
 
     /// The listed operations, followed by the settings of unlisted routes.
-    pub(crate) fn with_unlisted(&self) -> impl Iterator<Item = &Operation> {
-        self.operations.iter().chain([&self.unlisted])
+    pub(crate) fn with_unlisted(&self) -> impl Iterator<Item = &OperationSettings> {
+        self.listed().chain([self.defaults()])
     }
 
     /// Whether a verified source may name any tenant.
@@ -150,8 +154,7 @@ impl Policy {
 
     /// The tenants in which a request without a valid credential can store a response.
     pub(crate) fn unverified_tenants(&self) -> BTreeSet<&str> {
-        let anonymous =
-            self.with_unlisted().filter_map(|it| self.options(it).callers.anonymous_tenant());
+        let anonymous = self.with_unlisted().filter_map(|it| it.callers.anonymous_tenant());
         anonymous.chain(self.auth_options.passthrough.iter().map(|it| &*it.tenant)).collect()
     }
 
@@ -182,7 +185,7 @@ impl Policy {
         let limited = limited.map(|tenant| (tenant.name.clone(), tenant.quota));
         let unlisted = self.unverified_tenants().into_iter().filter(|it| self.tenant(it).is_none());
         let limited = limited.chain(unlisted.map(|tenant| (tenant.to_owned(), UNVERIFIED_QUOTA)));
-        let observes = self.with_unlisted().any(Operation::is_observed);
+        let observes = self.with_unlisted().any(|it| it.is_observed());
         let observed = Quota { records: Some(OBSERVED_KEYS_MAX), bytes: None };
         limited.chain(observes.then(|| (String::new(), observed))).collect()
     }

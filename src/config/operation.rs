@@ -12,7 +12,7 @@ use super::lint::{self, Budget, Downstream, Draft, UnknownText};
 use super::profile::{self, Preset};
 use super::section::{Located, Section};
 use super::{
-    Forward, Isolate, KeyScope, Mode, Operation, OperationOptions, Route, Source, fingerprint,
+    Forward, Isolate, KeyScope, Mode, Operation, OperationSettings, Route, Source, fingerprint,
     natural, scope_by, services, stored,
 };
 
@@ -79,11 +79,8 @@ const RESERVED: [&str; 28] = [
     "x-forwarded-proto",
 ];
 
-/// All settings of an operation.
-pub(super) type WithOptions = (Operation, OperationOptions);
-
 /// Reads an operation that the policy lists.
-pub(super) fn listed(section: &mut Section<'_>) -> Option<WithOptions> {
+pub(super) fn listed(section: &mut Section<'_>) -> Option<OperationSettings> {
     let matched = section.require("match", section.own_text("match"));
     let name = section.own_text("name");
     let text = name.as_ref().or(matched.as_ref()).map_or("", |text| text.value);
@@ -106,25 +103,24 @@ pub(super) fn listed(section: &mut Section<'_>) -> Option<WithOptions> {
         lint::operation_name(section, name, matched.value);
     }
     let service = services::name(section, "service");
-    let operation = settings(section, services::qualify(service, text.to_owned()), route);
+    let operation = view(section, services::qualify(service, text.to_owned()), route);
     let operation = operation.inspect(|it| profile::lint_stripe(section, it));
-    let options = OperationOptions::read(section);
-    let options = options.map(|it| OperationOptions { service: service.map(str::to_owned), ..it });
+    let settings = OperationSettings::read(section, operation.filter(|it| it.route.is_some()));
     section.finish();
-    operation.filter(|operation| operation.route.is_some()).zip(options)
+    settings.map(|it| OperationSettings { service: service.map(str::to_owned), ..it })
 }
 
 /// Reads the settings of every route that the policy does not list, from `[defaults]`.
-pub(super) fn unlisted(section: &Section<'_>) -> Option<WithOptions> {
-    let operation = settings(section, String::new(), None);
+pub(super) fn unlisted(section: &Section<'_>) -> Option<OperationSettings> {
+    let operation = view(section, String::new(), None);
     let operation = operation.inspect(|it| profile::lint_stripe(section, it));
-    let options = OperationOptions::read(section);
+    let settings = OperationSettings::read(section, operation);
     section.finish();
-    operation.zip(options)
+    settings
 }
 
 /// Reads all settings before failing, to report errors together.
-fn settings(section: &Section<'_>, name: String, route: Option<Route>) -> Option<Operation> {
+fn view(section: &Section<'_>, name: String, route: Option<Route>) -> Option<Operation> {
     let forward = forward(section);
     let preset = profile::preset(section);
     let money = section.effective("money", section.flag("money"), false);

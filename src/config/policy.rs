@@ -9,11 +9,11 @@ use bytesize::ByteSize;
 use cluster::Quota;
 use toml::de::DeTable;
 
+use super::OperationSettings;
 use super::active::Disabled;
 use super::diagnostic::{ConfigError, Diagnostic, Diagnostics, Validation};
 use super::encryption::EncryptionPolicy;
 use super::file::document;
-use super::operation::WithOptions;
 use super::reserved::is_reserved;
 use super::section::{Located, Section};
 use super::services::Services;
@@ -113,11 +113,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let services = Services::read(section);
     let (unlisted, operations) = operations(section, &empty, auth.as_ref(), &services);
     section.finish();
-    let ((unlisted, unlisted_options), tenants) = (unlisted?, tenants?);
-    let (options, operations): (HashMap<_, _>, Vec<_>) = operations?
-        .into_iter()
-        .map(|(it, options)| ((it.name.clone(), options.into()), it))
-        .unzip();
+    let (unlisted, tenants, operations) = (unlisted?, tenants?, operations?);
     let at_home = tenants.iter().filter_map(|it| Some((it.name.clone(), it.home.clone()?)));
     let forwarded =
         operations.iter().chain([&unlisted]).filter_map(|it| it.forward.tenant_header.clone());
@@ -143,10 +139,9 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         encryption,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),
         by_name,
-        operations,
-        unlisted,
-        options,
-        unlisted_options: unlisted_options.into(),
+        views: operations.iter().map(|it| it.view.clone()).collect(),
+        operations: operations.into_iter().map(Into::into).collect(),
+        unlisted: unlisted.into(),
         tenant_headers: tenant_headers.into_iter().collect(),
     })
 }
@@ -170,7 +165,7 @@ fn operations(
     empty: &DeTable<'_>,
     auth: Option<&AuthSettings>,
     services: &Services,
-) -> (Option<WithOptions>, Option<Vec<WithOptions>>) {
+) -> (Option<OperationSettings>, Option<Vec<OperationSettings>>) {
     let defaults = section.table("defaults");
     let defaults_table = defaults.as_ref().map(Section::table_itself);
     let unlisted = match &defaults {
@@ -183,32 +178,32 @@ fn operations(
             None,
         )),
     };
-    if let (Some(auth), Some((unlisted, _))) = (auth, &unlisted) {
-        auth::check_headers(section.findings, auth, &[(section.place("defaults"), unlisted)]);
+    if let (Some(auth), Some(unlisted)) = (auth, &unlisted) {
+        auth::check_headers(section.findings, auth, &[(section.place("defaults"), &unlisted.view)]);
     }
     let Some(tables) = section.tables("operation", "[[operation]]", defaults_table) else {
         return (unlisted, (!section.has("operation")).then(Vec::new));
     };
-    let read: Vec<(Range<usize>, Option<WithOptions>)> = tables
+    let read: Vec<(Range<usize>, Option<OperationSettings>)> = tables
         .into_iter()
         .map(|mut table| (table.at.clone(), operation::listed(&mut table)))
         .collect();
     let whole: Vec<(Range<usize>, &Operation)> =
-        read.iter().filter_map(|(at, it)| it.as_ref().map(|(it, _)| (at.clone(), it))).collect();
+        read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), &it.view))).collect();
     services.check(section, &read);
     for service in services.names().into_iter().map(Some).chain([None]) {
         let own = whole.iter().filter(|(_, it)| services.split(&it.name).0 == service);
         let own: Vec<_> = own.cloned().collect();
-        lint::between(section.findings, &own, unlisted.as_ref().map(|(it, _)| it));
+        lint::between(section.findings, &own, unlisted.as_deref());
     }
     if let Some(auth) = auth {
         auth::check_headers(section.findings, auth, &whole);
     }
-    let operations: Option<Vec<WithOptions>> = read.into_iter().map(|(_, it)| it).collect();
+    let operations: Option<Vec<OperationSettings>> = read.into_iter().map(|(_, it)| it).collect();
     let operations = operations.map(|mut operations| {
-        operations.sort_by_key(|(it, options)| {
+        operations.sort_by_key(|it| {
             let precedence = it.route.as_ref().map(super::Route::precedence);
-            std::cmp::Reverse((precedence, options.service.is_some()))
+            std::cmp::Reverse((precedence, it.service.is_some()))
         });
         operations
     });

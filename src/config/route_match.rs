@@ -8,7 +8,7 @@ use protocol::Scope;
 
 use super::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
 use super::{
-    AuthOptions, CallerKind, Isolate, KeyScope, Operation, OperationOptions, Rotation, route,
+    AuthOptions, CallerKind, Isolate, KeyScope, Operation, OperationSettings, Rotation, route,
     services,
 };
 
@@ -27,8 +27,8 @@ pub(crate) fn sub_account_of(scope: &Scope) -> &[String] {
 pub struct RouteMatch<'a> {
     /// Its settings.
     pub operation: &'a Operation,
-    /// Its further settings.
-    pub(crate) options: &'a Arc<OperationOptions>,
+    /// All its settings, of which `operation` is a view.
+    pub(crate) settings: &'a Arc<OperationSettings>,
     /// The name used in record names: method and path for an unlisted route.
     pub name: Cow<'a, str>,
     /// Whether the operation is listed in the policy.
@@ -51,7 +51,7 @@ impl<'a> RouteMatch<'a> {
 
     /// The name before [`Self::within`] added a service to it.
     pub(crate) fn name_in_policy(&self) -> &str {
-        let added = self.service.filter(|_| self.options.service.is_none());
+        let added = self.service.filter(|_| self.settings.service.is_none());
         &self.name[added.map_or(0, |service| service.len() + 1)..]
     }
 
@@ -89,7 +89,7 @@ impl<'a> RouteMatch<'a> {
     }
 
     pub(crate) fn caller_kind(&self, credential: &str) -> CallerKind {
-        CallerKind::of(credential, self.auth, self.options.callers.tenant.is_some())
+        CallerKind::of(credential, self.auth, self.settings.callers.tenant.is_some())
     }
 
     /// The credential part of a caller's record names; `None` for the tenant's shared key space.
@@ -97,7 +97,7 @@ impl<'a> RouteMatch<'a> {
         let isolates = self.operation.isolate == Isolate::Credential;
         match self.caller_kind(credential) {
             CallerKind::Verified | CallerKind::Anonymous => isolates.then_some(credential),
-            CallerKind::Named => (!self.options.callers.shares_keys).then_some(credential),
+            CallerKind::Named => (!self.settings.callers.shares_keys).then_some(credential),
             CallerKind::Stable => Some(credential),
             CallerKind::Rotating => (isolates || self.auth.rotation() == Some(Rotation::Mixed))
                 .then_some(ROTATING_CREDENTIAL),
@@ -109,7 +109,7 @@ impl<'a> RouteMatch<'a> {
     pub(crate) fn binding<'c>(&self, credential: &'c str) -> Option<&'c str> {
         match self.caller_kind(credential) {
             CallerKind::Rotating => Some(credential),
-            CallerKind::Anonymous if !self.options.callers.ignores_credentials => Some(credential),
+            CallerKind::Anonymous if !self.settings.callers.ignores_credentials => Some(credential),
             _ => None,
         }
     }

@@ -11,7 +11,6 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::diagnostic::Diagnostics;
-use super::spelling::nearest;
 
 mod values;
 
@@ -231,5 +230,28 @@ fn kind(value: &DeValue<'_>) -> &'static str {
         DeValue::Datetime(_) => "a date",
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",
+    }
+}
+
+/// The closest known name, if any is similar enough.
+fn nearest<'n>(name: &str, known: &BTreeSet<&'n str>) -> Option<&'n str> {
+    known
+        .iter()
+        .map(|candidate| (strsim::levenshtein(name, candidate), *candidate))
+        .filter(|(distance, candidate)| *distance <= 2 && *distance < candidate.len())
+        .min()
+        .map(|(_, candidate)| candidate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelled_name_suggests_nearest_known_name() {
+        let known = BTreeSet::from(["lease", "retention", "key_max"]);
+        assert_eq!(nearest("retentoin", &known), Some("retention"));
+        assert_eq!(nearest("keymax", &known), Some("key_max"));
+        assert_eq!(nearest("colour", &known), None);
     }
 }

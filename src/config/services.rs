@@ -11,7 +11,7 @@ use std::ops::Range;
 use http::HeaderMap;
 use http::header::HOST;
 
-use super::operation::WithOptions;
+use super::OperationSettings;
 use super::section::Section;
 use super::{Route, normalize_path};
 
@@ -96,20 +96,22 @@ impl Services {
     }
 
     /// Rejects unknown services, and names under which two operations would share records.
-    pub(super) fn check(&self, root: &Section<'_>, all: &[(Range<usize>, Option<WithOptions>)]) {
+    pub(super) fn check(
+        &self,
+        root: &Section<'_>,
+        all: &[(Range<usize>, Option<OperationSettings>)],
+    ) {
         let all = || all.iter().filter_map(|(at, it)| Some((at, it.as_ref()?)));
-        for (at, (operation, options)) in all() {
-            if options.reconcile.is_some() && options.service.is_none() && !self.0.is_empty() {
+        for (at, operation) in all() {
+            if operation.reconcile.is_some() && operation.service.is_none() && !self.0.is_empty() {
                 let message = "\"reconcile\" skips the records of named services; set \"service\"";
                 root.findings.warn(at, "reconcile-without-service", message);
             }
             let shape = operation.route.as_ref().map(Route::shape);
             let is_taken = |name: &str| {
-                all().any(|(_, (it, _))| {
-                    it.name == name && it.route.as_ref().map(Route::shape) != shape
-                })
+                all().any(|(_, it)| it.name == name && it.route.as_ref().map(Route::shape) != shape)
             };
-            let (rule, message) = match (&options.service, self.split(&operation.name)) {
+            let (rule, message) = match (&operation.service, self.split(&operation.name)) {
                 (Some(service), (None, _)) => {
                     ("unknown-service", format!("no [[service]] is named \"{service}\""))
                 }

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::policy::{Effect, ResponseSource, StoreRules, classify};
 
 use self::evidence::Evidence;
-use super::{CallerKind, Operation, OperationOptions, Profile, RouteMatch};
+use super::{CallerKind, OperationSettings, Profile, RouteMatch};
 use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 mod evidence;
@@ -50,7 +50,7 @@ pub(crate) struct StorageRules {
 impl RouteMatch<'_> {
     /// The storage rules for a kind of caller.
     pub(crate) fn storage_rules(&self, caller: CallerKind, source: ResponseSource) -> StorageRules {
-        StorageRules::new(self.operation, self.options, caller, source)
+        StorageRules::new(self.settings, caller, source)
     }
 
     /// Whether a worker or an operator may store this status. Reporting a response declares it
@@ -65,8 +65,7 @@ impl RouteMatch<'_> {
 
 impl StorageRules {
     pub(crate) fn new(
-        operation: &Operation,
-        options: &OperationOptions,
+        operation: &OperationSettings,
         caller: CallerKind,
         source: ResponseSource,
     ) -> Self {
@@ -79,7 +78,7 @@ impl StorageRules {
         Self {
             statuses,
             source,
-            money: options.money,
+            money: operation.money,
             retry_headers: matches!(
                 operation.profile,
                 Profile::Stripe | Profile::Adyen | Profile::Paypal

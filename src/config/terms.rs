@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::config::{
-    Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationOptions, Policy, Protect,
+    Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationSettings, Policy, Protect,
     Source,
 };
 use crate::problem::Code;
@@ -192,19 +192,18 @@ impl PublishedTerms {
     /// Builds the terms from a policy and, if known, the gateway's limits.
     pub fn of(policy: &Policy, limits: Option<Limits>) -> Self {
         let keyed = policy.protect == Protect::Keyed && policy.unlisted().mode == Mode::Enforce;
-        let operations = || policy.operations().iter();
+        let operations = || policy.listed();
         let enforced = operations().filter(|operation| operation.mode == Mode::Enforce);
         let shadowed = operations().filter(|operation| operation.mode == Mode::Shadow);
         let answers_from = limits.map(|limits| limits.answers_from).unwrap_or_default();
-        let of = |operation| {
-            let mut terms = OperationTerms::of(operation, policy.options(operation), answers_from);
-            if policy.options(operation).callers.have_own_keys(&policy.auth_options) {
+        let of = |operation: &OperationSettings| {
+            let (mut terms, auth) =
+                (OperationTerms::of(operation, answers_from), &policy.auth_options);
+            if operation.callers.have_own_keys(auth) {
                 terms.scope.isolate = "credential";
             }
-            let (options, auth) = (policy.options(operation), &policy.auth_options);
-            if auth.delegates() || auth.names_callers() || options.callers.tenant.is_some() {
-                terms.replay.store_unverified =
-                    statuses::unverified(operation, options, answers_from);
+            if auth.delegates() || auth.names_callers() || operation.callers.tenant.is_some() {
+                terms.replay.store_unverified = statuses::unverified(operation, answers_from);
             }
             terms
         };
@@ -216,7 +215,7 @@ impl PublishedTerms {
                 ResponseSource::Proxy => "proxy",
             }),
             operations: enforced.map(of).collect(),
-            unlisted: keyed.then(|| of(policy.unlisted())),
+            unlisted: keyed.then(|| of(policy.defaults())),
             not_honoured: Exclusions {
                 methods: WITHOUT_EFFECT,
                 operations: shadowed.map(|operation| operation.name.clone()).collect(),
@@ -233,16 +232,12 @@ impl PublishedTerms {
 }
 
 /// The terms of one operation as JSON, whether or not it is enforced.
-pub(crate) fn of_operation(policy: &Policy, operation: &Operation) -> Value {
-    serde_json::json!(OperationTerms::of(
-        operation,
-        policy.options(operation),
-        ResponseSource::default()
-    ))
+pub(crate) fn of_operation(operation: &OperationSettings) -> Value {
+    serde_json::json!(OperationTerms::of(operation, ResponseSource::default()))
 }
 
 impl OperationTerms {
-    fn of(operation: &Operation, options: &OperationOptions, answers_from: ResponseSource) -> Self {
+    fn of(operation: &OperationSettings, answers_from: ResponseSource) -> Self {
         // Destructure exhaustively, so that each new setting forces a decision on publishing it.
         let Operation {
             name,
@@ -276,15 +271,15 @@ impl OperationTerms {
             style,
             replay: _,
             mode: _,
-        } = operation;
+        } = &operation.view;
         Self {
             name: route.is_some().then(|| name.clone()),
             method: route.as_ref().map(|route| route.method().to_string()),
             path: route.as_ref().map(|route| route.path().to_owned()),
-            profile: if options.webhook { super::profile::WEBHOOK } else { profile.name() },
-            header: Header::of(operation, options),
-            scope: Scope::of(operation, options),
-            replay: Replay::of(operation, options, answers_from),
+            profile: if operation.webhook { super::profile::WEBHOOK } else { profile.name() },
+            header: Header::of(operation),
+            scope: Scope::of(operation),
+            replay: Replay::of(operation, answers_from),
             retention: match retention {
                 Retention::For(span) => RetentionTerms::Milliseconds(span.get()),
                 Retention::Forever => RetentionTerms::Text("forever"),
@@ -292,7 +287,7 @@ impl OperationTerms {
             concurrency: Refusal::by(Code::KeyInProgress, None),
             mismatch: Mismatch::of(operation),
             unknown: Unknown::of(operation),
-            stream: options.stream,
+            stream: operation.stream,
             answer_within_ms: answer_within.get(),
             max_execution_ms: max_execution.get(),
             error_body: style.errors.name(),
@@ -341,9 +336,9 @@ impl OperationTerms {
 }
 
 impl Header {
-    fn of(operation: &Operation, options: &OperationOptions) -> Self {
+    fn of(operation: &OperationSettings) -> Self {
         let Operation { required, natural_key, headers, key_max, quoted_keys, echo_key, .. } =
-            operation;
+            &operation.view;
         let natural = !natural_key.is_empty();
         let member = |field: &Source| match field {
             Source::Field(Field::Json(pointer)) => pointer.to_string(),
@@ -351,8 +346,8 @@ impl Header {
         };
         Self {
             names: headers.iter().filter(|_| !natural).map(spelled).collect(),
-            natural_key: options.keys.natural.iter().map(member).collect(),
-            key_from: options.keys.client.iter().map(Field::to_string).collect(),
+            natural_key: operation.keys.natural.iter().map(member).collect(),
+            key_from: operation.keys.client.iter().map(Field::to_string).collect(),
             required: *required || natural,
             key_max_bytes: match natural_key.as_slice() {
                 [] => *key_max,
@@ -365,8 +360,8 @@ impl Header {
 }
 
 impl Scope {
-    fn of(operation: &Operation, options: &OperationOptions) -> Self {
-        let Operation { isolate, scope, style, .. } = operation;
+    fn of(operation: &OperationSettings) -> Self {
+        let Operation { isolate, scope, style, .. } = &operation.view;
         let mismatch = |code| Refusal::by(code, Some(style.mismatch_status.as_u16()));
         let (per, other_operation) = match scope {
             KeyScope::Route => ("operation", None),
@@ -379,21 +374,21 @@ impl Scope {
                 Isolate::Tenant => "tenant",
                 Isolate::Credential => "credential",
             },
-            fields: options.scope_by.iter().map(ToString::to_string).collect(),
+            fields: operation.scope_by.iter().map(ToString::to_string).collect(),
         }
     }
 }
 
 impl Replay {
-    fn of(operation: &Operation, options: &OperationOptions, answers_from: ResponseSource) -> Self {
-        let Operation { replay, max_snapshot, store_headers, .. } = operation;
+    fn of(operation: &OperationSettings, answers_from: ResponseSource) -> Self {
+        let Operation { replay, max_snapshot, store_headers, .. } = &operation.view;
         Self {
             mode: replay.name(),
             marker: "Idempotent-Replayed: true",
             expires: "Idempotency-Expires",
             max_snapshot_bytes: max_snapshot.as_u64(),
             headers: store_headers.iter().map(spelled).collect(),
-            store: statuses::overrides(operation, options, answers_from),
+            store: statuses::overrides(operation, answers_from),
             store_unverified: Map::new(),
         }
     }

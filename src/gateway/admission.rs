@@ -34,7 +34,7 @@ impl<B: ClaimStore> Gateway<B> {
         head: &Parts,
         matched: &RouteMatch<'_>,
     ) -> Result<Identity, Problem> {
-        let (backend, callers) = (&self.shared.backend, &matched.options.callers);
+        let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
     }
 

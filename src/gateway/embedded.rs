@@ -152,7 +152,7 @@ impl Incoming {
     }
 
     fn has_field_key(&self, route: &RouteMatch<'_>) -> Result<bool, Problem> {
-        let (fields, empty) = (&route.options.keys.client, Bytes::new());
+        let (fields, empty) = (&route.settings.keys.client, Bytes::new());
         if fields.is_empty() {
             return Ok(false);
         }

@@ -27,7 +27,7 @@ impl<B: ClaimStore> Gateway<B> {
         route: &RouteMatch<'_>,
         action: RouteAction,
     ) -> Result<(RouteAction, Body), Problem> {
-        let fields = &route.options.keys.client;
+        let fields = &route.settings.keys.client;
         if action != RouteAction::PassKeyless || fields.is_empty() {
             return Ok((action, body));
         }

@@ -127,7 +127,7 @@ impl<B: ClaimStore> Gateway<B> {
     ) -> Response {
         let ignored = request::ignores_key(&head.headers, matched.operation);
         let echoed = request::echoed_key(&head.headers, matched.operation);
-        let encodings = matched.options.compress.then(|| AcceptedEncodings::of(&head.headers));
+        let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
         let response = self.protect(head, body, (matched, is_protected), client).await;
         let mut response = response.unwrap_or_else(|it| matched.operation.style.render(it));
         if let Some(encodings) = encodings {
@@ -237,7 +237,7 @@ async fn execute<B: ClaimStore>(
     matched: &RouteMatch<'_>,
     in_flight: InFlight,
 ) -> Result<Response, Problem> {
-    let stream = matched.options.stream.then(|| live_stream::attach(&mut job)).transpose()?;
+    let stream = matched.settings.stream.then(|| live_stream::attach(&mut job)).transpose()?;
     request_log::note_record(&job.backend, &job.claim.name);
     let (client, response) = oneshot::channel();
     let span = tracing::info_span!("execution", operation = %matched.name);

@@ -53,6 +53,10 @@ pub(in crate::gateway) fn policy(operations: &str) -> Policy {
 
 /// An operation with the default settings.
 pub(in crate::gateway) fn operation() -> Operation {
+    settings().view
+}
+
+pub(in crate::gateway) fn settings() -> crate::config::OperationSettings {
     let policy = policy("[[operation]]\nmatch = \"POST /orders\"\nname = \"orders\"\n");
-    policy.matching(&http::Method::POST, "/orders").operation.clone()
+    policy.listed().next().unwrap().clone()
 }

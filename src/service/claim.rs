@@ -93,7 +93,7 @@ impl<'a> ClaimBuilder<'a> {
             (None, _) => &Origin::of(&HeaderMap::new()),
         };
         super::request_log::note_request_id(&origin.request_id.0);
-        let references = &self.route.options.references;
+        let references = &self.route.settings.references;
         let upstream_key = self.record.upstream_key.as_ref().map(|key| match key {
             ForwardedKey::Raw(key) => UpstreamKey::Raw(key),
             ForwardedKey::Derived { .. } => UpstreamKey::Derived,

@@ -87,7 +87,7 @@ impl HttpRequest {
 
     /// Whether a `key_from` field is present, valid or not.
     pub(crate) fn has_field_key(&self, route: &RouteMatch<'_>) -> bool {
-        !matches!(self.field_key(&route.options.keys.client, route.operation.key_max), Ok(None))
+        !matches!(self.field_key(&route.settings.keys.client, route.operation.key_max), Ok(None))
     }
 
     fn document(&self, is_needed: bool) -> Option<JsonDocument> {

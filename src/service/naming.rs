@@ -130,7 +130,7 @@ fn route<'a>(
 pub(crate) fn may_have_former_record(policy: &Policy, head: &Parts, path: &str) -> bool {
     let protects = |former: &FormerPolicy| {
         let route = former.policy.matching_request(&head.method, path, &head.headers);
-        let (operation, keys) = (route.operation, &route.options.keys);
+        let (operation, keys) = (route.operation, &route.settings.keys);
         let reads_fields = !keys.natural.is_empty() || !keys.client.is_empty();
         former.policy.honours(&route)
             && former.kept_for(&route).is_some()

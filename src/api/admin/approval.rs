@@ -96,7 +96,7 @@ impl Proposal<'_> {
         call: &Call<'_>,
         target: &Target<'_>,
     ) -> Result<Review, Problem> {
-        if !target.matched.options.second_approval {
+        if !target.matched.settings.second_approval {
             return Ok(Review::Approved(self.reason.to_owned()));
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
@@ -241,8 +241,8 @@ pub(super) async fn pending<B: Backend>(
     record: &Record,
 ) -> Result<Option<PendingApproval>, Problem> {
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
-    let stored = unnamed_operation(record).map(|name| api.policy.of_stored(name).options);
-    let applies = stored.unwrap_or(target.matched.options).second_approval
+    let stored = unnamed_operation(record).map(|name| api.policy.of_stored(name).settings);
+    let applies = stored.unwrap_or(target.matched.settings).second_approval
         && !matches!(standing(now, Some(record)), RecordStatus::Forgotten);
     if !applies {
         return Ok(None);

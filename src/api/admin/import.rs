@@ -234,7 +234,7 @@ fn credential(
         };
     };
     let is_user =
-        credential.starts_with(CALLER_PREFIX) && !matched.options.callers.ignores_credentials;
+        credential.starts_with(CALLER_PREFIX) && !matched.settings.callers.ignores_credentials;
     let is_shared_caller =
         matched.caller_kind(credential) == CallerKind::Named && !matched.distinguishes(credential);
     if is_shared_caller || !(matched.distinguishes(credential) || is_user || is_ambiguous) {

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
-use crate::config::{Mode, Operation, Protect, Role, terms};
+use crate::config::{Mode, OperationSettings, Protect, Role, terms};
 use crate::problem::Problem;
 use crate::service::backend::Backend;
 
@@ -44,15 +44,15 @@ pub(in crate::api) async fn operations<B: Backend>(
 ) -> Result<Response, Problem> {
     api.admins.authenticate(&headers, Role::Viewer)?;
     let policy = &*api.policy;
-    let summary = |name: &str, operation: &Operation| OperationSummary {
+    let summary = |name: &str, operation: &OperationSettings| OperationSummary {
         name: name.to_owned(),
         mode: if operation.mode == Mode::Shadow { "shadow" } else { "enforce" },
         lease_ms: operation.lease.get(),
-        second_approval: policy.options(operation).second_approval,
-        reconciled: policy.options(operation).reconcile.is_some(),
-        terms: terms::of_operation(policy, operation),
+        second_approval: operation.second_approval,
+        reconciled: operation.reconcile.is_some(),
+        terms: terms::of_operation(operation),
     };
-    let listed = policy.operations().iter().map(|operation| summary(&operation.name, operation));
-    let unlisted = (policy.protect == Protect::Keyed).then(|| summary("", policy.unlisted()));
+    let listed = policy.listed().map(|operation| summary(&operation.name, operation));
+    let unlisted = (policy.protect == Protect::Keyed).then(|| summary("", policy.defaults()));
     Ok(rendered(&OperationList { operations: listed.chain(unlisted).collect() }))
 }

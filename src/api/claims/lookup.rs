@@ -52,7 +52,7 @@ pub(in crate::api) async fn read<B: Backend>(
 ) -> Result<Response, Problem> {
     let identity = caller(&api, request.headers(), request.extensions()).await?;
     let wanted: LookupQuery = extract::query(request.uri())?;
-    let fields = &api.policy.of_stored(&wanted.operation).options.scope_by;
+    let fields = &api.policy.of_stored(&wanted.operation).settings.scope_by;
     let sub_account = sub_account::listed(fields, wanted.sub_account.as_deref())?;
     let call = Call::reference(&wanted.operation, &wanted.key, sub_account);
     let (matched, deadline) = (call.settings(&api.policy)?, Instant::now() + SUBMIT_TIMEOUT);

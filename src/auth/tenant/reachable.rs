@@ -21,7 +21,7 @@ pub(super) fn is_fixed(options: &AuthOptions, tenant: &str) -> bool {
 pub(crate) fn may_belong(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
     (policy.accepts_unlisted_tenants() && is_name(tenant))
         || is_fixed(&policy.auth_options, tenant)
-        || matched.options.callers.tenant.as_deref() == Some(tenant)
+        || matched.settings.callers.tenant.as_deref() == Some(tenant)
         || policy.tenant(tenant).is_some()
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn may_prove(
 
 /// Whether any caller of `tenant` can replay a record that belongs to no credential.
 pub(crate) fn shares_records(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
-    let (options, callers) = (&policy.auth_options, &matched.options.callers);
+    let (options, callers) = (&policy.auth_options, &matched.settings.callers);
     let separates = options.passthrough.is_some()
         || (options.names_callers() && !callers.shares_keys)
         || callers.tenant.is_some();
@@ -75,7 +75,7 @@ pub(crate) fn shares_with_unverified(
     tenant: &str,
     credential: &str,
 ) -> bool {
-    let callers = &matched.options.callers;
+    let callers = &matched.settings.callers;
     let passthrough = policy.auth_options.passthrough.as_ref().map(|it| &*it.tenant);
     let shares = |of_tenant: Option<&str>, other: &str| {
         of_tenant == Some(tenant)
@@ -107,7 +107,7 @@ pub(crate) fn requires_match(
 
 /// Whether some HTTP callers of `tenant` would miss a record that belongs to no credential.
 pub(crate) fn separates_callers(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
-    let (options, callers) = (&policy.auth_options, &matched.options.callers);
+    let (options, callers) = (&policy.auth_options, &matched.settings.callers);
     let separates = options.passthrough.as_ref().is_some_and(|it| &*it.tenant == tenant)
         || (options.names_callers() && !callers.shares_keys)
         || callers.anonymous_tenant() == Some(tenant);

@@ -5,7 +5,9 @@ use http::HeaderName;
 
 use crate::config::callers::CallerKind;
 use crate::config::section::Section;
-use crate::config::{CredentialSource, Field, Isolate, Operation, Policy, Protect, Rotation};
+use crate::config::{
+    CredentialSource, Field, Isolate, OperationSettings, Policy, Protect, Rotation,
+};
 
 pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     shared_keys(root, policy);
@@ -18,15 +20,17 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     let mut operations = policy.with_unlisted();
     if let Some(name) = &auth.trusted_caller
         && operations.any(|it| {
-            it.headers.contains(name) || it.scope_by.contains(&Field::Header(name.clone()))
+            it.headers.contains(name) || it.view.scope_by.contains(&Field::Header(name.clone()))
         })
     {
         let message = format!("\"caller_header\" ({name}) cannot be a key or \"scope_by\" header");
         root.findings.error(&root.place("auth"), "forbidden-header", message);
     }
-    let vouches = |it: &Operation| it.forward.tenant_header.is_some() || !it.forward.authorization;
-    let is_open = |it| auth.passthrough.is_some() || policy.options(it).callers.tenant.is_some();
-    if let Some(operation) = policy.with_unlisted().find(|it| vouches(it) && is_open(*it)) {
+    let vouches =
+        |it: &OperationSettings| it.forward.tenant_header.is_some() || !it.forward.authorization;
+    let is_open =
+        |it: &OperationSettings| auth.passthrough.is_some() || it.callers.tenant.is_some();
+    if let Some(operation) = policy.with_unlisted().find(|it| vouches(it) && is_open(it)) {
         let message = format!(
             "{} accepts unverified callers, so the API must authenticate them: it needs their \
              Authorization header, and must not trust \"forward.tenant_header\"",
@@ -36,7 +40,7 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     }
 }
 
-fn label(operation: &Operation) -> String {
+fn label(operation: &OperationSettings) -> String {
     match operation.name.as_str() {
         "" => "[defaults]".to_owned(),
         name => format!("operation \"{name}\""),
@@ -58,10 +62,10 @@ fn stored_credentials(root: &Section<'_>, policy: &Policy) {
             || secret.is_some_and(|secret| secret.header == **name)
     };
     for operation in policy.with_unlisted() {
-        let references = policy.options(operation).references.iter().map(|it| &it.field);
+        let references = operation.references.iter().map(|it| &it.field);
         for (setting, name) in [
             ("headers", operation.headers.iter().find(is_configured)),
-            ("scope_by", operation.scope_by.iter().filter_map(header).find(is_configured)),
+            ("scope_by", operation.view.scope_by.iter().filter_map(header).find(is_configured)),
             ("references", references.filter_map(header).find(is_credential)),
         ] {
             let Some(name) = name else { continue };
@@ -82,13 +86,13 @@ fn header(field: &Field) -> Option<&HeaderName> {
 fn shared_keys(root: &Section<'_>, policy: &Policy) {
     let warn = |setting, message| root.findings.warn(&root.place(setting), "shared-keys", message);
     let auth = &policy.auth_options;
-    if policy.unlisted_options.callers.anonymous_tenant().is_some() && !auth.delegates() {
+    if policy.defaults().callers.anonymous_tenant().is_some() && !auth.delegates() {
         let message = "with \"tenant\" in [defaults], users who are identified only by a cookie \
                        share keys and responses; add [auth.passthrough]";
         warn("defaults", message.to_owned());
     }
-    let mut undecided = authenticated(policy).filter(|it| !policy.options(it).callers.shares_keys);
-    let mut warn_of = |users: &str, remedy: &str, applies: fn(&&Operation) -> bool| {
+    let mut undecided = authenticated(policy).filter(|it| !it.callers.shares_keys);
+    let mut warn_of = |users: &str, remedy: &str, applies: fn(&&OperationSettings) -> bool| {
         let Some(operation) = undecided.find(applies) else { return };
         let message = format!(
             "{}: {users} of one tenant share keys and can replay each other's responses; set \
@@ -106,7 +110,7 @@ fn shared_keys(root: &Section<'_>, policy: &Policy) {
 
 /// Named callers have separate keys by default, so an explicit `isolate = "tenant"` weakens them.
 fn shared_named_callers(root: &Section<'_>, policy: &Policy) {
-    let sharing = authenticated(policy).find(|it| policy.options(it).callers.shares_keys);
+    let sharing = authenticated(policy).find(|it| it.callers.shares_keys);
     if let Some(operation) = sharing.filter(|_| policy.auth_options.names_callers()) {
         let message = format!(
             "{}: with isolate = \"tenant\", the users that \"caller_header\" names share keys and \
@@ -140,7 +144,7 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
             );
             warn("stable-natural-key", message);
         }
-        let Some(guests) = policy.options(operation).callers.anonymous_tenant() else { continue };
+        let Some(guests) = operation.callers.anonymous_tenant() else { continue };
         let shares_keys = auth.passthrough.as_ref().is_some_and(|it| {
             it.rotation == Rotation::Rotating
                 && *it.tenant == *guests
@@ -158,10 +162,10 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
 }
 
 /// The protected operations whose records depend on the caller's credential.
-fn authenticated(policy: &Policy) -> impl Iterator<Item = &Operation> {
+fn authenticated(policy: &Policy) -> impl Iterator<Item = &OperationSettings> {
     policy.with_unlisted().filter(|operation| {
         (operation.route.is_some() || policy.protect == Protect::Keyed)
-            && !policy.options(operation).callers.ignores_credentials
+            && !operation.callers.ignores_credentials
     })
 }
 
@@ -187,7 +191,7 @@ fn tenants(root: &Section<'_>, policy: &Policy) {
 
 /// A name is reserved only while the setting that produces it is used, so older policies load.
 fn reserved_credentials(root: &Section<'_>, policy: &Policy) {
-    let mut options = policy.with_unlisted().map(|it| &policy.options(it).callers);
+    let mut options = policy.with_unlisted().map(|it| &it.callers);
     let has_anonymous = options.any(|callers| callers.tenant.is_some());
     for credential in policy.tenants.iter().flat_map(|tenant| &tenant.credentials) {
         let name = &credential.name;

@@ -11,7 +11,7 @@ use cluster::meta::PolicyDocument;
 use super::document::{ApiKeyChange, HomeChange};
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
-    AuthOptions, ForwardTenant, Mode, Operation, OperationOptions, Policy, Protect, Route,
+    AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy, Protect, Route,
     RouteMatch, TenantBlocks,
 };
 
@@ -57,7 +57,7 @@ impl PolicyChange<'_> {
 
     /// Whether [`Self::ends_protection`] can hold for any name.
     pub(crate) fn may_end_protection(&self) -> bool {
-        let is_new_shadow = |new: &Operation| {
+        let is_new_shadow = |new: &OperationSettings| {
             let old = self.old.with_unlisted().find(|old| old.name == new.name);
             new.mode == Mode::Shadow && old.is_none_or(|old| old.mode == Mode::Enforce)
         };
@@ -74,7 +74,7 @@ impl PolicyChange<'_> {
         let known: HashSet<_> = old.operations().iter().map(identity).collect();
         let added = new.operations().iter().filter(|it| !known.contains(&identity(it)));
         let added: Vec<_> = added.collect();
-        let is_kept = |operation: &Operation| {
+        let is_kept = |operation: &OperationSettings| {
             let same_name = new.with_unlisted().find(|it| it.name == operation.name);
             let captures = |it: &&Operation| {
                 it.route
@@ -83,10 +83,10 @@ impl PolicyChange<'_> {
                     .is_some_and(|(it, own)| it.may_capture(own))
             };
             // Enforcement never consults shadow records.
-            let is_obsolete = |it: &Operation| operation.is_observed() && !it.is_observed();
-            let is_equal = |it: &Operation| {
+            let is_obsolete = |it: &OperationSettings| operation.is_observed() && !it.is_observed();
+            let is_equal = |it: &OperationSettings| {
                 is_same_everywhere
-                    && names_alike((operation, old.options(operation)), (it, new.options(it)))
+                    && names_alike(operation, it)
                     && !added.iter().any(captures)
                     && (operation.route.is_some() || old.protect == new.protect)
             };
@@ -173,7 +173,7 @@ impl PolicyChange<'_> {
         });
         let unlisted = new.with_unlisted().filter(|it| !old.by_name.contains_key(&it.name));
         let unlisted = unlisted.filter(|_| old.protect == Protect::Keyed);
-        let pairs = listed.chain(unlisted.map(|successor| (old.unlisted(), successor)));
+        let pairs = listed.chain(unlisted.map(|successor| (old.unlisted(), &successor.view)));
         let raised = pairs.filter(|(old, new)| !old.is_observed() && new.retention > old.retention);
         raised.map(|(_, new)| new.name.clone()).collect()
     }
@@ -200,10 +200,11 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
 }
 
 /// Whether `new` gives every request that `old` names the same record and upstream key.
-fn names_alike(
-    (old, old_options): (&Operation, &OperationOptions),
-    (new, new_options): (&Operation, &OperationOptions),
-) -> bool {
+fn names_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
+    views_name_alike(old, new) && settings_name_alike(old, new)
+}
+
+fn views_name_alike(old: &Operation, new: &Operation) -> bool {
     let Operation {
         name: _,
         route: _,
@@ -215,7 +216,7 @@ fn names_alike(
         isolate,
         scope,
         mode,
-        // Views of the options.
+        // Views of other settings.
         natural_key: _,
         scope_by: _,
         // A record keeps its own, or they do not concern it.
@@ -244,11 +245,11 @@ fn names_alike(
         // Only a request that may be sent again needs the same upstream key.
         && (!idempotent_downstream
             || (new.idempotent_downstream && forward.derived_key == new.forward.derived_key))
-        && options_name_alike(old_options, new_options)
 }
 
-fn options_name_alike(old: &OperationOptions, new: &OperationOptions) -> bool {
-    let OperationOptions {
+fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
+    let OperationSettings {
+        view: _,
         keys,
         scope_by,
         callers,

@@ -5,12 +5,12 @@ use std::ops::Range;
 use super::identity::{KeyKind, LookupRule};
 use super::{Placeholder, Reconcile};
 use crate::config::section::Section;
-use crate::config::{KeyScope, Operation, Policy};
+use crate::config::{KeyScope, OperationSettings, Policy};
 
 pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
-    let mut earlier: Vec<(&Operation, &Reconcile)> = Vec::new();
-    for operation in policy.operations() {
-        let Some(lookup) = &policy.options(operation).reconcile else { continue };
+    let mut earlier: Vec<(&OperationSettings, &Reconcile)> = Vec::new();
+    for operation in policy.listed() {
+        let Some(lookup) = &operation.reconcile else { continue };
         let (rule, at) = (LookupRule::new(policy, operation, lookup), place(root, operation));
         let subject = format!("the lookup of operation {:?}", operation.name);
         if let Err(flaw) = rule.check_operation() {
@@ -28,8 +28,7 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
             root.findings.warn(&at, rule, message);
         };
         let mut credentials = policy.tenants.iter().flat_map(|tenant| &tenant.credentials);
-        if credentials.any(|it| it.claims) && !policy.options(operation).callers.ignores_credentials
-        {
+        if credentials.any(|it| it.claims) && !operation.callers.ignores_credentials {
             let doubt = "decides nothing for requests through middleware, because its callers can \
                          choose the same key";
             warn("middleware-lookup", doubt);
@@ -49,7 +48,10 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
 }
 
 /// Whether two operations with separate keys send the same lookup for the same key.
-fn finds_same(one: (&Operation, &Reconcile), other: (&Operation, &Reconcile)) -> bool {
+fn finds_same(
+    one: (&OperationSettings, &Reconcile),
+    other: (&OperationSettings, &Reconcile),
+) -> bool {
     let uses_path =
         one.1.request.placeholders().any(|it| matches!(it, Placeholder::PathSegment(_)));
     (one.0.scope == KeyScope::Route || other.0.scope == KeyScope::Route)
@@ -58,7 +60,7 @@ fn finds_same(one: (&Operation, &Reconcile), other: (&Operation, &Reconcile)) ->
 }
 
 /// The span of the operation's `reconcile` table.
-fn place(root: &Section<'_>, operation: &Operation) -> Range<usize> {
+fn place(root: &Section<'_>, operation: &OperationSettings) -> Range<usize> {
     let tables = root.tables("operation", "[[operation]]", None).unwrap_or_default();
     let is_own = |table: &&Section<'_>| {
         let text = |name| table.text(name).map(|it| it.value);

@@ -13,7 +13,8 @@ use thiserror::Error;
 use super::{Placeholder, Reconcile};
 use crate::config::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{
-    Field, ForwardTenant, Isolate, Operation, Policy, Route, Source, sub_account_of,
+    Field, ForwardTenant, Isolate, Operation, OperationSettings, Policy, Route, Source,
+    sub_account_of,
 };
 
 const DERIVE: &str = "look up {upstream_key} with forward = { key = \"derived\" }";
@@ -79,7 +80,7 @@ impl KeyKind {
 }
 
 impl LookupRule {
-    pub(crate) fn new(policy: &Policy, operation: &Operation, lookup: &Reconcile) -> Self {
+    pub(crate) fn new(policy: &Policy, operation: &OperationSettings, lookup: &Reconcile) -> Self {
         let (sent, selected): (Vec<_>, Vec<_>) =
             (lookup.request.placeholders().collect(), lookup.selectors().collect());
         let is_key_header = |name: &HeaderName| operation.headers.contains(name);
@@ -88,8 +89,8 @@ impl LookupRule {
             _ => **it == Placeholder::Key,
         };
         let fields: Vec<&Field> = selected.iter().filter_map(|it| lookup.field(it)).collect();
-        let keys = &policy.options(operation).keys;
-        let scope_by = &policy.options(operation).scope_by;
+        let keys = &operation.keys;
+        let scope_by = &operation.scope_by;
         let is_selected = |source: &Source| selected.iter().any(|it| reads(it, source, lookup));
         let differs_within_account = |it: &&Placeholder| {
             varies(it, operation) && !scope_by.iter().any(|source| reads(it, source, lookup))
@@ -184,7 +185,7 @@ fn reads(placeholder: &Placeholder, source: &Source, lookup: &Reconcile) -> bool
 }
 
 /// Whether a value can differ between two requests of one tenant.
-fn varies(placeholder: &Placeholder, operation: &Operation) -> bool {
+fn varies(placeholder: &Placeholder, operation: &OperationSettings) -> bool {
     let is_parameter = |route: &Route, position| match route.path().split('/').nth(position) {
         Some(segment) => segment.starts_with('{'),
         None => route.has_rest(),
@@ -204,8 +205,8 @@ fn is_removed(policy: &Policy, name: &HeaderName) -> bool {
 }
 
 /// Whether a tenant can have callers that must not receive each other's responses.
-fn has_separate_callers(policy: &Policy, operation: &Operation) -> bool {
-    let (auth, callers) = (&policy.auth_options, &policy.options(operation).callers);
+fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool {
+    let (auth, callers) = (&policy.auth_options, &operation.callers);
     let has_identified = || {
         policy.auth != Default::default()
             || auth.delegates()
@@ -220,8 +221,8 @@ fn has_separate_callers(policy: &Policy, operation: &Operation) -> bool {
 
 /// The names of the operation's only tenant, or `None` if it can have several. A webhook that
 /// arrives through middleware belongs to the application's tenant instead of the operation's.
-fn tenants(policy: &Policy, operation: &Operation) -> Option<BTreeSet<String>> {
-    let (auth, callers) = (&policy.auth_options, &policy.options(operation).callers);
+fn tenants(policy: &Policy, operation: &OperationSettings) -> Option<BTreeSet<String>> {
+    let (auth, callers) = (&policy.auth_options, &operation.callers);
     let listed = policy.tenants.iter().filter(|tenant| {
         !callers.ignores_credentials || tenant.credentials.iter().any(|it| it.claims)
     });

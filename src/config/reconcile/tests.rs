@@ -168,7 +168,7 @@ fn money_needs_more_than_an_error_status_to_release() {
         let text = format!("[defaults]\nmoney = true\n{VALID}{more}");
         assert_eq!(errors(&text).contains("money-not-found"), is_rejected, "{more}");
         let (active, _) = Policy::parse_at_startup(Path::new("policy.toml"), &text).unwrap();
-        let lookup = active.options(&active.operations()[0]).reconcile.as_ref().unwrap();
+        let lookup = active.operations[0].reconcile.as_ref().unwrap();
         assert_eq!(lookup.not_found_status.is_empty(), is_rejected, "{more}");
     }
 }

@@ -4,17 +4,16 @@ use protocol::policy::{ResponseSource, StoreRules, classify};
 use serde_json::{Map, Value};
 
 use crate::config::storage::StorageRules;
-use crate::config::{CallerKind, Operation, OperationOptions};
+use crate::config::{CallerKind, OperationSettings};
 
 const STATUSES: std::ops::RangeInclusive<u16> = 200..=599;
 
 /// The operation's rules that take effect, and the statuses that other settings change.
 pub(super) fn overrides(
-    operation: &Operation,
-    options: &OperationOptions,
+    operation: &OperationSettings,
     source: ResponseSource,
 ) -> Map<String, Value> {
-    let rules = StorageRules::new(operation, options, CallerKind::Verified, source);
+    let rules = StorageRules::new(operation, CallerKind::Verified, source);
     let covers = |rule: &str, status: u16| status.to_string().starts_with(rule.trim_matches('x'));
     let mut published = Map::new();
     for (rule, effect) in operation.store.entries() {
@@ -40,12 +39,11 @@ pub(super) fn overrides(
 
 /// The statuses whose effect is different for callers that oncegate does not verify.
 pub(super) fn unverified(
-    operation: &Operation,
-    options: &OperationOptions,
+    operation: &OperationSettings,
     source: ResponseSource,
 ) -> Map<String, Value> {
     let [verified, other] = [CallerKind::Verified, CallerKind::Named]
-        .map(|caller| StorageRules::new(operation, options, caller, source));
+        .map(|caller| StorageRules::new(operation, caller, source));
     let effects = STATUSES.map(|status| (status, other.effect_of_status(status)));
     let different =
         effects.filter(|(status, effect)| *effect != verified.effect_of_status(*status));

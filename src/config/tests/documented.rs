@@ -21,7 +21,7 @@ fn settings_match_their_reference() {
     let operations = |text: &str, file: &Path| {
         let (policy, warnings) = Policy::parse(file, text).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
-        format!("{:#?}", (&policy.operations, &policy.options))
+        format!("{:#?}", policy.operations)
     };
     let file = dir.path().join("policy.toml");
     let named = operation.split_inclusive('\n').take(3).collect::<String>();

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::*;
 use crate::config::storage::StorageRules;
-use crate::config::{CallerKind, Operation, OperationOptions};
+use crate::config::{CallerKind, Operation};
 use crate::gateway::headers::ForwardedKey;
 use crate::gateway::tests::backend::{Fault, Kind, SubmitErrorKind, TestBackend};
 use crate::gateway::tests::operation;
@@ -115,8 +115,9 @@ impl Bench {
     }
 
     fn storage_rules(&self) -> StorageRules {
-        let (options, source) = (OperationOptions::default(), ResponseSource::Application);
-        StorageRules::new(&self.operation, &options, CallerKind::Verified, source)
+        let mut settings = crate::gateway::tests::settings();
+        settings.view = self.operation.clone();
+        StorageRules::new(&settings, CallerKind::Verified, ResponseSource::Application)
     }
 
     fn start(&self, body: &'static str) -> oneshot::Receiver<Response> {

@@ -96,7 +96,7 @@ impl Call {
 
     /// The explicit key or the one in the content. If both exist, they must match.
     pub(super) fn key(&self, route: &RouteMatch<'_>) -> Result<RecordKey, Problem> {
-        let (operation, keys) = (route.operation, &route.options.keys);
+        let (operation, keys) = (route.operation, &route.settings.keys);
         let limit = self.key_max.unwrap_or(operation.key_max);
         let given = self.key.as_deref().map(|text| RecordKey::given(operation, text, limit));
         let (given, members) = (given.transpose()?, operation.natural_key.as_slice());
@@ -124,7 +124,7 @@ impl Call {
 
     /// The explicit sub-account or the one in the request. If both exist, they must match.
     pub(super) fn sub_account(&self, route: &RouteMatch<'_>) -> Result<Vec<String>, Problem> {
-        let fields = &route.options.scope_by;
+        let fields = &route.settings.scope_by;
         let derived = self.request().map(|request| request.sub_account(fields)).transpose()?;
         let given = match (&self.sub_account, &derived) {
             (None, Some(derived)) => derived.clone(),
@@ -142,7 +142,7 @@ impl Call {
     /// Requires `request.headers` if the operation uses a header. Otherwise the record name or
     /// fingerprint would differ from the gateway's.
     fn require_headers(&self, route: &RouteMatch<'_>) -> Result<(), Problem> {
-        let scopes = route.options.scope_by.iter().filter(|_| self.sub_account.is_none());
+        let scopes = route.settings.scope_by.iter().filter(|_| self.sub_account.is_none());
         let scopes = scopes.filter_map(Source::header).map(|name| name.as_str());
         match scopes.chain(route.operation.fingerprint.headers()).next() {
             Some(name) if self.omits_headers => Err(Problem::invalid(format!(
@@ -162,13 +162,13 @@ impl Call {
     ) -> Vec<Self> {
         let mut spellings = vec![self.clone()];
         let Some(active) = active else { return spellings };
-        let (given_for, wanted) = (&active.options.scope_by, &former.options.scope_by);
+        let (given_for, wanted) = (&active.settings.scope_by, &former.settings.scope_by);
         if let Some(given) = self.sub_account.as_ref().filter(|_| given_for != wanted) {
             let value = |field| given.get(given_for.iter().position(|it| it == field)?).cloned();
             spellings
                 .push(Self { sub_account: wanted.iter().map(value).collect(), ..self.clone() });
         }
-        if self.key.is_some() && active.options.keys.natural != former.options.keys.natural {
+        if self.key.is_some() && active.settings.keys.natural != former.settings.keys.natural {
             let keyless = spellings.clone().into_iter().map(|it| Self { key: None, ..it });
             spellings.extend(keyless);
         }

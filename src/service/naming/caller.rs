@@ -53,7 +53,7 @@ impl Caller<'_> {
             return Ok(Identified { identity: own.clone(), is_application_user });
         };
         // An application never acts for another tenant, even if the operation names one.
-        let callers = &route.options.callers;
+        let callers = &route.settings.callers;
         let credential = match user {
             Some(user) if !callers.ignores_credentials => format!("{CALLER_PREFIX}{user}"),
             _ if callers.tenant.is_some() => ANONYMOUS_CREDENTIAL.to_owned(),
@@ -115,11 +115,11 @@ impl Caller<'_> {
         store: &impl ClaimStore,
     ) -> Result<Option<Identified>, Problem> {
         let Self::Client { head, tenants, identity } = *self else { return Ok(None) };
-        let (former, callers) = (tenants.former(index), &route.options.callers);
+        let (former, callers) = (tenants.former(index), &route.settings.callers);
         let active = identity.ok().zip(active_route).filter(|_| is_current);
         if let Some((identity, active_route)) = active
             && former.is_same(tenants)
-            && active_route.options.callers == *callers
+            && active_route.settings.callers == *callers
         {
             return self.through(identity, route).map(Some);
         }

@@ -121,9 +121,9 @@ impl RequestKey {
     }
 
     fn of_request(route: &RouteMatch<'_>, request: &HttpRequest) -> Result<Self, Problem> {
-        let (operation, natural) = (route.operation, &route.options.keys.natural);
+        let (operation, natural) = (route.operation, &route.settings.keys.natural);
         let sent = header_key(&request.headers, route)?;
-        let sub_account = request.sub_account(&route.options.scope_by)?;
+        let sub_account = request.sub_account(&route.settings.scope_by)?;
         if !natural.is_empty() {
             let key = RecordKey::Natural(request.natural_key(natural, &operation.natural_key)?);
             return Ok(Self { key, sub_account, raw: Some(None) });
@@ -165,7 +165,7 @@ impl NamedRecord {
         request: &HttpRequest,
     ) -> Result<(Self, Scope), Problem> {
         let caller = Identified { identity: identity.clone(), is_application_user: false };
-        let scope = caller.scope(route, request.sub_account(&route.options.scope_by)?);
+        let scope = caller.scope(route, request.sub_account(&route.settings.scope_by)?);
         Ok((Self::new(RecordName::from_bytes(Vec::new()), route, &caller), scope))
     }
 

@@ -7,7 +7,7 @@ use protocol::RecordName;
 use protocol::record::Generation;
 
 use crate::config::reconcile::{KeyKind, LookupRule, Reconcile};
-use crate::config::{Operation, Policy, Route, RouteMatch};
+use crate::config::{OperationSettings, Policy, Route, RouteMatch};
 use crate::service::details::Details;
 
 /// An operation that has a `reconcile` table, with all that its lookups need from its policy.
@@ -42,8 +42,8 @@ impl PartialEq for Targets {
 }
 
 impl Target {
-    fn new(policy: &Policy, operation: &Operation) -> Option<Self> {
-        let settings = policy.options(operation).reconcile.clone()?;
+    fn new(policy: &Policy, operation: &OperationSettings) -> Option<Self> {
+        let settings = operation.reconcile.clone()?;
         Some(Self {
             operation: operation.name.clone(),
             rule: LookupRule::new(policy, operation, &settings),
@@ -60,8 +60,7 @@ impl Targets {
         if policy.disabled.all_operations() || policy.former.unreadable.is_some() {
             return Self::default();
         }
-        let all: Vec<_> =
-            policy.operations().iter().filter_map(|it| Target::new(policy, it)).collect();
+        let all: Vec<_> = policy.listed().filter_map(|it| Target::new(policy, it)).collect();
         let positions = all.iter().map(|it| it.operation.clone()).zip(0..).collect();
         let policy = (!policy.former.policies().is_empty()).then(|| Arc::clone(policy));
         Self { all, positions, policy }
@@ -89,6 +88,6 @@ fn separates_alike(one: &RouteMatch<'_>, other: &RouteMatch<'_>) -> bool {
         (it.operation.route.as_ref().map(Route::shape), it.operation.scope, it.listed)
     };
     values(one) == values(other)
-        && one.options.scope_by == other.options.scope_by
-        && one.options.keys.natural == other.options.keys.natural
+        && one.settings.scope_by == other.settings.scope_by
+        && one.settings.keys.natural == other.settings.keys.natural
 }

@@ -141,7 +141,7 @@ impl Stored {
     }
 
     fn generation(&self, policy: &Policy, name: &RecordName) -> Generation {
-        let (operation, fence) = (&policy.operations()[0], Fence::new(0, 1));
+        let (operation, fence) = (policy.listed().next().unwrap(), Fence::new(0, 1));
         let headers = HeaderMap::from_iter([("order".parse().unwrap(), HeaderValue::from(7))]);
         let memory = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
         let content = Content::held(&headers, &"".into(), 1, memory).unwrap();
@@ -156,7 +156,7 @@ impl Stored {
                 route_path: None,
             }),
             upstream_key: Some(self.forwarded),
-            references: &policy.options(operation).references,
+            references: &operation.references,
             hides_key: false,
         };
         let mut generation = Generation {

@@ -98,7 +98,8 @@ impl Routing {
         // Keeping the name lets instances that do not report the path find this record. The
         // reconciler, however, knows a record only by its operation's name.
         let unrenamed = candidate(Arc::new(unrenamed)).await?;
-        if sent.name.is_some() && sent.name == unrenamed.name && route.options.reconcile.is_none() {
+        if sent.name.is_some() && sent.name == unrenamed.name && route.settings.reconcile.is_none()
+        {
             return Ok((unrenamed, vec![listed]));
         }
         Ok((listed, vec![sent, unrenamed]))

@@ -1,0 +1,75 @@
+//! Every setting of an operation.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use super::Operation;
+use super::callers::Callers;
+use super::natural::KeyFields;
+use super::profile::WEBHOOK;
+use super::reconcile::{self, Reconcile};
+use super::references::{self, Reference};
+use super::scope_by::{Source, scope_by};
+use super::section::Section;
+
+/// The settings of one operation, or of `[defaults]`. New settings belong here.
+#[derive(Clone, Debug)]
+pub(crate) struct OperationSettings {
+    /// The settings that library users see. They can build it as a literal, so it gets no fields.
+    pub(crate) view: Operation,
+    /// `natural_key` and `key_from`.
+    pub(crate) keys: KeyFields,
+    pub(crate) scope_by: Vec<Source>,
+    /// Whether releasing or forgetting a record needs two operators.
+    pub(crate) second_approval: bool,
+    /// Whether `money` is set.
+    pub(crate) money: bool,
+    /// Whether the profile is `webhook`.
+    pub(crate) webhook: bool,
+    /// Whether a successful response reaches the client as it arrives.
+    pub(crate) stream: bool,
+    /// Whether the gateway compresses protected responses.
+    pub(crate) compress: bool,
+    pub(crate) callers: Callers,
+    /// The only service that the operation applies to.
+    pub(crate) service: Option<String>,
+    /// The request fields stored for operators.
+    pub(crate) references: Vec<Reference>,
+    /// How to look up an indeterminate request.
+    pub(crate) reconcile: Option<Arc<Reconcile>>,
+}
+
+impl OperationSettings {
+    /// Reads all settings before failing, to report errors together.
+    pub(super) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
+        let callers = Callers::read(section);
+        let (keys, scope_by) = (KeyFields::read(section), scope_by(section));
+        let approval = section.effective("second_approval", section.flag("second_approval"), false);
+        let compress = section.effective("compress", section.flag("compress"), false);
+        let stream = section.effective("stream", section.flag("stream"), false);
+        let references = references::read(section);
+        let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
+        Some(Self {
+            view: view?,
+            callers,
+            service: None,
+            references: references?,
+            reconcile,
+            keys: keys?,
+            scope_by: scope_by?,
+            second_approval: approval?.value,
+            stream: stream?.value,
+            compress: compress?.value,
+            money: section.flag("money").is_some_and(|money| money.value),
+            webhook: section.is_text("profile", WEBHOOK),
+        })
+    }
+}
+
+impl Deref for OperationSettings {
+    type Target = Operation;
+
+    fn deref(&self) -> &Operation {
+        &self.view
+    }
+}
