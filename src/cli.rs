@@ -157,7 +157,7 @@ fn read_policy(file: &Path) -> Result<(Policy, String), CliError> {
 
 /// The text of a configuration file.
 fn read_text(file: &Path) -> Result<String, ConfigError> {
-    Ok(crate::config::limits::read_file(file)?)
+    Ok(crate::config::syntax::limits::read_file(file)?)
 }
 
 /// A command failure, printed as one line or one line per diagnostic.

@@ -24,81 +24,51 @@ use crate::problem::Style;
 
 #[doc(hidden)]
 pub use crate::compat::config::*;
-pub(crate) use address::{is_loopback, parse_peer_address};
-pub use address::{parse_upstream, unreachable_addr};
 pub(crate) use auth::TENANT_PLACEHOLDER;
 pub(crate) use auth::options::{
     AuthOptions, CredentialSource, Endpoint, ForwardAuth, ForwardTenant, JwtOptions, Rotation,
 };
 pub use auth::{AuthSettings, JwtSettings, SharedSecret, TrustedHeader};
-pub(crate) use callers::{CallerKind, Callers};
-pub use cors::Cors;
-pub use diagnostic::{ConfigError, Diagnostic, Severity};
-pub(crate) use duration::{duration_text, parse_duration};
-pub use file::Kind;
-pub use homes::HomeSettings;
-pub(crate) use lint::is_name;
 pub(crate) use operation::KEY_MAX;
-pub(crate) use options::ProcessOptions;
+pub(crate) use operation::callers::{CallerKind, Callers};
+pub(crate) use operation::lint::is_name;
+pub use operation::profile::{Profile, ReplayMode};
+pub use operation::scope_by::Field;
+pub(crate) use operation::scope_by::Source;
+pub(crate) use operation::settings::OperationSettings;
+pub(crate) use operation::stored::is_always_stored;
+pub use policy::cors::Cors;
+pub use policy::homes::HomeSettings;
+pub(crate) use policy::tenant_blocks::TenantBlocks;
+pub(crate) use process::address::{is_loopback, parse_peer_address};
+pub use process::address::{parse_upstream, unreachable_addr};
+pub(crate) use process::options::ProcessOptions;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
-pub use profile::{Profile, ReplayMode};
 pub(crate) use route::{PathParameter, normalize_path, parse_unlisted};
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;
 pub(crate) use route_match::sub_account_of;
-pub use scope_by::Field;
-pub(crate) use scope_by::Source;
-pub(crate) use settings::OperationSettings;
-pub(crate) use stored::is_always_stored;
-pub(crate) use tenant_blocks::TenantBlocks;
-pub(crate) use time::parse_time;
+pub use syntax::diagnostic::{ConfigError, Diagnostic, Severity};
+pub(crate) use syntax::duration::{duration_text, parse_duration};
+pub use syntax::file::Kind;
+pub(crate) use syntax::time::parse_time;
 
-mod active;
-mod address;
 mod auth;
-pub(crate) mod baseline;
-mod callers;
-mod cors;
-mod diagnostic;
-mod duration;
 pub(crate) mod encryption;
-mod environment;
-mod file;
-mod fingerprint;
-mod homes;
 pub(crate) mod jwks;
 pub(crate) mod keyring;
-pub(crate) mod limits;
-mod lint;
-mod lookup;
 pub(crate) mod naming;
-mod natural;
-mod network;
-mod operation;
-mod options;
-mod policy;
-mod process;
-mod profile;
+pub(crate) mod operation;
+pub(crate) mod policy;
+pub(crate) mod process;
 pub(crate) mod reconcile;
-pub(crate) mod references;
-pub(crate) mod reserved;
-mod resources;
 mod route;
 mod route_match;
-mod scope_by;
-mod section;
-pub(crate) mod services;
-mod settings;
 pub(crate) mod storage;
-mod stored;
-mod tenant_blocks;
+pub(crate) mod syntax;
 pub mod terms;
 #[cfg(test)]
 mod tests;
-mod time;
-mod tls;
-pub(crate) mod upstream;
-pub(crate) mod webhook;
 
 /// `oncegate.toml`: the configuration of one process.
 #[derive(Clone, Debug)]
@@ -204,7 +174,7 @@ pub struct Policy {
     /// The headers that name the tenant or caller to the upstream. Clients cannot set them.
     pub(crate) tenant_headers: Vec<HeaderName>,
     /// Assigns requests to services.
-    pub(crate) services: services::Services,
+    pub(crate) services: policy::services::Services,
     /// The version of the record naming scheme.
     naming: u64,
     /// How earlier policies named the records that may still exist.
@@ -215,7 +185,7 @@ pub struct Policy {
     /// Indexes into `tenants`, by name.
     tenant_index: HashMap<String, usize>,
     /// What this process rejects because it cannot read part of the active policy.
-    pub(crate) disabled: active::Disabled,
+    pub(crate) disabled: policy::active::Disabled,
 }
 
 /// Which requests to unlisted routes are protected.

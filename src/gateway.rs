@@ -43,8 +43,8 @@ use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
 use crate::auth::tenant::Tenants;
+use crate::config::process::upstream::GatewayOptions;
 use crate::config::terms::TermsPage;
-use crate::config::upstream::GatewayOptions;
 use crate::config::{GatewaySettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::fair_share::FairShares;

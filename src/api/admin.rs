@@ -16,7 +16,7 @@ use super::Api;
 use super::claims::{BODY_MAX, SUBMIT_TIMEOUT};
 use super::record_view::unnamed_operation;
 use crate::auth::tenant::Identity;
-use crate::config::reserved::CALLER_PREFIX;
+use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{AdminSettings, KEY_MAX, Mode, Policy, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;

@@ -29,7 +29,7 @@ pub(crate) use reachable::{
     shares_records, shares_with_unverified,
 };
 
-use crate::config::reserved::{
+use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
 use crate::config::{AuthOptions, Callers, Policy, TrustedHeader, is_name};

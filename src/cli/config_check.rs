@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::CliError;
-use crate::config::limits::read_file;
+use crate::config::syntax::limits::read_file;
 use crate::config::{ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Severity};
 use crate::service::policy;
 

@@ -385,7 +385,7 @@ fn upstream_tls(upstream: &Uri) -> Result<Option<ClientTls>, CliError> {
 }
 
 fn parse_upstream_arg(text: &str) -> Result<Uri, String> {
-    crate::config::upstream::parse_upstream_url(text).map_err(str::to_owned)
+    crate::config::process::upstream::parse_upstream_url(text).map_err(str::to_owned)
 }
 
 fn failed_to(what: &'static str) -> impl Fn(io::Error) -> CliError {

@@ -8,7 +8,7 @@ use http::Uri;
 use tracing::Level;
 
 use super::CliError;
-use crate::config::webhook::parse_url;
+use crate::config::process::webhook::parse_url;
 use crate::net::otlp;
 use crate::telemetry::trace::Traces;
 use crate::telemetry::{LogFormat, logs};

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use http::HeaderName;
 
 use self::options::{AuthOptions, JwtOptions};
-use super::callers::tenant_name;
-use super::diagnostic::Diagnostics;
 use super::jwks::KeySet;
+use super::operation::callers::tenant_name;
 use super::policy::{Keys, digest, only_one};
-use super::section::{Located, Section};
+use super::syntax::diagnostic::Diagnostics;
+use super::syntax::section::{Located, Section};
 use super::{Field, Operation, operation};
 
 pub(super) mod checks;

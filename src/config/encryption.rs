@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::keyring::{KeyId, Keyring};
 use super::process::{beside, warn_if_readable};
-use super::section::Section;
+use super::syntax::section::Section;
 
 /// The keys of one process.
 #[derive(Clone, Debug)]

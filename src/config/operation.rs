@@ -1,5 +1,15 @@
 //! Reads one `[[operation]]`, falling back to `[defaults]`.
 
+pub(super) mod callers;
+pub(super) mod fingerprint;
+pub(super) mod lint;
+pub(super) mod natural;
+pub(super) mod profile;
+pub(crate) mod references;
+pub(super) mod scope_by;
+pub(super) mod settings;
+pub(super) mod stored;
+
 use std::ops::RangeInclusive;
 
 use bytesize::ByteSize;
@@ -8,13 +18,11 @@ use protocol::Millis;
 use protocol::lease::LEASE_MIN;
 use protocol::record::{OnUnknown, Retention};
 
-use super::lint::{self, Budget, Downstream, Draft, UnknownText};
-use super::profile::{self, Preset};
-use super::section::{Located, Section};
-use super::{
-    Forward, Isolate, KeyScope, Mode, Operation, OperationSettings, Route, Source, fingerprint,
-    natural, scope_by, services, stored,
-};
+use self::lint::{Budget, Downstream, Draft, UnknownText};
+use self::profile::Preset;
+use super::policy::services;
+use super::syntax::section::{Located, Section};
+use super::{Forward, Isolate, KeyScope, Mode, Operation, OperationSettings, Route, Source};
 
 /// Upper bound on `key_max`, so that record names fit in memory.
 pub(crate) const KEY_MAX: u64 = 1024;

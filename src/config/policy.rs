@@ -1,5 +1,14 @@
 //! Reads `policy.toml`.
 
+pub(super) mod active;
+pub(crate) mod baseline;
+pub(super) mod cors;
+pub(super) mod homes;
+pub(super) mod lookup;
+pub(crate) mod reserved;
+pub(crate) mod services;
+pub(super) mod tenant_blocks;
+
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -9,17 +18,19 @@ use bytesize::ByteSize;
 use cluster::Quota;
 use toml::de::DeTable;
 
+use self::active::Disabled;
+use self::reserved::is_reserved;
+use self::services::Services;
 use super::OperationSettings;
-use super::active::Disabled;
-use super::diagnostic::{ConfigError, Diagnostic, Diagnostics, Validation};
 use super::encryption::EncryptionPolicy;
-use super::file::document;
-use super::reserved::is_reserved;
-use super::section::{Located, Section};
-use super::services::Services;
+use super::operation::lint;
+use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics, Validation};
+use super::syntax::file::document;
+use super::syntax::limits;
+use super::syntax::section::{Located, Section};
 use super::{
     AdminSettings, AuthSettings, CredentialSettings, HomeSettings, Operation, Policy, Protect,
-    RateLimit, Role, TenantBlocks, TenantSettings, auth, cors, homes, limits, lint, operation,
+    RateLimit, Role, TenantBlocks, TenantSettings, auth, operation,
 };
 
 /// Maximum configurable requests per second, far above what one process serves.

@@ -1,5 +1,14 @@
 //! Reads `oncegate.toml`.
 
+pub(super) mod address;
+pub(super) mod environment;
+pub(super) mod network;
+pub(super) mod options;
+pub(super) mod resources;
+pub(super) mod tls;
+pub(crate) mod upstream;
+pub(crate) mod webhook;
+
 use std::collections::HashMap;
 use std::fs;
 use std::net::SocketAddr;
@@ -13,17 +22,15 @@ use cluster::{Address, NodeId, Peer, Secret};
 use protocol::Millis;
 use protocol::policy::ResponseSource;
 
-use super::address::{distinct, host_and_port, listen_addr, unreachable_address};
-use super::diagnostic::{ConfigError, Diagnostic, Diagnostics};
-use super::file::document;
-use super::limits::{NODE_IDS, invalid_region, read_file};
-use super::resources::ResourceSettings;
-use super::section::{Located, Section};
-use super::upstream::GatewayOptions;
-use super::{
-    ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions,
-    environment, lint, network, tls,
-};
+use self::address::{distinct, host_and_port, listen_addr, unreachable_address};
+use self::resources::ResourceSettings;
+use self::upstream::GatewayOptions;
+use super::operation::lint;
+use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
+use super::syntax::file::document;
+use super::syntax::limits::{NODE_IDS, invalid_region, read_file};
+use super::syntax::section::{Located, Section};
+use super::{ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
 use crate::net::text_file;
 use crate::net::tls::ServerFiles;

@@ -27,9 +27,9 @@ pub(crate) use self::predicate::{Condition, Test};
 pub(crate) use self::process::ReconcilerSettings;
 use self::template::Usage;
 pub(crate) use self::template::{Placeholder, Template};
-use super::references::Reference;
-use super::scope_by::{Field, one_member};
-use super::section::Section;
+use super::operation::references::Reference;
+use super::operation::scope_by::{Field, one_member};
+use super::syntax::section::Section;
 
 const SECOND: Millis = Millis::from_secs(1);
 const YEAR: Millis = Millis::from_secs(365 * 86_400);

@@ -9,7 +9,7 @@ use percent::normal_segments;
 use segment::Segment;
 use thiserror::Error;
 
-use super::lookup::OPERATION_BYTES_MAX;
+use super::policy::lookup::OPERATION_BYTES_MAX;
 
 mod parameter;
 mod percent;

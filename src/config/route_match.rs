@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use protocol::Scope;
 
-use super::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
+use super::policy::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
+use super::policy::services;
 use super::{
     AuthOptions, CallerKind, Isolate, KeyScope, Operation, OperationSettings, Rotation, route,
-    services,
 };
 
 /// Starts the extra sub-account value that names the service of an account-scoped key.

@@ -13,6 +13,7 @@ use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::config::operation::profile::WEBHOOK;
 use crate::config::{
     Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationSettings, Policy, Protect,
     Source,
@@ -276,7 +277,7 @@ impl OperationTerms {
             name: route.is_some().then(|| name.clone()),
             method: route.as_ref().map(|route| route.method().to_string()),
             path: route.as_ref().map(|route| route.path().to_owned()),
-            profile: if operation.webhook { super::profile::WEBHOOK } else { profile.name() },
+            profile: if operation.webhook { WEBHOOK } else { profile.name() },
             header: Header::of(operation),
             scope: Scope::of(operation),
             replay: Replay::of(operation, answers_from),

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
 use crate::api::record_view::time;
-use crate::config::webhook::WebhookSettings;
+use crate::config::process::webhook::WebhookSettings;
 use crate::net::outbound::Outbound;
 use crate::telemetry::metrics::process::WEBHOOKS;
 

@@ -10,7 +10,7 @@ use protocol::Fingerprint;
 use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestDigest, RequestParts, Rules};
 use sha2::{Digest, Sha256};
 
-use crate::config::reserved::ANONYMOUS_CREDENTIAL;
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
 use crate::problem::{Code, Problem};

@@ -19,7 +19,7 @@ pub(crate) use self::origin::{Origin, TraceContext, name_gateway};
 use super::claim_input::ClaimContent;
 use super::raw_json;
 use super::sub_account::FieldSource;
-use crate::config::references::{NAME_BYTES_MAX, Reference};
+use crate::config::operation::references::{NAME_BYTES_MAX, Reference};
 use crate::config::{Field, Source};
 
 /// Format bytes from 0x80 are reserved for encrypted details.

@@ -11,7 +11,7 @@ use http::header::HOST;
 use protocol::fields::JsonDocument;
 use protocol::fingerprint::{is_form, is_json, is_multipart_form, parts_named};
 
-use crate::config::services::request_host;
+use crate::config::policy::services::request_host;
 use crate::config::{Field, PathParameter, Source};
 use crate::problem::Problem;
 

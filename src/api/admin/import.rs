@@ -24,7 +24,7 @@ use crate::auth::tenant::{
     Identity, has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
 };
-use crate::config::reserved::CALLER_PREFIX;
+use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
 use crate::net::body::budget::Reservation;
 use crate::problem::{Code, Executed, Problem};

@@ -17,7 +17,7 @@ use super::cluster::able;
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
-use crate::config::limits::{NODE_IDS, invalid_region};
+use crate::config::syntax::limits::{NODE_IDS, invalid_region};
 use crate::config::{Role, parse_peer_address};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Backend, latest_metadata, metadata_at_least};

@@ -17,7 +17,7 @@ use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::auth::admin::authorize;
-use crate::config::limits::POLICY_JSON_BYTES_MAX;
+use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
 use crate::config::{Diagnostic, Role};
 use crate::net::body::budget::BodyMemory;
 use crate::net::body::buffer;

@@ -4,7 +4,7 @@ use http::HeaderMap;
 use http::header::COOKIE;
 use ring::hmac;
 
-use crate::config::reserved::{PASSTHROUGH_PREFIX, SESSION_PREFIX};
+use crate::config::policy::reserved::{PASSTHROUGH_PREFIX, SESSION_PREFIX};
 use crate::config::{CredentialSource, Rotation};
 
 /// Every non-empty credential of a request, by header name. Cookies come last, one entry each.

@@ -1,7 +1,7 @@
 //! Which identities a policy can produce. A record imported for any other would be unreachable.
 
 use super::jwt;
-use crate::config::reserved::{
+use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX,
     TRUSTED_CREDENTIAL,
 };

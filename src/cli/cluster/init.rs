@@ -184,7 +184,7 @@ fn parse_member(text: &str) -> Result<FirstMember, String> {
     if region.is_empty() {
         return Err(rule.to_owned());
     }
-    if let Some(rule) = crate::config::limits::invalid_region(region) {
+    if let Some(rule) = crate::config::syntax::limits::invalid_region(region) {
         return Err(format!("the region {rule}"));
     }
     Ok(FirstMember { addr, region: region.to_owned() })

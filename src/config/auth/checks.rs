@@ -3,8 +3,8 @@
 use cluster::Quota;
 use http::HeaderName;
 
-use crate::config::callers::CallerKind;
-use crate::config::section::Section;
+use crate::config::operation::callers::CallerKind;
+use crate::config::syntax::section::Section;
 use crate::config::{
     CredentialSource, Field, Isolate, OperationSettings, Policy, Protect, Rotation,
 };

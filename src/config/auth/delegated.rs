@@ -11,9 +11,9 @@ use super::options::{
     CredentialSource, Endpoint, ForwardAuth, ForwardTenant, Passthrough, Rotation,
 };
 use super::{exactly_one, if_set, text};
-use crate::config::callers::tenant_name;
+use crate::config::operation::callers::tenant_name;
 use crate::config::operation::is_free_header;
-use crate::config::section::Section;
+use crate::config::syntax::section::Section;
 use crate::net::tls::ClientTls;
 
 const SOURCES_MAX: usize = 16;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::identity::{KeyKind, LookupRule};
 use super::{Placeholder, Reconcile};
-use crate::config::section::Section;
+use crate::config::syntax::section::Section;
 use crate::config::{KeyScope, OperationSettings, Policy};
 
 pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
@@ -65,7 +65,7 @@ fn place(root: &Section<'_>, operation: &OperationSettings) -> Range<usize> {
     let is_own = |table: &&Section<'_>| {
         let text = |name| table.text(name).map(|it| it.value);
         let name = text("name").or(text("match")).unwrap_or_default();
-        operation.name == crate::config::services::qualify(text("service"), name.to_owned())
+        operation.name == crate::config::policy::services::qualify(text("service"), name.to_owned())
     };
     tables.iter().find(is_own).map_or_else(|| root.place("operation"), |it| it.place("reconcile"))
 }

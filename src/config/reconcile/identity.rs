@@ -11,7 +11,7 @@ use protocol::Scope;
 use thiserror::Error;
 
 use super::{Placeholder, Reconcile};
-use crate::config::reserved::ANONYMOUS_CREDENTIAL;
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{
     Field, ForwardTenant, Isolate, Operation, OperationSettings, Policy, Route, Source,
     sub_account_of,

@@ -4,8 +4,8 @@ use protocol::fields::JsonPointer;
 use toml::de::DeValue;
 
 use super::template::{Placeholder, Template, Usage};
-use crate::config::references::Reference;
-use crate::config::scope_by::one_member;
+use crate::config::operation::references::Reference;
+use crate::config::operation::scope_by::one_member;
 
 /// A condition on one value. A predicate is a list of conditions that must all hold.
 #[derive(Debug, PartialEq)]

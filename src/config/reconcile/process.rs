@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use crate::config::process::beside;
-use crate::config::section::Section;
+use crate::config::syntax::section::Section;
 use crate::net::tls::ClientTls;
 
 /// What a node needs to send lookups.

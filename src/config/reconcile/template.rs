@@ -2,8 +2,8 @@
 
 use protocol::fields::JsonPointer;
 
-use crate::config::references::Reference;
-use crate::config::scope_by::one_member;
+use crate::config::operation::references::Reference;
+use crate::config::operation::scope_by::one_member;
 
 /// A value that is known only when a record is reconciled.
 #[derive(Clone, Debug, PartialEq)]

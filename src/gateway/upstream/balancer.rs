@@ -12,7 +12,7 @@ use super::dial::{ConnectError, race};
 use super::health_check;
 use super::pool::{Connection, Pool};
 use super::replica::Replica;
-use crate::config::upstream::UpstreamSettings;
+use crate::config::process::upstream::UpstreamSettings;
 
 /// How long a replica may take to connect before the next is tried as well.
 const FAILOVER_DELAY: Duration = Duration::from_millis(750);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::pool::Pool;
 use super::replica::Replica;
-use crate::config::upstream::HealthCheck;
+use crate::config::process::upstream::HealthCheck;
 
 /// Checks a replica until its gateway is dropped.
 pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Pool>) {

@@ -25,7 +25,7 @@ use super::replica::Replica;
 use super::reply::Reply;
 use super::send_guard::{GuardedSocket, SendGuard};
 use super::{ConnectError, Upstream};
-use crate::config::upstream::UpstreamTimeouts;
+use crate::config::process::upstream::UpstreamTimeouts;
 use crate::gateway::headers::elements;
 use crate::net::listener::Tunnel;
 use crate::service::backend::BootClock;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Upstream;
 use super::pool::Pool;
-use crate::config::upstream::{GatewayOptions, UpstreamSettings};
+use crate::config::process::upstream::{GatewayOptions, UpstreamSettings};
 use crate::config::{GatewaySettings, Policy};
 use crate::service::backend::BootClock;
 

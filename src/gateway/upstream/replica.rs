@@ -15,7 +15,7 @@ use super::dial::{ConnectError, race};
 use super::health::Health;
 use super::pool::Pool;
 use super::rewrite::Rewrite;
-use crate::config::upstream::UpstreamSettings;
+use crate::config::process::upstream::UpstreamSettings;
 use crate::net::tls::{Socket, server_name};
 
 /// How long an address may stay silent before the next is tried as well (RFC 8305, 8).

@@ -4,8 +4,8 @@ use http::header::{CONTENT_LOCATION, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Request, Uri};
 
 use crate::config::normalize_path;
-use crate::config::services::strip_path_prefix;
-use crate::config::upstream::{UpstreamHost, UpstreamSettings};
+use crate::config::policy::services::strip_path_prefix;
+use crate::config::process::upstream::{UpstreamHost, UpstreamSettings};
 
 pub(super) struct Rewrite {
     host: HeaderValue,

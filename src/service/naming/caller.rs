@@ -5,7 +5,7 @@ use http::request::Parts;
 use super::record::Identified;
 use crate::auth::tenant::{Identity, Tenants, unauthenticated};
 use crate::config::naming::{ApiKeyOwner, NamingEnd};
-use crate::config::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
+use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::config::{CallerKind, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::service::backend::ClaimStore;

@@ -12,7 +12,8 @@ use super::apply::{ApplyError, listed};
 use super::barrier::{PAUSE, STEP};
 use super::document::{has_rest_routes, rejecting_unlisted};
 use super::plan::Plan;
-use crate::config::{Diagnostic, Policy, baseline};
+use crate::config::policy::baseline;
+use crate::config::{Diagnostic, Policy};
 use crate::net::offload;
 use crate::service::backend::ClusterAdmin;
 

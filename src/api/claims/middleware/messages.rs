@@ -15,7 +15,7 @@ use crate::api::claims::body::base64_bytes;
 use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
 use crate::config::Policy;
-use crate::config::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
+use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::problem::{Code, Problem};
 
 /// The header limits of the gateway's listener and upstream client.

@@ -6,7 +6,7 @@ use http::Request;
 use tokio::net::TcpSocket;
 
 use super::*;
-use crate::config::upstream::UpstreamTimeouts;
+use crate::config::process::upstream::UpstreamTimeouts;
 use crate::gateway::tests::stub::{Step, Stub};
 use crate::gateway::upstream::SendError;
 

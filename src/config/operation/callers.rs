@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use super::lint;
 use super::profile::WEBHOOK;
-use super::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX};
-use super::section::Section;
-use super::{AuthOptions, Rotation, lint};
+use crate::config::policy::reserved::{
+    ANONYMOUS_CREDENTIAL, CALLER_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX,
+};
+use crate::config::syntax::section::Section;
+use crate::config::{AuthOptions, Rotation};
 
 /// An operation's settings for callers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +37,7 @@ pub(crate) enum CallerKind {
 }
 
 impl Callers {
-    pub(super) fn read(section: &Section<'_>) -> Self {
+    pub(crate) fn read(section: &Section<'_>) -> Self {
         let tenant = tenant_name(section);
         Self {
             ignores_credentials: tenant.is_some() && section.is_text("profile", WEBHOOK),
@@ -44,7 +47,7 @@ impl Callers {
     }
 
     /// Whether the API's users each have a key space without `isolate = "credential"`.
-    pub(super) fn have_own_keys(&self, auth: &AuthOptions) -> bool {
+    pub(crate) fn have_own_keys(&self, auth: &AuthOptions) -> bool {
         let stable = auth.rotation().is_some_and(|it| it != Rotation::Rotating);
         !self.ignores_credentials && (stable || (auth.names_callers() && !self.shares_keys))
     }
@@ -57,7 +60,7 @@ impl Callers {
 
 impl CallerKind {
     /// Classifies a credential name.
-    pub(super) fn of(credential: &str, auth: &AuthOptions, has_anonymous: bool) -> Self {
+    pub(crate) fn of(credential: &str, auth: &AuthOptions, has_anonymous: bool) -> Self {
         let rotation = auth.rotation().filter(|_| credential.starts_with(PASSTHROUGH_PREFIX));
         match rotation {
             Some(Rotation::Rotating) => Self::Rotating,
@@ -71,7 +74,7 @@ impl CallerKind {
 }
 
 /// Reads `tenant`, if present.
-pub(super) fn tenant_name(section: &Section<'_>) -> Option<Arc<str>> {
+pub(crate) fn tenant_name(section: &Section<'_>) -> Option<Arc<str>> {
     let name = section.text("tenant")?.value;
     if !lint::is_name(name) {
         section.wrong_value("tenant", &lint::name_rule());

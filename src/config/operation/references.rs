@@ -1,7 +1,7 @@
 //! Reads `references`: request fields that a record stores so that people can find the request.
 
 use super::scope_by::{Field, one_member};
-use super::section::Section;
+use crate::config::syntax::section::Section;
 
 pub(crate) const REFERENCES_MAX: usize = 8;
 pub(crate) const NAME_BYTES_MAX: usize = 64;
@@ -13,7 +13,7 @@ pub(crate) struct Reference {
     pub(crate) field: Field,
 }
 
-pub(super) fn read(section: &Section<'_>) -> Option<Vec<Reference>> {
+pub(crate) fn read(section: &Section<'_>) -> Option<Vec<Reference>> {
     let Some(names) = section.texts("references") else {
         return (!section.has("references")).then(Vec::new);
     };

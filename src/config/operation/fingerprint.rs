@@ -4,10 +4,10 @@ use http::HeaderName;
 use protocol::fingerprint::{Place, Rules};
 use protocol::policy::check_compared_header;
 
-use super::section::Section;
+use crate::config::syntax::section::Section;
 
 /// Reads an operation's fingerprint rules. `keys` lists its key headers.
-pub(super) fn rules(section: &Section<'_>, keys: Option<&[HeaderName]>) -> Option<Rules> {
+pub(crate) fn rules(section: &Section<'_>, keys: Option<&[HeaderName]>) -> Option<Rules> {
     let Some(table) = section.table("fingerprint") else {
         return (!section.has("fingerprint")).then_some(Rules::DEFAULT);
     };

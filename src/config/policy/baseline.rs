@@ -6,9 +6,9 @@
 
 use toml::de::{DeTable, DeValue};
 
-use super::profile::WEBHOOK;
-use super::route::parse_unlisted;
-use super::{Policy, TenantBlocks};
+use crate::config::operation::profile::WEBHOOK;
+use crate::config::route::parse_unlisted;
+use crate::config::{Policy, TenantBlocks};
 
 const ROOT: &str = "admin auth cors defaults homes operation protect rate_limit tenant";
 const AUTH: &str = "jwt trusted_header";

@@ -8,8 +8,10 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 use protocol::Millis;
 
-use super::section::Section;
-use super::{parse_upstream, services, tls};
+use super::tls;
+use crate::config::parse_upstream;
+use crate::config::policy::services;
+use crate::config::syntax::section::Section;
 use crate::net::listener::ClientTimeouts;
 use crate::net::tls::ClientTls;
 
@@ -17,7 +19,7 @@ const REPLICAS_MAX: usize = 64;
 const TIMEOUT_MIN: Millis = Millis::new(10);
 const TIMEOUT_MAX: Millis = Millis::from_secs(7 * 86_400);
 
-/// The settings of `[gateway]` that [`GatewaySettings`](super::GatewaySettings) does not expose.
+/// The settings of `[gateway]` that the public `GatewaySettings` does not expose.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GatewayOptions {
     /// Upstreams by service name. The empty name serves requests that match no service.
@@ -85,7 +87,7 @@ impl Default for UpstreamTimeouts {
 
 impl GatewayOptions {
     /// Reports invalid settings, which fails the whole file, and continues with their defaults.
-    pub(super) fn read(gateway: &Section<'_>, listen: Option<&Address>) -> Self {
+    pub(crate) fn read(gateway: &Section<'_>, listen: Option<&Address>) -> Self {
         let mut upstreams = BTreeMap::new();
         let tables = gateway.tables("service", "[[gateway.service]]", None).unwrap_or_default();
         if gateway.has("upstream") || tables.is_empty() {

@@ -6,15 +6,15 @@
 use http::StatusCode;
 use protocol::Millis;
 
-use super::section::{Located, Section};
-use super::{Field, KeyScope, Operation};
+use crate::config::syntax::section::{Located, Section};
+use crate::config::{Field, KeyScope, Operation};
 use crate::problem::{ErrorBody, Style};
 
 /// The default retention, which covers client retry windows.
 const DAY: Millis = Millis::from_secs(86_400);
 
 /// The name of the profile for incoming webhooks.
-pub(super) const WEBHOOK: &str = "webhook";
+pub(crate) const WEBHOOK: &str = "webhook";
 
 /// The response to a retry of a completed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,22 +63,22 @@ pub enum Profile {
 
 /// A profile's default values.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Preset {
-    pub(super) profile: Profile,
+pub(crate) struct Preset {
+    pub(crate) profile: Profile,
     /// Whether this is the `webhook` profile, a variation of [`Profile::Default`].
-    pub(super) webhook: bool,
+    pub(crate) webhook: bool,
     /// The key header, in lowercase.
-    pub(super) header: &'static str,
+    pub(crate) header: &'static str,
     /// Maximum key length in bytes.
-    pub(super) key_max: usize,
+    pub(crate) key_max: usize,
     /// Whether a key must be an RFC 9651 String, in quotes.
-    pub(super) quoted_keys: bool,
+    pub(crate) quoted_keys: bool,
     /// Whether responses echo the key.
-    pub(super) echo_key: bool,
+    pub(crate) echo_key: bool,
     /// The key scope.
-    pub(super) scope: KeyScope,
+    pub(crate) scope: KeyScope,
     /// `None` if the provider has no single retention, so the policy must set one.
-    pub(super) retention: Option<Millis>,
+    pub(crate) retention: Option<Millis>,
     replay: ReplayMode,
     style: Style,
 }
@@ -186,7 +186,7 @@ pub(super) fn needs_retention(section: &Section<'_>, profile: Profile) {
 }
 
 /// Reads the error response format.
-pub(super) fn style(section: &Section<'_>, preset: Preset) -> Option<Style> {
+pub(crate) fn style(section: &Section<'_>, preset: Preset) -> Option<Style> {
     let preset = preset.style;
     let words = ErrorBody::ALL.map(|body| (body.name(), body));
     let errors = section.choice("error_body", &words);
@@ -206,7 +206,7 @@ pub(super) fn style(section: &Section<'_>, preset: Preset) -> Option<Style> {
 
 /// Reads the replay mode. An operation's `money` overrides `[defaults]` and the profile, but not an
 /// explicit mode. It forbids `latest`, because a payment's response must not change on retry.
-pub(super) fn replay(
+pub(crate) fn replay(
     section: &Section<'_>,
     preset: Preset,
     money: &Located<bool>,

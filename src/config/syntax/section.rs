@@ -16,26 +16,26 @@ mod values;
 
 /// A value and its source span.
 #[derive(Clone, Debug)]
-pub(super) struct Located<T> {
-    pub(super) value: T,
-    pub(super) at: Range<usize>,
+pub(crate) struct Located<T> {
+    pub(crate) value: T,
+    pub(crate) at: Range<usize>,
     /// Whether the value is set in this table rather than inherited.
-    pub(super) own: bool,
+    pub(crate) own: bool,
 }
 
 impl<T> Located<T> {
-    pub(super) fn map<U>(self, f: impl FnOnce(T) -> U) -> Located<U> {
+    pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> Located<U> {
         Located { value: f(self.value), at: self.at, own: self.own }
     }
 }
 
 /// A TOML table with optional defaults.
-pub(super) struct Section<'a> {
-    pub(super) findings: &'a Diagnostics<'a>,
+pub(crate) struct Section<'a> {
+    pub(crate) findings: &'a Diagnostics<'a>,
     /// The table's name in diagnostics.
-    pub(super) label: String,
+    pub(crate) label: String,
     /// The table's source span.
-    pub(super) at: Range<usize>,
+    pub(crate) at: Range<usize>,
     own: &'a DeTable<'a>,
     defaults: Option<&'a DeTable<'a>>,
     /// The names read so far. Any others are unknown settings.
@@ -43,7 +43,7 @@ pub(super) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         findings: &'a Diagnostics<'a>,
         label: impl Into<String>,
         at: Range<usize>,
@@ -54,17 +54,17 @@ impl<'a> Section<'a> {
     }
 
     /// The underlying table, for use as another section's defaults.
-    pub(super) fn table_itself(&self) -> &'a DeTable<'a> {
+    pub(crate) fn table_itself(&self) -> &'a DeTable<'a> {
         self.own
     }
 
     /// Whether the setting is present, even if invalid.
-    pub(super) fn has(&self, name: &'static str) -> bool {
+    pub(crate) fn has(&self, name: &'static str) -> bool {
         self.raw(name).is_some()
     }
 
     /// Reports an error if the setting is missing.
-    pub(super) fn require<T>(&self, name: &'static str, found: Option<T>) -> Option<T> {
+    pub(crate) fn require<T>(&self, name: &'static str, found: Option<T>) -> Option<T> {
         if found.is_none() && lookup(self.own, name).is_none() {
             let message = format!("{} needs \"{name}\"", self.label);
             self.findings.error(&self.at, "missing", message);
@@ -73,7 +73,7 @@ impl<'a> Section<'a> {
     }
 
     /// Reads a string.
-    pub(super) fn text(&self, name: &'static str) -> Option<Located<&'a str>> {
+    pub(crate) fn text(&self, name: &'static str) -> Option<Located<&'a str>> {
         let found = self.raw(name)?;
         match found.value {
             DeValue::String(text) => Some(found.map(|_| &**text)),
@@ -82,12 +82,12 @@ impl<'a> Section<'a> {
     }
 
     /// Reads a string, ignoring defaults.
-    pub(super) fn own_text(&self, name: &'static str) -> Option<Located<&'a str>> {
+    pub(crate) fn own_text(&self, name: &'static str) -> Option<Located<&'a str>> {
         self.text(name).filter(|text| text.own)
     }
 
     /// Reads a boolean.
-    pub(super) fn flag(&self, name: &'static str) -> Option<Located<bool>> {
+    pub(crate) fn flag(&self, name: &'static str) -> Option<Located<bool>> {
         let found = self.raw(name)?;
         match found.value {
             DeValue::Boolean(flag) => Some(found.map(|_| *flag)),
@@ -106,7 +106,7 @@ impl<'a> Section<'a> {
     }
 
     /// A table within this one. Its settings have no defaults.
-    pub(super) fn table(&self, name: &'static str) -> Option<Section<'a>> {
+    pub(crate) fn table(&self, name: &'static str) -> Option<Section<'a>> {
         let found = self.raw(name)?;
         let DeValue::Table(table) = found.value else {
             return self.wrong_type(name, &found, "a table");
@@ -116,7 +116,7 @@ impl<'a> Section<'a> {
     }
 
     /// The tables of a list, `[[name]]` or `name = [{ … }]`, each called `label`.
-    pub(super) fn tables(
+    pub(crate) fn tables(
         &self,
         name: &'static str,
         label: &str,
@@ -138,7 +138,7 @@ impl<'a> Section<'a> {
     }
 
     /// Iterates over a table with arbitrary keys.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&'a str, Range<usize>, Option<&'a str>)> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&'a str, Range<usize>, Option<&'a str>)> {
         self.own.iter().map(|(key, value)| {
             let text = match value.get_ref() {
                 DeValue::String(text) => Some(&**text),
@@ -149,7 +149,7 @@ impl<'a> Section<'a> {
     }
 
     /// Applies `default` if the setting is absent. Returns `None` if it is invalid.
-    pub(super) fn effective<T>(
+    pub(crate) fn effective<T>(
         &self,
         name: &'static str,
         found: Option<Located<T>>,
@@ -162,23 +162,23 @@ impl<'a> Section<'a> {
     }
 
     /// Whether the setting equals this string.
-    pub(super) fn is_text(&self, name: &'static str, wanted: &str) -> bool {
+    pub(crate) fn is_text(&self, name: &'static str, wanted: &str) -> bool {
         self.raw(name)
             .is_some_and(|found| matches!(found.value, DeValue::String(text) if &**text == wanted))
     }
 
     /// Reports an invalid value. `message` follows the setting's name.
-    pub(super) fn wrong_value(&self, name: &'static str, message: &str) {
+    pub(crate) fn wrong_value(&self, name: &'static str, message: &str) {
         self.findings.error(&self.place(name), "wrong-value", format!("\"{name}\" {message}"));
     }
 
     /// The span of the setting, or of its table if it is absent.
-    pub(super) fn place(&self, name: &'static str) -> Range<usize> {
+    pub(crate) fn place(&self, name: &'static str) -> Range<usize> {
         self.raw(name).map_or_else(|| self.at.clone(), |found| found.at)
     }
 
     /// Reports every unread setting as unknown.
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         let known_keys = self.known_keys.borrow();
         for key in self.own.keys() {
             let name = &**key.get_ref();

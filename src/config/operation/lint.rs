@@ -5,11 +5,11 @@ use protocol::derived::DERIVED_KEY_BYTES;
 use protocol::fingerprint::Rules;
 use protocol::record::Retention;
 
-use super::diagnostic::Diagnostics;
-use super::duration::duration_text;
-use super::route::parse_unlisted;
-use super::section::{Located, Section};
-use super::{KeyScope, Operation, Route};
+use crate::config::route::parse_unlisted;
+use crate::config::syntax::diagnostic::Diagnostics;
+use crate::config::syntax::duration::duration_text;
+use crate::config::syntax::section::{Located, Section};
+use crate::config::{KeyScope, Operation, Route};
 
 /// Minimum retention without `short_retention`. Clients may retry for a day.
 const RETENTION_MIN: Millis = Millis::from_secs(86_400);
@@ -19,24 +19,24 @@ pub(super) const MONEY_RETENTION: Millis = Millis::from_secs(7 * 86_400);
 
 /// The configured `on_unknown` value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum UnknownText {
+pub(crate) enum UnknownText {
     FailClosed,
     Takeover,
 }
 
 /// One of an operation's downstreams.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Downstream {
-    pub(super) idempotent: bool,
-    pub(super) retention: Millis,
-    pub(super) key_max: usize,
+pub(crate) struct Downstream {
+    pub(crate) idempotent: bool,
+    pub(crate) retention: Millis,
+    pub(crate) key_max: usize,
 }
 
 /// The client retry budget.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
-    pub(super) attempts: u64,
-    pub(super) max_backoff: Millis,
+pub(crate) struct Budget {
+    pub(crate) attempts: u64,
+    pub(crate) max_backoff: Millis,
 }
 
 impl Budget {
@@ -49,32 +49,32 @@ impl Budget {
 
 /// The operation settings that the lint rules inspect.
 #[derive(Debug)]
-pub(super) struct Draft {
-    pub(super) money: bool,
-    pub(super) short_retention: bool,
-    pub(super) on_unknown: Located<UnknownText>,
-    pub(super) lease: Located<Millis>,
-    pub(super) max_execution: Located<Millis>,
-    pub(super) key_max: Option<Located<usize>>,
+pub(crate) struct Draft {
+    pub(crate) money: bool,
+    pub(crate) short_retention: bool,
+    pub(crate) on_unknown: Located<UnknownText>,
+    pub(crate) lease: Located<Millis>,
+    pub(crate) max_execution: Located<Millis>,
+    pub(crate) key_max: Option<Located<usize>>,
     pub(super) key_max_default: usize,
     /// Whether the operation uses a natural key.
-    pub(super) natural: bool,
+    pub(crate) natural: bool,
     /// Whether downstreams get a derived key and never see the client's.
-    pub(super) derived_key: bool,
-    pub(super) retention: Located<Retention>,
-    pub(super) downstream: Vec<Downstream>,
-    pub(super) budget: Budget,
+    pub(crate) derived_key: bool,
+    pub(crate) retention: Located<Retention>,
+    pub(crate) downstream: Vec<Downstream>,
+    pub(crate) budget: Budget,
 }
 
 impl Draft {
     /// Whether the upstream may be called twice: there are downstreams, and all of them are
     /// idempotent.
-    pub(super) fn idempotent(&self) -> bool {
+    pub(crate) fn idempotent(&self) -> bool {
         !self.downstream.is_empty() && self.downstream.iter().all(|it| it.idempotent)
     }
 
     /// The shortest downstream retention, or zero without downstreams.
-    pub(super) fn downstream_retention(&self) -> Millis {
+    pub(crate) fn downstream_retention(&self) -> Millis {
         self.downstream.iter().map(|it| it.retention).min().unwrap_or(Millis::ZERO)
     }
 
@@ -90,7 +90,7 @@ impl Draft {
     }
 
     /// The shortest retention that the rules allow.
-    pub(super) fn retention_min(&self) -> Millis {
+    pub(crate) fn retention_min(&self) -> Millis {
         let by_money = if self.money { MONEY_RETENTION } else { Millis::ZERO };
         let by_rule = if self.short_retention { Millis::new(1) } else { RETENTION_MIN };
         by_money.max(by_rule).max(self.budget.retention())
@@ -98,7 +98,7 @@ impl Draft {
 }
 
 /// Runs the lint rules on an operation.
-pub(super) fn check(section: &Section<'_>, draft: &Draft) {
+pub(crate) fn check(section: &Section<'_>, draft: &Draft) {
     retention(section, draft);
     takeover(section, draft);
     let label = &section.label;
@@ -243,7 +243,7 @@ pub(super) fn operation_name(section: &Section<'_>, name: &Located<&str>, matche
 }
 
 /// Maximum operation, tenant or credential name length in bytes. Record names embed them.
-pub(super) const NAME_MAX: usize = 128;
+pub(crate) const NAME_MAX: usize = 128;
 
 /// Whether this is a valid operation or tenant name.
 pub(crate) fn is_name(name: &str) -> bool {
@@ -251,18 +251,18 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 /// Whether a name can appear unescaped in headers, logs and command lines.
-pub(super) fn is_plain(name: &str) -> bool {
+pub(crate) fn is_plain(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && name.trim() == name
 }
 
 /// The error message for an invalid name, to follow the setting's name.
-pub(super) fn name_rule() -> String {
+pub(crate) fn name_rule() -> String {
     format!("must be 1 to {NAME_MAX} bytes of visible ASCII, with spaces only inside")
 }
 
 /// Checks operations for conflicts with each other and with unlisted routes. Each operation is
 /// paired with its source span.
-pub(super) fn between(
+pub(crate) fn between(
     diagnostics: &Diagnostics<'_>,
     operations: &[(std::ops::Range<usize>, &Operation)],
     unlisted: Option<&Operation>,

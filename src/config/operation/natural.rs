@@ -4,8 +4,8 @@ use protocol::fields::JsonPointer;
 use protocol::key::NATURAL_MEMBERS_MAX;
 
 use super::scope_by::one_member;
-use super::section::Section;
-use super::{Field, Source};
+use crate::config::syntax::section::Section;
+use crate::config::{Field, Source};
 
 /// Where an operation finds keys outside the headers. At most one list has entries.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct KeyFields {
 }
 
 impl KeyFields {
-    pub(super) fn read(section: &Section<'_>) -> Option<Self> {
+    pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
         let (natural, client) = (natural_fields(section), fields(section, "key_from", field));
         let (natural, client) = (natural?, client?);
         if !natural.is_empty() && !client.is_empty() {
@@ -36,8 +36,8 @@ impl KeyFields {
     }
 }
 
-/// The value of [`Operation::natural_key`](super::Operation::natural_key).
-pub(super) fn members(section: &Section<'_>) -> Option<Vec<JsonPointer>> {
+/// The value of [`Operation::natural_key`](crate::config::Operation::natural_key).
+pub(crate) fn members(section: &Section<'_>) -> Option<Vec<JsonPointer>> {
     let pointer = |source: Source| match source {
         Source::Field(Field::Json(pointer)) => Some(pointer),
         source => JsonPointer::parse(&format!("/{source}").replace('~', "~0"))

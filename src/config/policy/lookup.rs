@@ -7,12 +7,13 @@ use std::sync::Arc;
 use cluster::Quota;
 use http::{HeaderMap, Method};
 
-use super::{
-    ForwardTenant, Operation, OperationSettings, Policy, Protect, RouteMatch, lint, route,
+use crate::config::operation::lint;
+use crate::config::{
+    ForwardTenant, Operation, OperationSettings, Policy, Protect, RouteMatch, route,
 };
 
 /// Maximum operation name length in bytes: a method plus the longest request path.
-pub(super) const OPERATION_BYTES_MAX: usize = 8 + crate::net::listener::validate::TARGET_BYTES_MAX;
+pub(crate) const OPERATION_BYTES_MAX: usize = 8 + crate::net::listener::validate::TARGET_BYTES_MAX;
 
 /// Cluster-wide limit on shadow mode keys: about one day at 12 requests per second.
 const OBSERVED_KEYS_MAX: u64 = 1_000_000;

@@ -3,7 +3,7 @@
 use http::uri::Scheme;
 use http::{HeaderValue, Uri};
 
-use super::section::{Located, Section};
+use crate::config::syntax::section::{Located, Section};
 
 /// Maximum number of origins. Every preflight scans the list.
 const ORIGINS_MAX: usize = 64;
@@ -16,7 +16,7 @@ pub struct Cors {
 }
 
 /// Returns `Some(None)` if the setting is absent.
-pub(super) fn read(section: &Section<'_>) -> Option<Option<Cors>> {
+pub(crate) fn read(section: &Section<'_>) -> Option<Option<Cors>> {
     let Some(table) = section.table("cors") else {
         return (!section.has("cors")).then_some(None);
     };

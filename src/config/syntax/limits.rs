@@ -25,7 +25,7 @@ pub(crate) fn invalid_region(region: &str) -> Option<String> {
 }
 
 /// Rejects a configuration text that is too large.
-pub(super) fn check_size(file: &Path, bytes: usize) -> Result<(), Diagnostic> {
+pub(crate) fn check_size(file: &Path, bytes: usize) -> Result<(), Diagnostic> {
     if bytes <= POLICY_BYTES_MAX { Ok(()) } else { Err(too_large(file)) }
 }
 

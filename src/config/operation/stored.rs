@@ -5,10 +5,10 @@ use std::ops::Range;
 use http::HeaderName;
 use protocol::policy::{StoreRuleError, StoreRules, check_stored_header, is_stored_header};
 
-use super::Operation;
 use super::lint::Draft;
-use super::section::Section;
-use super::storage::may_follow_execution;
+use crate::config::Operation;
+use crate::config::storage::may_follow_execution;
+use crate::config::syntax::section::Section;
 
 /// Maximum number of additional stored headers.
 const HEADERS_MAX: usize = 32;
@@ -40,7 +40,7 @@ impl Operation {
 }
 
 /// Reads the per-status rules. With a `natural` key or a `webhook`, only successes are stored.
-pub(super) fn statuses(
+pub(crate) fn statuses(
     section: &Section<'_>,
     draft: Option<&Draft>,
     natural: bool,
@@ -110,7 +110,7 @@ fn runs_twice(section: &Section<'_>, at: &Range<usize>, status: &str, is_money: 
 }
 
 /// Reads the additional headers to store.
-pub(super) fn headers(section: &Section<'_>) -> Option<Vec<HeaderName>> {
+pub(crate) fn headers(section: &Section<'_>) -> Option<Vec<HeaderName>> {
     let Some(texts) = section.texts("store_headers") else {
         return (!section.has("store_headers")).then(Vec::new);
     };

@@ -3,8 +3,8 @@
 use http::Uri;
 use http::uri::Scheme;
 
-use super::process::{beside, warn_if_readable};
-use super::section::Section;
+use super::{beside, warn_if_readable};
+use crate::config::syntax::section::Section;
 use crate::net::file_watch::Files;
 use crate::net::tls::{ClientCerts, ClientTls, PeerFiles, ServerFiles};
 

@@ -3,14 +3,14 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::Operation;
 use super::callers::Callers;
 use super::natural::KeyFields;
 use super::profile::WEBHOOK;
-use super::reconcile::{self, Reconcile};
 use super::references::{self, Reference};
 use super::scope_by::{Source, scope_by};
-use super::section::Section;
+use crate::config::Operation;
+use crate::config::reconcile::{self, Reconcile};
+use crate::config::syntax::section::Section;
 
 /// The settings of one operation, or of `[defaults]`. New settings belong here.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct OperationSettings {
 
 impl OperationSettings {
     /// Reads all settings before failing, to report errors together.
-    pub(super) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
+    pub(crate) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
         let callers = Callers::read(section);
         let (keys, scope_by) = (KeyFields::read(section), scope_by(section));
         let approval = section.effective("second_approval", section.flag("second_approval"), false);

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use toml::de::DeTable;
 
-use super::TenantBlocks;
 use super::diagnostic::Diagnostics;
+use crate::config::TenantBlocks;
 
 /// The two kinds of configuration files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Kind {
 }
 
 /// Returns the root table and its span, or reports every syntax error and returns `None`.
-pub(super) fn document<'a>(
+pub(crate) fn document<'a>(
     diagnostics: &Diagnostics<'_>,
     text: &'a str,
 ) -> Option<(DeTable<'a>, Range<usize>)> {

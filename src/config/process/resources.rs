@@ -5,7 +5,7 @@ use std::thread::available_parallelism;
 
 use bytesize::ByteSize;
 
-use super::section::Section;
+use crate::config::syntax::section::Section;
 
 const THREADS_MAX: u64 = 256;
 const CACHE_MAX: ByteSize = ByteSize::tib(1);

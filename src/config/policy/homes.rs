@@ -6,9 +6,10 @@ use std::path::Path;
 use cluster::meta::Home;
 use cluster::placement::SLOTS;
 
-use super::diagnostic::{ConfigError, Diagnostic, Severity};
-use super::section::Section;
-use super::{Policy, lint, policy};
+use crate::config::Policy;
+use crate::config::operation::lint;
+use crate::config::syntax::diagnostic::{ConfigError, Diagnostic, Severity};
+use crate::config::syntax::section::Section;
 
 /// A set of shards reserved for the tenants assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,17 +23,17 @@ pub struct HomeSettings {
 }
 
 /// Reads `homes`, which defaults to empty.
-pub(super) fn read(section: &Section<'_>) -> Option<Vec<HomeSettings>> {
+pub(crate) fn read(section: &Section<'_>) -> Option<Vec<HomeSettings>> {
     let Some(tables) = section.tables("homes", "home", None) else {
         return (!section.has("homes")).then(Vec::new);
     };
     let mut names = HashSet::new();
     let mut homes = Vec::with_capacity(tables.len());
     for mut table in tables {
-        let name = policy::name(&table);
+        let name = super::name(&table);
         if let Some(name) = &name {
             table.label = format!("home \"{}\"", name.value);
-            policy::unique(&table, &mut names, name, "homes");
+            super::unique(&table, &mut names, name, "homes");
         }
         let shards = table.require("shards", table.number("shards", 1..=u64::from(SLOTS) - 1));
         let prefer = table.require("prefer", table.text("prefer"));

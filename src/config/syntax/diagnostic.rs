@@ -107,7 +107,7 @@ const NEWER_ADMISSION_RULES: &[&str] = &["ambiguous-lookup", "money-not-found"];
 
 /// Which rules reject a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Validation {
+pub(crate) enum Validation {
     /// All of them.
     Strict,
     /// A node is starting with this file, so [`NEWER_ADMISSION_RULES`] only warn.
@@ -117,7 +117,7 @@ pub(super) enum Validation {
 }
 
 /// Collects the diagnostics for one file.
-pub(super) struct Diagnostics<'a> {
+pub(crate) struct Diagnostics<'a> {
     validation: Validation,
     file: &'a Path,
     text: &'a str,
@@ -125,32 +125,32 @@ pub(super) struct Diagnostics<'a> {
 }
 
 impl<'a> Diagnostics<'a> {
-    pub(super) fn new(file: &'a Path, text: &'a str) -> Self {
+    pub(crate) fn new(file: &'a Path, text: &'a str) -> Self {
         Self { file, text, validation: Validation::Strict, found: RefCell::default() }
     }
 
-    pub(super) fn with(self, validation: Validation) -> Self {
+    pub(crate) fn with(self, validation: Validation) -> Self {
         Self { validation, ..self }
     }
 
     /// The byte offsets of the errors so far.
-    pub(super) fn error_offsets(&self) -> BTreeSet<usize> {
+    pub(crate) fn error_offsets(&self) -> BTreeSet<usize> {
         let found = self.found.borrow();
         found.iter().filter(|(_, it)| it.severity == Severity::Error).map(|(at, _)| *at).collect()
     }
 
     /// The file path as given.
-    pub(super) fn file(&self) -> &'a Path {
+    pub(crate) fn file(&self) -> &'a Path {
         self.file
     }
 
     /// The text of a span, as written in the file.
-    pub(super) fn source(&self, at: &Range<usize>) -> &'a str {
+    pub(crate) fn source(&self, at: &Range<usize>) -> &'a str {
         self.text.get(at.clone()).unwrap_or_default()
     }
 
     /// Reports an error at a span.
-    pub(super) fn error(&self, at: &Range<usize>, rule: &'static str, message: impl Into<String>) {
+    pub(crate) fn error(&self, at: &Range<usize>, rule: &'static str, message: impl Into<String>) {
         let is_waived = (self.validation == Validation::Accepted
             && ADMISSION_RULES.contains(&rule))
             || (self.validation != Validation::Strict && NEWER_ADMISSION_RULES.contains(&rule));
@@ -159,12 +159,12 @@ impl<'a> Diagnostics<'a> {
     }
 
     /// Reports a warning at a span.
-    pub(super) fn warn(&self, at: &Range<usize>, rule: &'static str, message: impl Into<String>) {
+    pub(crate) fn warn(&self, at: &Range<usize>, rule: &'static str, message: impl Into<String>) {
         self.note(at, Severity::Warning, rule, message.into());
     }
 
     /// Reports an error for the whole file.
-    pub(super) fn error_of_file(&self, rule: &'static str, message: impl Into<String>) {
+    pub(crate) fn error_of_file(&self, rule: &'static str, message: impl Into<String>) {
         let diagnostic = Diagnostic::of_file(self.file, rule, message);
         self.found.borrow_mut().push((0, diagnostic));
     }
@@ -172,7 +172,7 @@ impl<'a> Diagnostics<'a> {
     /// Returns the value and its warnings, or the diagnostics if any is an error.
     ///
     /// `value` may be `None` only if an error was reported.
-    pub(super) fn conclude<T>(self, value: Option<T>) -> Result<(T, Vec<Diagnostic>), ConfigError> {
+    pub(crate) fn conclude<T>(self, value: Option<T>) -> Result<(T, Vec<Diagnostic>), ConfigError> {
         let mut found = self.found.into_inner();
         found.sort_by_key(|(offset, _)| *offset);
         // A setting in [defaults] is read once for every operation.

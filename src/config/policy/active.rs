@@ -11,10 +11,10 @@ use http::{HeaderName, Method};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::diagnostic::{Diagnostic, Diagnostics, Severity, Validation};
-use super::route::{RequestPath, parse_unlisted};
-use super::section::Section;
-use super::{Policy, Route, policy};
+use crate::config::route::{RequestPath, parse_unlisted};
+use crate::config::syntax::diagnostic::{Diagnostic, Diagnostics, Severity, Validation};
+use crate::config::syntax::section::Section;
+use crate::config::{Policy, Route};
 use crate::problem::Problem;
 
 /// The requests that a process rejects because it cannot read their part of the policy.
@@ -44,7 +44,7 @@ impl Policy {
         loop {
             let diagnostics = Diagnostics::new(file, text).with(Validation::Accepted);
             let root = Section::new(&diagnostics, "the policy", 0..0, &table, None);
-            let (policy, errors) = (policy::read(&root, &[]), diagnostics.error_offsets());
+            let (policy, errors) = (super::read(&root, &[]), diagnostics.error_offsets());
             match policy {
                 Some(mut policy) if errors.is_empty() => {
                     policy.tenant_headers.append(&mut disabled.tenant_headers);

@@ -7,7 +7,7 @@ use protocol::Millis;
 use toml::de::DeValue;
 
 use super::{Located, Section};
-use crate::config::duration::{duration_text, parse_duration};
+use crate::config::syntax::duration::{duration_text, parse_duration};
 
 impl<'a> Section<'a> {
     /// Reads an integer within a range.

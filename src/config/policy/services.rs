@@ -11,9 +11,9 @@ use std::ops::Range;
 use http::HeaderMap;
 use http::header::HOST;
 
-use super::OperationSettings;
-use super::section::Section;
-use super::{Route, normalize_path};
+use crate::config::OperationSettings;
+use crate::config::syntax::section::Section;
+use crate::config::{Route, normalize_path};
 
 const NAME_BYTES_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 1024;
@@ -47,7 +47,7 @@ impl Rule {
 
 impl Services {
     /// Reports invalid services, which fails the whole policy, and returns the rest.
-    pub(super) fn read(root: &Section<'_>) -> Self {
+    pub(crate) fn read(root: &Section<'_>) -> Self {
         let mut rules: Vec<Rule> = Vec::new();
         for table in root.tables("service", "[[service]]", None).unwrap_or_default() {
             let service = table.require("name", name(&table, "name"));
@@ -89,14 +89,14 @@ impl Services {
     }
 
     /// Splits an operation name into its service, if it has one, and the rest.
-    pub(super) fn split<'n>(&self, name: &'n str) -> (Option<&str>, &'n str) {
+    pub(crate) fn split<'n>(&self, name: &'n str) -> (Option<&str>, &'n str) {
         let (prefix, rest) = name.split_once(':').unwrap_or_default();
         let rule = self.0.iter().find(|rule| rule.service == prefix);
         rule.map_or((None, name), |rule| (Some(rule.service.as_str()), rest))
     }
 
     /// Rejects unknown services, and names under which two operations would share records.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         root: &Section<'_>,
         all: &[(Range<usize>, Option<OperationSettings>)],
@@ -130,7 +130,7 @@ impl Services {
 }
 
 /// The name of an operation within a service.
-pub(super) fn qualify(service: Option<&str>, name: String) -> String {
+pub(crate) fn qualify(service: Option<&str>, name: String) -> String {
     service.map(|service| format!("{service}:{name}")).unwrap_or(name)
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn strip_path_prefix<'a>(path: &'a str, prefix: &str) -> Option<&'a s
 }
 
 /// Reads a service name.
-pub(super) fn name<'a>(section: &Section<'a>, setting: &'static str) -> Option<&'a str> {
+pub(crate) fn name<'a>(section: &Section<'a>, setting: &'static str) -> Option<&'a str> {
     let name = section.own_text(setting)?.value;
     if !is_label(name) || name.len() > NAME_BYTES_MAX {
         let message = format!("must be 1 to {NAME_BYTES_MAX} letters, digits, \"-\" or \"_\"");
@@ -151,7 +151,7 @@ pub(super) fn name<'a>(section: &Section<'a>, setting: &'static str) -> Option<&
 }
 
 /// Reads a path prefix and removes its trailing slash. The default is empty.
-pub(super) fn prefix<'a>(section: &Section<'a>, setting: &'static str) -> &'a str {
+pub(crate) fn prefix<'a>(section: &Section<'a>, setting: &'static str) -> &'a str {
     let path = section.text(setting).map_or("/", |text| text.value);
     if !is_prefix(path) {
         section.wrong_value(setting, "must be a literal path prefix such as \"/billing\"");
@@ -159,7 +159,7 @@ pub(super) fn prefix<'a>(section: &Section<'a>, setting: &'static str) -> &'a st
     path.trim_end_matches('/')
 }
 
-pub(super) fn is_prefix(path: &str) -> bool {
+pub(crate) fn is_prefix(path: &str) -> bool {
     let is_literal =
         |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()+,;=:@".contains(&byte);
     path.starts_with('/')

@@ -6,8 +6,8 @@ use cluster::Address;
 use http::Uri;
 use http::uri::Scheme;
 
-use super::diagnostic::Diagnostics;
-use super::section::{Located, Section};
+use crate::config::syntax::diagnostic::Diagnostics;
+use crate::config::syntax::section::{Located, Section};
 use crate::net::tls::server_name;
 
 /// Parses an upstream URL: `http://HOST[:PORT]` or `https://HOST[:PORT]`.

@@ -8,7 +8,7 @@ use std::env::{self, VarError};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::diagnostic::Diagnostics;
+use crate::config::syntax::diagnostic::Diagnostics;
 
 const SYNTAX: &str = "write a variable as ${NAME} or ${NAME:-default}, and a literal ${ as $${";
 

@@ -8,8 +8,8 @@ use http::Uri;
 use protocol::Millis;
 use ring::hmac;
 
-use super::process::{beside, warn_if_readable};
-use super::section::Section;
+use super::{beside, warn_if_readable};
+use crate::config::syntax::section::Section;
 use crate::net::text_file;
 use crate::net::tls::ClientTls;
 
@@ -26,7 +26,7 @@ pub(crate) struct WebhookSettings {
 }
 
 /// Returns `Some(None)` if the table is absent.
-pub(super) fn read(root: &Section<'_>) -> Option<Option<WebhookSettings>> {
+pub(crate) fn read(root: &Section<'_>) -> Option<Option<WebhookSettings>> {
     let Some(section) = root.table("webhook") else {
         return (!root.has("webhook")).then_some(None);
     };

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use cluster::{Address, Addresses, NodeId};
 
 use super::address::{host_and_port, is_loopback};
-use super::limits::NODE_IDS;
-use super::section::Section;
+use crate::config::syntax::limits::NODE_IDS;
+use crate::config::syntax::section::Section;
 
 /// The table and setting of each listener.
 const LISTENERS: [(&str, &str); 3] =
     [("node", "peer_listen"), ("api", "listen"), ("gateway", "listen")];
 
-/// What the socket addresses and TLS files in [`Process`](super::Process) cannot express.
+/// What the socket addresses and TLS files in [`Process`](crate::config::Process) cannot express.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkOptions {
     /// The addresses in `peers`.
@@ -25,7 +25,7 @@ pub(crate) struct NetworkOptions {
 
 impl NetworkOptions {
     /// Skips invalid settings, which make the file fail to load anyway.
-    pub(super) fn read(root: &Section<'_>) -> Self {
+    pub(crate) fn read(root: &Section<'_>) -> Self {
         let peer = |peer: &Section<'_>| {
             Some((NodeId(peer.number("id", NODE_IDS)?.value), host_and_port(peer, "addr")?.value))
         };
@@ -44,7 +44,7 @@ impl NetworkOptions {
 }
 
 /// Warns about unencrypted traffic beyond loopback, and about unfinished rotations.
-pub(super) fn audit(root: &Section<'_>) {
+pub(crate) fn audit(root: &Section<'_>) {
     let (options, findings) = (NetworkOptions::read(root), root.findings);
     for (table, setting) in LISTENERS {
         let Some(section) = root.table(table) else { continue };

@@ -6,10 +6,10 @@ use http::HeaderName;
 use http::header::HOST;
 use protocol::fields::JsonPointer;
 
-use super::Route;
-use super::operation::is_free_header;
-use super::route::PathParameter;
-use super::section::Section;
+use super::is_free_header;
+use crate::config::Route;
+use crate::config::route::PathParameter;
+use crate::config::syntax::section::Section;
 
 /// Maximum number of fields. At [`VALUE_BYTES_MAX`](crate::service::sub_account) each, record names
 /// stay well within their limit.
@@ -32,7 +32,7 @@ pub enum Field {
 }
 
 impl Field {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         const EXAMPLES: &str = "must be a list of fields such as \"header:Stripe-Account\", \
             \"json:/merchantAccount\", \"query:account\" or \"form:account\"";
         let (kind, name) = text.split_once(':').ok_or(EXAMPLES)?;
@@ -79,11 +79,11 @@ impl Source {
     }
 
     /// Whether release 0.2.0 cannot read it.
-    pub(super) fn is_after_0_2(&self) -> bool {
+    pub(crate) fn is_after_0_2(&self) -> bool {
         matches!(self, Self::Path(_)) || self.header() == Some(&HOST)
     }
 
-    /// Its entry in [`Operation::scope_by`](super::Operation::scope_by).
+    /// Its entry in [`Operation::scope_by`](crate::config::Operation::scope_by).
     pub(super) fn into_field(self) -> Field {
         match self {
             Self::Field(field) => field,
@@ -107,7 +107,7 @@ impl fmt::Display for Source {
 /// # Errors
 ///
 /// If the pointer is invalid or has a wildcard.
-pub(super) fn one_member(text: &str) -> Result<JsonPointer, String> {
+pub(crate) fn one_member(text: &str) -> Result<JsonPointer, String> {
     if text.split('/').any(|token| token == "*") {
         return Err("must name one member; the wildcard \"*\" is not allowed".to_owned());
     }
@@ -128,7 +128,7 @@ impl fmt::Display for Field {
 }
 
 /// Reads `scope_by`.
-pub(super) fn scope_by(section: &Section<'_>) -> Option<Vec<Source>> {
+pub(crate) fn scope_by(section: &Section<'_>) -> Option<Vec<Source>> {
     let Some(texts) = section.texts("scope_by") else {
         return (!section.has("scope_by")).then(Vec::new);
     };

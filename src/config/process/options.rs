@@ -1,14 +1,14 @@
-//! The settings of a process that [`Process`](super::Process) does not expose.
+//! The settings of a process that [`Process`](crate::config::Process) does not expose.
 //!
 //! That type can be built as a literal, so a new field would break callers.
 
-use super::encryption::EncryptionSettings;
 use super::network::NetworkOptions;
-use super::reconcile::ReconcilerSettings;
 use super::resources::ResourceSettings;
-use super::section::Section;
 use super::upstream::GatewayOptions;
 use super::webhook::{self, WebhookSettings};
+use crate::config::encryption::EncryptionSettings;
+use crate::config::reconcile::ReconcilerSettings;
+use crate::config::syntax::section::Section;
 
 /// Further settings of a process file.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct ProcessOptions {
 
 impl ProcessOptions {
     /// Reads all settings before failing, to report errors together.
-    pub(super) fn read(root: &Section<'_>) -> Option<Self> {
+    pub(crate) fn read(root: &Section<'_>) -> Option<Self> {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
         Some(Self {

@@ -1,0 +1,8 @@
+//! Reads TOML files, tables and values, and reports errors with their positions.
+
+pub(super) mod diagnostic;
+pub(super) mod duration;
+pub(super) mod file;
+pub(crate) mod limits;
+pub(super) mod section;
+pub(super) mod time;
