@@ -3,6 +3,7 @@
 from ._async_client import AsyncClient
 from ._client import Client
 from ._errors import (
+    FinalError,
     IndeterminateError,
     InProgressError,
     KeyReusedError,
@@ -11,24 +12,34 @@ from ._errors import (
     NotRecordedError,
     NotReplayableError,
     OncegateError,
+    SerializationError,
     UnavailableError,
 )
 from ._grant import Grant, current_grant
-from ._job import RunOptions
+from ._job import Outcome, RunOptions
+from ._keys import Key, encode_key
+from ._serializer import Serializer, TypedSerializer
 
 __all__ = [
     "AsyncClient",
     "Client",
+    "FinalError",
     "Grant",
     "InProgressError",
     "IndeterminateError",
+    "Key",
     "KeyReusedError",
     "LeaseLostError",
     "NotRecordedError",
     "NotReplayableError",
     "NothingSent",
     "OncegateError",
+    "Outcome",
     "RunOptions",
+    "SerializationError",
+    "Serializer",
+    "TypedSerializer",
     "UnavailableError",
     "current_grant",
+    "encode_key",
 ]

@@ -7,15 +7,16 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
 from . import _background
 from ._batcher import ITEMS_MAX, Batcher
-from ._errors import NothingSent
+from ._failures import consume
 from ._grant import Grant, as_current
-from ._job import Job, RunOptions, consume, replayed
+from ._job import Job, Outcome, RunOptions, with_serializer
+from ._keys import Key
 from ._protocol import Lease, Protocol
-from ._transport import Transport
+from ._transport import HttpTransport, Transport
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -36,59 +37,80 @@ class AsyncClient:
     ) -> None:
         if not (timeout > 0 and request_timeout > 0):
             raise ValueError("timeout and request_timeout must be positive")
-        self._transport = Transport(endpoints, api_key, ssl_context)
+        self._transport: Transport = HttpTransport(endpoints, api_key, ssl_context)
         self._protocol = Protocol(self._transport.send, timeout, request_timeout)
 
     async def run(
         self,
         operation: str,
-        key: str,
+        key: Key,
         payload: object,
         work: Callable[[Grant], Awaitable[T]],
         **options: Unpack[RunOptions],
     ) -> T:
         """Like `Client.run`. Cancelling the work leaves its outcome unknown."""
-        try:
-            return await _run(Job(self._protocol, operation, key, payload, options), work)
-        except NothingSent as error:
-            consume([error])
-            raise
+        return (await self.execute(operation, key, payload, work, **options)).value
+
+    async def execute(
+        self,
+        operation: str,
+        key: Key,
+        payload: object,
+        work: Callable[[Grant], Awaitable[T]],
+        **options: Unpack[RunOptions],
+    ) -> Outcome[T]:
+        """Like `run`, and also tells whether the result was replayed."""
+        job = Job(self._protocol, operation, key, payload, with_serializer(options, work))
+        return unwrap(await _run(job, work))
 
     async def run_batch(
         self,
         operation: str,
-        items: Iterable[tuple[str, Payload]],
+        items: Iterable[tuple[Key, Payload]],
         work: Callable[[Grant, Payload], Awaitable[T]],
         **options: Unpack[RunOptions],
     ) -> list[T | Exception]:
         """Like `Client.run_batch`, but the work of up to 256 items runs concurrently."""
-        protocol = self._batching()
+        return values(await self.execute_batch(operation, items, work, **options))
 
-        async def run_item(key: str, payload: Payload) -> T | Exception:
+    async def execute_batch(
+        self,
+        operation: str,
+        items: Iterable[tuple[Key, Payload]],
+        work: Callable[[Grant, Payload], Awaitable[T]],
+        **options: Unpack[RunOptions],
+    ) -> list[Outcome[T] | Exception]:
+        """Like `run_batch`, and also tells which results were replayed."""
+        protocol, options = self._batching(), with_serializer(options, work)
+
+        async def run_item(key: Key, payload: Payload) -> Outcome[T] | Exception:
             try:
                 job = Job(protocol, operation, key, payload, options)
                 return await _run(job, lambda grant: work(grant, payload))
             except Exception as error:
                 return error
 
-        results: list[T | Exception] = []
+        outcomes: list[Outcome[T] | Exception] = []
         remaining = iter(items)
         while chunk := list(islice(remaining, ITEMS_MAX)):
-            results += await asyncio.gather(*(run_item(*item) for item in chunk))
-        consume(results)
-        return results
+            outcomes += await asyncio.gather(*(run_item(*item) for item in chunk))
+        consume(outcomes)
+        return outcomes
 
     def idempotent(
         self,
         operation: str,
         *,
-        key: Callable[..., str],
+        key: Callable[..., Key],
         payload: Callable[..., object] | None = None,
+        on_replay: Callable[[Any], object] | None = None,
         **options: Unpack[RunOptions],
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]:
-        """Like `Client.idempotent`, for a coroutine function."""
+        """Like `Client.idempotent`, for a coroutine function. `on_replay` may be one too."""
 
         def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+            own = with_serializer(options, function)
+
             @functools.wraps(function)
             async def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
                 async def work(grant: Grant) -> T:
@@ -96,7 +118,12 @@ class AsyncClient:
                         return await function(*args, **kwargs)
 
                 call = inspect.signature(function).bind(*args, **kwargs)
-                return await self.run(operation, *describe(call, key, payload), work, **options)
+                outcome = await self.execute(operation, *describe(call, key, payload), work, **own)
+                if outcome.replayed and on_replay:
+                    pending = on_replay(outcome.value)
+                    if inspect.isawaitable(pending):
+                        await pending
+                return outcome.value
 
             return wrapper
 
@@ -122,23 +149,36 @@ class AsyncClient:
 
 
 def describe(
-    call: inspect.BoundArguments, key: Callable[..., str], payload: Callable[..., object] | None
-) -> tuple[str, object]:
+    call: inspect.BoundArguments, key: Callable[..., Key], payload: Callable[..., object] | None
+) -> tuple[Key, object]:
     """Return the key and payload of a decorated call, however its arguments were spelled."""
     call.apply_defaults()
     named = {name: value for name, value in call.arguments.items() if name not in ("self", "cls")}
     return key(*call.args, **call.kwargs), payload(*call.args, **call.kwargs) if payload else named
 
 
-async def _run(job: Job, work: Callable[[Grant], Awaitable[T]]) -> T:
+def unwrap(outcome: Outcome[T] | Exception) -> Outcome[T]:
+    if isinstance(outcome, Exception):
+        consume([outcome])
+        raise outcome
+    return outcome
+
+
+def values(outcomes: list[Outcome[T] | Exception]) -> list[T | Exception]:
+    return [it if isinstance(it, Exception) else it.value for it in outcomes]
+
+
+async def _run(job: Job, work: Callable[[Grant], Awaitable[T]]) -> Outcome[T] | Exception:
     with job:
         lease = await job.begin()
         if not isinstance(lease, Lease):
-            return cast(T, replayed(lease))
+            return job.replay(lease)
         try:
             pending = work(lease.grant)
             result = await pending if inspect.isawaitable(pending) else pending
         except Exception as error:
-            await asyncio.wrap_future(job.fail(lease, error))
-            raise
-        return cast(T, await asyncio.wrap_future(job.complete(lease, result)))
+            report = job.fail(lease, error)
+        else:
+            report = job.complete(lease, result)
+        outcome: Outcome[T] | Exception = await asyncio.wrap_future(report)
+        return outcome

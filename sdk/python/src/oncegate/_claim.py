@@ -1,6 +1,7 @@
 """One key, from its claim until its work starts or the claim is released."""
 
 import asyncio
+import json
 import uuid
 from concurrent.futures import Future
 from functools import partial
@@ -10,7 +11,8 @@ from urllib.parse import urlencode
 from . import _background
 from ._errors import IndeterminateError, JsonObject, OncegateError, UnavailableError
 from ._grant import now
-from ._protocol import Lease, Protocol, encode, proof
+from ._json import encode
+from ._protocol import Lease, Protocol, proof
 from ._recovery import log
 
 
@@ -29,8 +31,8 @@ class Claim:
         query: dict[str, str] | None = None,
     ) -> None:
         """`tag` distinguishes requests whose key is not part of `name`."""
-        self._protocol, self._name, self._query = protocol, name, query or {}
-        self._key, self._content = encode([name, tag]), encode(name | content)
+        self._protocol, self._query, self._content = protocol, query or {}, encode(content)
+        self._rename(name, tag)
         self._is_started = self._is_closed = False
         self._task: asyncio.Task[object] | None = None
         # The request of an attempt that may have been granted unnoticed.
@@ -70,6 +72,10 @@ class Claim:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _rename(self, name: JsonObject, tag: int = 0) -> None:
+        # Unlike `encode`, this rejects bytes and other objects whose JSON form is a string.
+        self._name, self._key = name, json.dumps([name, tag]).encode()
+
     async def _acquire(self) -> Lease | JsonObject:
         self._task, deadline = asyncio.current_task(), now() + self._protocol.timeout
         try:
@@ -92,8 +98,8 @@ class Claim:
             raise
 
     async def _attempt(self, deadline: float) -> tuple[JsonObject, float]:
-        attempt = uuid.uuid4().hex.encode()
-        self._unanswered = request = self._content[:-1] + b',"attempt":"%s"}' % attempt
+        head = encode(self._name | {"attempt": uuid.uuid4().hex})
+        self._unanswered = request = head[:-1] + b"," + self._content[1:]
         try:
             reply = await self._call(request, self._query, deadline)
         except OncegateError as error:

@@ -5,13 +5,15 @@ import inspect
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import Self, Unpack, cast
+from typing import Any, Self, Unpack
 
 from . import _background
-from ._async_client import AsyncClient, P, Payload, T, describe
+from ._async_client import AsyncClient, P, Payload, T, describe, unwrap, values
 from ._batcher import ITEMS_MAX
+from ._failures import consume
 from ._grant import Grant, as_current
-from ._job import RunOptions, consume
+from ._job import Outcome, RunOptions, with_serializer
+from ._keys import Key
 from ._runner import Runner, Termination
 
 
@@ -46,29 +48,40 @@ class Client:
     def run(
         self,
         operation: str,
-        key: str,
+        key: Key,
         payload: object,
         work: Callable[[Grant], T],
         **options: Unpack[RunOptions],
     ) -> T:
-        """Call `work` at most once for `key` and return its JSON result, first run or replay.
+        """Call `work` at most once for `key`, and return the same result on every run.
 
-        An exception from `work` propagates and leaves the outcome unknown, unless it is
-        `NothingSent`. Other failures raise a subclass of `OncegateError`.
+        The result is restored to the return annotation of `work`. Without an annotation or a
+        serializer it has its JSON form, in which a `Decimal` is a string and a dataclass a dict.
+
+        An exception from `work` propagates. It leaves the outcome unknown, unless it is a
+        `NothingSent` or `FinalError`, or is listed in `release_on` or `final_on`. Other failures
+        raise a subclass of `OncegateError`.
         """
+        return self.execute(operation, key, payload, work, **options).value
+
+    def execute(
+        self,
+        operation: str,
+        key: Key,
+        payload: object,
+        work: Callable[[Grant], T],
+        **options: Unpack[RunOptions],
+    ) -> Outcome[T]:
+        """Like `run`, and also tells whether the result was replayed."""
         _require_blocking(work)
-        protocol = self._client._protocol
-        runner = Runner(protocol, lambda grant, _: work(grant), Termination())
-        [result] = runner.run([(key, payload)], operation, options)
-        if isinstance(result, Exception):
-            consume([result])
-            raise result
-        return cast(T, result)
+        runner = Runner(self._client._protocol, lambda grant, _: work(grant), Termination())
+        [outcome] = runner.run([(key, payload)], operation, with_serializer(options, work))
+        return unwrap(outcome)
 
     def run_batch(
         self,
         operation: str,
-        items: Iterable[tuple[str, Payload]],
+        items: Iterable[tuple[Key, Payload]],
         work: Callable[[Grant, Payload], T],
         **options: Unpack[RunOptions],
     ) -> list[T | Exception]:
@@ -77,32 +90,47 @@ class Client:
         Returns each item's result or exception, in order. If the batch is interrupted, items that
         have not started are released. On the main thread, that includes an unhandled SIGTERM.
         """
+        return values(self.execute_batch(operation, items, work, **options))
+
+    def execute_batch(
+        self,
+        operation: str,
+        items: Iterable[tuple[Key, Payload]],
+        work: Callable[[Grant, Payload], T],
+        **options: Unpack[RunOptions],
+    ) -> list[Outcome[T] | Exception]:
+        """Like `run_batch`, and also tells which results were replayed."""
         _require_blocking(work)
         protocol, remaining = self._client._batching(), iter(list(items))
-        results: list[object] = []
+        outcomes: list[Outcome[T] | Exception] = []
         with Termination() as termination:
             while chunk := list(islice(remaining, ITEMS_MAX)):
                 runner = Runner(protocol, work, termination)
-                results += runner.run(chunk, operation, options)
-        consume(results)
-        return cast(list[T | Exception], results)
+                outcomes += runner.run(chunk, operation, with_serializer(options, work))
+        consume(outcomes)
+        return outcomes
 
     def idempotent(
         self,
         operation: str,
         *,
-        key: Callable[..., str],
+        key: Callable[..., Key],
         payload: Callable[..., object] | None = None,
+        on_replay: Callable[[Any], object] | None = None,
         **options: Unpack[RunOptions],
     ) -> Callable[[Callable[P, T]], Callable[P, T]]:
         """Decorate a function so that its calls go through `run`.
 
-        `key` and `payload` receive the function's arguments. The default payload is all
-        arguments by name. Inside the function, `current_grant()` returns the grant.
+        `key` and `payload` receive the function's arguments. The default payload is all arguments
+        by name, including defaults, so after a change of parameters, earlier keys raise
+        `KeyReusedError`. `on_replay` receives each replayed result. Inside the function,
+        `current_grant()` returns the grant.
         """
 
         def decorate(function: Callable[P, T]) -> Callable[P, T]:
             _require_blocking(function)
+            _require_blocking(on_replay)
+            own = with_serializer(options, function)
 
             @functools.wraps(function)
             def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -111,7 +139,10 @@ class Client:
                         return function(*args, **kwargs)
 
                 call = inspect.signature(function).bind(*args, **kwargs)
-                return self.run(operation, *describe(call, key, payload), work, **options)
+                outcome = self.execute(operation, *describe(call, key, payload), work, **own)
+                if outcome.replayed and on_replay:
+                    on_replay(outcome.value)
+                return outcome.value
 
             return wrapper
 

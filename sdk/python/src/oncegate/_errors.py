@@ -12,6 +12,28 @@ class NothingSent(Exception):
     _consumed = False
 
 
+class FinalError(Exception):
+    """Raise this from the work for a failure that is its outcome, such as a declined card.
+
+    It is stored, and raised again on every replay. `data` must have a JSON form.
+    """
+
+    type = "FinalError"
+    """Names the error for clients in every language. It defaults to the name of the class."""
+    data: Any = None
+    replayed = False
+    """Whether an earlier call ran the work."""
+    _consumed = False
+
+    def __init__(self, message: str = "", data: Any = None, *, type: str | None = None) -> None:
+        super().__init__(message)
+        self.data, self.type = data, self.type if type is None else type
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        cls.type = vars(cls).get("type", cls.__name__)
+
+
 class OncegateError(Exception):
     """Base class of client errors. Raised itself for invalid requests and credentials."""
 
@@ -42,6 +64,12 @@ class NotReplayableError(OncegateError):
     """The work already ran, but its result was too large to store or is not JSON."""
 
 
+class SerializationError(NotReplayableError, TypeError, ValueError):
+    """The work ran and its key is completed, but its `result` could not be converted."""
+
+    result: Any = None
+
+
 class UnavailableError(OncegateError):
     """The key could not be claimed before the deadline. The work was not called."""
 
@@ -51,7 +79,7 @@ class LeaseLostError(OncegateError):
 
 
 class NotRecordedError(OncegateError):
-    """The work ran, but the cluster did not confirm that its `result` is stored."""
+    """The work ran, but storing its `result`, which may be a final error, was not confirmed."""
 
     result: Any = None
 

@@ -2,83 +2,155 @@
 
 import base64
 import json
-from collections.abc import Iterable
+from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Literal, TypedDict
+from dataclasses import dataclass
+from typing import Any, Generic, Literal, TypedDict, TypeVar
 
+from . import _failures
 from ._background import submit
 from ._claim import Claim
 from ._errors import (
     JsonObject,
     LeaseLostError,
-    NothingSent,
     NotRecordedError,
     NotReplayableError,
     OncegateError,
+    SerializationError,
 )
-from ._protocol import Lease, Protocol, encode
+from ._json import json_form
+from ._keys import Key, spellings
+from ._protocol import Lease, Protocol
 from ._recovery import log
+from ._serializer import Inferred, Serializer
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 _OMITTED = {"response": {"status": 200, "body_omitted": True}}
 
 
 class RunOptions(TypedDict, total=False):
-    """Overrides of the operation's settings. Durations are seconds, or text such as "2m"."""
+    """Durations are seconds, or text such as "2m". They override the operation's settings."""
 
     lease: float | str
     retention: float | str
     on_unknown: Literal["fail_closed"]
     sub_account: list[str]
+    release_on: _failures.ExceptionTypes
+    """Exceptions that prove that the work had no effect, like `NothingSent`."""
+    final_on: _failures.ExceptionTypes
+    """Exceptions to store and raise again on every replay, like `FinalError`."""
+    serializer: Serializer
+    """Converts the result. By default, it is restored to the work's return annotation."""
+
+
+@dataclass(frozen=True)
+class Outcome(Generic[T_co]):
+    """A result, and whether an earlier call produced it."""
+
+    value: T_co
+    replayed: bool
+
+
+def with_serializer(options: RunOptions, work: Callable[..., object]) -> RunOptions:
+    return {"serializer": Inferred(work), **options}
 
 
 class Job(Claim):
     def __init__(
-        self, protocol: Protocol, operation: str, key: str, payload: object, options: RunOptions
+        self, protocol: Protocol, operation: str, key: Key, payload: object, options: RunOptions
     ) -> None:
         terms: JsonObject = {
             name: f"{round(value * 1000)}ms" if isinstance(value, int | float) else value
             for name, value in options.items()
         }
-        name = {"operation": operation, "key": key, "sub_account": terms.pop("sub_account", None)}
+        self._serializer: Serializer = terms.pop("serializer")
+        if not all(hasattr(self._serializer, method) for method in ("encode", "decode")):
+            raise TypeError("a serializer needs the methods encode and decode")
+        self._policy = _failures.Policy(terms.pop("release_on", ()), terms.pop("final_on", ()))
+        first, *self._other_keys = spellings(key)
+        name = {"operation": operation, "key": first, "sub_account": terms.pop("sub_account", None)}
         super().__init__(protocol, name, terms | {"payload": payload})
 
-    def complete(self, lease: Lease, result: object) -> Future[object]:
+    def complete(self, lease: Lease, result: object) -> Future[Outcome[Any] | Exception]:
         """Complete the key, without the result if that cannot be stored."""
+        completions: list[JsonObject] = []
+        outcome: Outcome[Any] | Exception
         try:
-            # The first caller gets the same value as a replay: lists for tuples, strings for keys.
-            return submit(_store(lease, json.loads(encode(result)), None))
-        except (TypeError, ValueError) as error:
-            error.add_note("The work ran and its key is completed, but its result is not JSON.")
-            return submit(_store(lease, result, error))
+            stored = json_form(self._serializer.encode(result))
+            completions.append({"json": json_form(stored)})  # `decode` may change its argument.
+            # The first caller gets the same value as a replay.
+            result = self._serializer.decode(stored)
+            outcome = Outcome(result, replayed=False)
+        except Exception as error:
+            outcome = SerializationError(f"the work ran, but its result is unusable: {error}")
+            outcome.result, outcome.__cause__ = result, error
+        return submit(_store(lease, completions, result, outcome))
 
-    def fail(self, lease: Lease, error: BaseException) -> Future[None]:
-        if isinstance(error, NothingSent) and not error._consumed:
-            return self.release()
-        return submit(_report_unknown(lease))
+    def fail(self, lease: Lease, error: BaseException) -> Future[Any]:
+        """Report an exception from the work. The future has the exception to raise."""
+        match self._policy.classify(error):
+            case "release":
+                self._is_started = False
+                return submit(self._release_after(error))
+            case "final":
+                return submit(_store(lease, _failures.responses(error), error, error))
+        return submit(_report_unknown(lease, error))
 
-
-async def _store(lease: Lease, result: object, unencodable: Exception | None) -> object:
-    try:
+    def replay(self, body: JsonObject) -> Outcome[Any] | Exception:
         try:
-            await lease.report("/complete", _OMITTED if unencodable else {"json": result})
+            stored = base64.b64decode(body["response"]["body_base64"])
+            if stored.startswith(_failures.MARKER):
+                return self._policy.rebuild(stored)
+            return Outcome(self._serializer.decode(json.loads(stored or "null")), replayed=True)
+        except Exception as error:
+            failure = NotReplayableError("the work already ran, but its result cannot be decoded")
+            failure.__cause__ = error
+            return failure
+
+    async def _acquire(self) -> Lease | JsonObject:
+        try:
+            return await super()._acquire()
         except OncegateError as error:
-            if error.code != "body-too-large":
+            if error.code != "key-malformed" or not self._other_keys:
                 raise
-            await lease.report("/complete", _OMITTED)
-    except LeaseLostError:
-        raise
+            self._rename(self._name | {"key": self._other_keys.pop()})
+            try:
+                return await super()._acquire()
+            except OncegateError as second:
+                # A natural key was expected, so the first error says what is wrong with it.
+                raise (error if second.code == error.code else second) from None
+
+    async def _release_after(self, error: BaseException) -> BaseException:
+        await self._release()
+        return error
+
+
+async def _store(
+    lease: Lease, completions: list[JsonObject], result: object, outcome: T
+) -> T | Exception:
+    """Store the first completion that is small enough, and return `outcome` or what went wrong."""
+    try:
+        for completion in [*completions, _OMITTED]:
+            try:
+                await lease.report("/complete", completion)
+                break
+            except OncegateError as error:
+                if error.code != "body-too-large" or completion is _OMITTED:
+                    raise
+    except LeaseLostError as lost:
+        return lost
     except OncegateError as error:
         failure = NotRecordedError(f"the work ran, but may not be recorded: {error}")
-        failure.result = result
-        raise failure from error
+        failure.result, failure.__cause__ = result, error
+        return failure
     finally:
         lease.renewal.cancel()
-    if unencodable:
-        raise unencodable
-    return result
+    return outcome
 
 
-async def _report_unknown(lease: Lease) -> None:
+async def _report_unknown(lease: Lease, cause: BaseException) -> BaseException:
     lease.renewal.cancel()
     try:
         await lease.report("/unknown", {})
@@ -86,17 +158,4 @@ async def _report_unknown(lease: Lease) -> None:
         pass
     except OncegateError as error:
         log.warning("an unknown outcome was not reported, so the lease will expire: %s", error)
-
-
-def replayed(body: JsonObject) -> object:
-    try:
-        return json.loads(base64.b64decode(body["response"]["body_base64"]) or "null")
-    except ValueError as error:
-        raise NotReplayableError("the work already ran, but its result is not JSON") from error
-
-
-def consume(results: Iterable[object]) -> None:
-    """Keep each `NothingSent` from also releasing the key of an enclosing `run`."""
-    for result in results:
-        if isinstance(result, NothingSent):
-            result._consumed = True
+    return cause

@@ -1,7 +1,6 @@
 """Retries, the lease margin and renewal. Coroutines here run on the background thread."""
 
 import asyncio
-import json
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -9,6 +8,7 @@ from dataclasses import dataclass, field
 from ._background import PerProcess
 from ._errors import JsonObject, OncegateError, UnavailableError, from_problem
 from ._grant import Grant, now
+from ._json import encode
 from ._recovery import Recovery, log
 from ._transport import Reply
 
@@ -17,11 +17,6 @@ BODY_MAX = 1 << 20
 _REQUEST_MAX = 2 << 20
 # The end of a lease is not used: twice the cluster's clock skew limit, plus a short pause.
 _LEASE_MARGIN = 1.25
-
-
-def encode(value: object) -> bytes:
-    text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
-    return text.encode(errors="backslashreplace")  # A lone surrogate becomes a JSON escape.
 
 
 @dataclass(frozen=True)
@@ -53,12 +48,14 @@ class Protocol:
                     raise from_problem(reply.body, reply.retry_after)
                 return reply.body, sent
             except UnavailableError as error:
-                explained = error if error.problem else explained
+                # A try that the deadline cut short says less than an earlier one.
+                if error.problem or not explained or not (explained.problem or _is_due(deadline)):
+                    explained = error
                 wait = random.uniform(backoff / 2, backoff)
                 if error.problem.get("status") == 429:
                     wait += error.retry_after or 0
                 if now() + wait >= deadline or not is_wanted():
-                    raise explained or error from None
+                    raise explained from explained.__cause__
             await asyncio.sleep(wait)
             backoff = min(2 * backoff, 1)
 
@@ -68,6 +65,10 @@ class Protocol:
             await self.recovery.get().wait(None, now() + 2 * self.request_timeout)
         except UnavailableError as error:
             log.warning("keys may become indeterminate: %s", error)
+
+
+def _is_due(deadline: float) -> bool:
+    return now() > deadline - 0.05
 
 
 def proof(name: JsonObject, granted: JsonObject) -> JsonObject:

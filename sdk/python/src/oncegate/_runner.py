@@ -7,20 +7,27 @@ import signal
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from ._background import submit
-from ._errors import JsonObject, NotReplayableError
+from ._errors import JsonObject
 from ._grant import Grant
-from ._job import Job, RunOptions, replayed
+from ._job import Job, Outcome, RunOptions
+from ._keys import Key
 from ._protocol import Lease, Protocol
+
+T = TypeVar("T")
 
 
 class Termination:
-    """Defers the default action of SIGTERM until a `SystemExit` has unwound the block."""
+    """Defers the default action of SIGTERM until a `SystemExit` has unwound the block.
+
+    Only waits and the work are interrupted, so that a finished item's result is not lost.
+    """
 
     def __init__(self) -> None:
         self._pid, self._is_received = os.getpid(), False
+        self._is_interruptible = False
 
     def __enter__(self) -> Self:
         is_main = threading.current_thread() is threading.main_thread()
@@ -34,6 +41,14 @@ class Termination:
         if self._is_received:
             signal.raise_signal(signal.SIGTERM)
 
+    def interruptible(self, function: Callable[..., T], *args: object) -> T:
+        try:
+            self._is_interruptible = True
+            self.check()
+            return function(*args)
+        finally:
+            self._is_interruptible = False
+
     def check(self) -> None:
         if self._is_received:
             raise SystemExit(128 + signal.SIGTERM)
@@ -44,7 +59,8 @@ class Termination:
         if os.getpid() != self._pid:
             # A child that the work forked has no claims to release.
             signal.raise_signal(signal.SIGTERM)
-        self.check()
+        if self._is_interruptible:
+            self.check()
 
 
 class Runner:
@@ -58,13 +74,12 @@ class Runner:
         self._claimed: queue.SimpleQueue[tuple[int, Future[Lease | JsonObject]]]
         self._claimed = queue.SimpleQueue()
         self._reports: list[Future[Any]] = []
-        # A result, an exception, or the completion that yields one.
-        self._outcomes: dict[int, object] = {}
+        # An outcome, an exception, or the report that yields one.
+        self._outcomes: dict[int, Any] = {}
 
     def run(
-        self, items: Sequence[tuple[str, object]], operation: str, options: RunOptions
-    ) -> list[object]:
-        """Return each item's result or exception."""
+        self, items: Sequence[tuple[Key, object]], operation: str, options: RunOptions
+    ) -> list[Outcome[Any] | Exception]:
         try:
             for index, (key, payload) in enumerate(items):
                 try:
@@ -74,11 +89,9 @@ class Runner:
             for index in self._jobs:
                 self._acquire(index)
             while len(self._outcomes) < len(items):
-                index, claimed = self._claimed.get()
-                # The work may have swallowed the signal's exception.
-                self._termination.check()
+                index, claimed = self._termination.interruptible(self._claimed.get)
                 self._take(index, claimed, items[index][1])
-            wait(self._reports)
+            self._termination.interruptible(wait, self._reports)
         except BaseException:
             self._close()
             drained = submit(self._protocol.drain())
@@ -86,7 +99,7 @@ class Runner:
             raise
         self._close()
         outcomes = (self._outcomes[index] for index in range(len(items)))
-        return [it.exception() or it.result() if isinstance(it, Future) else it for it in outcomes]
+        return [_settled(it) if isinstance(it, Future) else it for it in outcomes]
 
     def _acquire(self, index: int) -> None:
         self._jobs[index].acquire().add_done_callback(lambda it: self._claimed.put((index, it)))
@@ -95,10 +108,7 @@ class Runner:
         if error := claimed.exception():
             self._outcomes[index] = error
         elif not isinstance(lease := claimed.result(), Lease):
-            try:
-                self._outcomes[index] = replayed(lease)
-            except NotReplayableError as unusable:
-                self._outcomes[index] = unusable
+            self._outcomes[index] = self._jobs[index].replay(lease)
         elif self._jobs[index].start(lease):
             self._outcomes[index] = self._execute(self._jobs[index], lease, payload)
         else:
@@ -106,14 +116,14 @@ class Runner:
 
     def _execute(self, job: Job, lease: Lease, payload: object) -> object:
         try:
-            result = self._work(lease.grant, payload)
+            result = self._termination.interruptible(self._work, lease.grant, payload)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError("the work returned a coroutine; use AsyncClient")
         except BaseException as error:
-            self._reports.append(job.fail(lease, error))
+            self._reports.append(report := job.fail(lease, error))
             if isinstance(error, Exception):
-                return error
+                return report
             raise
         self._reports.append(completion := job.complete(lease, result))
         return completion
@@ -121,3 +131,7 @@ class Runner:
     def _close(self) -> None:
         for job in self._jobs.values():
             job.close()
+
+
+def _settled(future: Future[Any]) -> Any:
+    return future.exception() or future.result()

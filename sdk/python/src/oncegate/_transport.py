@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import httpx
 
@@ -18,7 +18,13 @@ class Reply(NamedTuple):
     retry_after: float | None
 
 
-class Transport:
+class Transport(Protocol):
+    async def send(self, path: str, body: bytes, timeout: float) -> Reply: ...
+
+    async def aclose(self) -> None: ...
+
+
+class HttpTransport:
     def __init__(
         self, endpoints: str | Sequence[str], api_key: str, ssl_context: ssl.SSLContext | None
     ) -> None:
@@ -50,7 +56,7 @@ class Transport:
                 reply = _parse(await self._http.get().post(url, content=body))
         except (httpx.HTTPError, OSError, ValueError) as error:
             self._fail_over(index)
-            raise UnavailableError(f"{url}: {error!r}") from error
+            raise UnavailableError(f"{url}: {_explain(error)}") from error
         if reply.status >= 500 or any(it["status"] >= 500 for it in reply.body.get("results", [])):
             self._fail_over(index)
         return reply
@@ -62,6 +68,20 @@ class Transport:
     async def aclose(self) -> None:
         if http := self._http.take():
             await http.aclose()
+
+
+def _explain(error: BaseException) -> str:
+    """Name the operating system's or TLS library's error, which httpx hides in the chain."""
+    if isinstance(error, TimeoutError):
+        return "no response in time"
+    innermost: BaseException = error
+    cause: BaseException | None = error
+    while cause := cause and (cause.__cause__ or cause.__context__):
+        cause = cause.exceptions[0] if isinstance(cause, BaseExceptionGroup) else cause
+        # The TLS library raises these two in normal operation.
+        is_routine = isinstance(cause, ssl.SSLWantReadError | ssl.SSLWantWriteError)
+        innermost = cause if isinstance(cause, OSError) and not is_routine else innermost
+    return f"{type(innermost).__name__}: {innermost}"
 
 
 def _parse(response: httpx.Response) -> Reply:

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from dataclasses import replace
 from typing import Any
@@ -14,7 +15,8 @@ from ._background import submit
 from ._claim import Claim
 from ._errors import JsonObject, NothingSent, OncegateError, UnavailableError
 from ._grant import as_current
-from ._protocol import BODY_MAX, Lease, encode
+from ._json import encode
+from ._protocol import BODY_MAX, Lease
 from ._recovery import log
 
 __all__ = ["IdempotencyMiddleware"]
@@ -28,6 +30,11 @@ Headers = list[tuple[bytes, bytes]]
 Caller = str | int | UUID | None
 
 _GRANT_HEADERS = (b"idempotency-fence", b"idempotency-attempt")
+_NOTHING_SENT = {
+    "status": 503,
+    "headers": [("retry-after", "1"), ("idempotency-outcome", "retryable")],
+    "body_base64": "",
+}
 
 
 class IdempotencyMiddleware:
@@ -82,7 +89,7 @@ class IdempotencyMiddleware:
             await _respond(send, claimed["response"])
         else:
             send = _adding(send, _to_bytes(claimed["headers"]))
-            await self.app(scope, _starting_with(buffered, receive), send)
+            await _call(self.app, scope, _starting_with(buffered, receive), send)
 
     async def _claim(self, scope: Scope, body: bytearray) -> Claim:
         caller = self._caller(scope)
@@ -129,15 +136,16 @@ class _Execution:
         extensions = (scope.get("extensions") or {}).items()
         scope["extensions"] = {k: v for k, v in extensions if not k.startswith("http.response.")}
         try:
-            await app(scope, _starting_with(request, self._receive), self._send)
-        except NothingSent as error:
-            if not (error._consumed or self._reported.is_set()):
-                self._reported.set()
-                await asyncio.wrap_future(self._claim.release())
-            raise
+            await _call(app, scope, _starting_with(request, self._receive), self._send, self._free)
         finally:
             if not self._reported.is_set():
                 await self._report(None)
+
+    async def _free(self) -> Send:
+        """Release the key, and return where to send the response that says so."""
+        self._reported.set()
+        await asyncio.wrap_future(self._claim.release())
+        return self._client_send
 
     async def _receive(self) -> Message:
         # A client that disconnects must not cancel the execution.
@@ -168,6 +176,41 @@ class _Execution:
             return await _respond(self._client_send, decision["response"])
         self._forwarding = True
         await self._client_send({**self._start, "headers": _to_bytes(decision["headers"])})
+
+
+async def _call(
+    app: App,
+    scope: Scope,
+    receive: Receive,
+    send: Send,
+    release: Callable[[], Awaitable[Send]] | None = None,
+) -> None:
+    """Call the application, and respond with a 503 if it raises `NothingSent` instead."""
+    has_begun, error_page = False, list[Message]()
+
+    async def watch(message: Message) -> None:
+        nonlocal has_begun
+        # Starlette sends a 500 page while it handles an exception, and then raises that again.
+        is_error = not has_begun and message.get("status") == 500 and _is_unsent(sys.exception())
+        if error_page or is_error:
+            return error_page.append(message)
+        has_begun = True
+        await send(message)
+
+    try:
+        await app(scope, receive, watch)
+    except NothingSent as error:
+        if _is_unsent(error) and not has_begun:
+            error_page.clear()
+            await _respond(await release() if release else send, _NOTHING_SENT)
+        raise
+    finally:
+        for message in error_page:
+            await send(message)
+
+
+def _is_unsent(error: BaseException | None) -> bool:
+    return isinstance(error, NothingSent) and not error._consumed
 
 
 def _message(headers: Headers, body: bytes | bytearray) -> JsonObject:
