@@ -84,8 +84,34 @@ export interface HeldResponse {
   replace(respond: () => void): void;
 }
 
-/** Intercepts everything that is written to `res`. */
-export function holdResponse(res: Response): HeldResponse {
+/**
+ * Hides a disconnect until the returned function is called. A stream that is piped to `res` would
+ * otherwise stop, and the response would never end.
+ */
+function deferClose(res: Response): () => void {
+  const emit = res.emit.bind(res);
+  let [isHidden, isClosed] = [true, false];
+  // Node.js sets both before it emits the event, and `pipeline` reads them.
+  const mark = (closed: boolean): unknown =>
+    Object.assign(res, { destroyed: closed, _closed: closed });
+  res.emit = (event: string | symbol, ...args: unknown[]): boolean => {
+    if (event !== "close" || !isHidden) return emit(event, ...args);
+    mark(false);
+    return (isClosed = true);
+  };
+  return () => {
+    if (isHidden && isClosed) {
+      mark(true);
+      process.nextTick(emit, "close");
+    }
+    isHidden = false;
+  };
+}
+
+/** Intercepts everything that is written to `res`. Until `lost` aborts, it hides a disconnect. */
+export function holdResponse(res: Response, lost: AbortSignal): HeldResponse {
+  const revealClose = deferClose(res);
+  lost.addEventListener("abort", revealClose);
   // eslint-disable-next-line @typescript-eslint/unbound-method -- they are assigned back to `res`
   const { writeHead, flushHeaders, write, end, destroy } = res;
   const outerHeaders = lines(res.getHeaders());
@@ -144,6 +170,7 @@ export function holdResponse(res: Response): HeldResponse {
 
   function restore(headers: HeaderLines): void {
     Object.assign(res, { writeHead, flushHeaders, write, end, destroy });
+    revealClose();
     Reflect.deleteProperty(res, "headersSent");
     for (const name of res.getHeaderNames()) res.removeHeader(name);
     setHeaders(res, headers);

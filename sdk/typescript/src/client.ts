@@ -1,13 +1,16 @@
+import { consume } from "./errors.js";
 import {
-  LeaseLostError,
-  NothingSent,
-  NotRecordedError,
-  NotReplayableError,
-  OncegateError,
-} from "./errors.js";
-import type { Grant, Lease } from "./lease.js";
+  type JobOptions,
+  type Outcome,
+  runJob,
+  type RunOptions,
+  type SerializedRunOptions,
+} from "./job.js";
+import type { Jsonified } from "./json.js";
+import type { Key } from "./keys.js";
+import type { Grant } from "./lease.js";
 import { Pacer } from "./pacer.js";
-import { drain, type Protocol, withLease } from "./protocol.js";
+import { drain, type Protocol } from "./protocol.js";
 import { Recovery } from "./recovery.js";
 import { BATCH_ITEMS_MAX, batched, direct } from "./transport.js";
 
@@ -22,22 +25,9 @@ export interface ClientOptions {
   fetch?: typeof fetch;
 }
 
-/** Overrides of the operation's settings. Durations are milliseconds, or text such as "2m". */
-export interface RunOptions {
-  lease?: number | string;
-  retention?: number | string;
-  onUnknown?: "fail_closed";
-  subAccount?: string[];
-}
-
-interface Replay {
-  response: { body_base64: string };
-}
-
-const OMITTED = { response: { status: 200, body_omitted: true } };
-
-/** A `NothingSent` that has left `run` says nothing about the work of an enclosing `run`. */
-const consumed = new WeakSet<NothingSent>();
+type Work<T> = (grant: Grant) => T | Promise<T>;
+type ItemWork<Payload, T> = (grant: Grant, payload: Payload) => T | Promise<T>;
+type Items<Payload> = readonly { key: Key; payload: Payload }[];
 
 export class Client {
   /** @internal */
@@ -53,118 +43,129 @@ export class Client {
     this.protocol = { send, prefix: "", timeoutMs, requestTimeoutMs, recovery: new Recovery() };
   }
 
-  /**
-   * Calls `work` at most once for `key` and returns its JSON result, first run or replay.
-   *
-   * An exception from `work` propagates and leaves the outcome unknown, unless it is
-   * `NothingSent`. Other failures throw a subclass of `OncegateError`.
-   */
-  async run<T>(
+  /** With a serializer, results keep their type. */
+  run<T>(
     operation: string,
-    key: string,
+    key: Key,
     payload: unknown,
-    work: (grant: Grant) => T | Promise<T>,
-    options: RunOptions = {},
-  ): Promise<T> {
+    work: Work<T>,
+    options: SerializedRunOptions<T>,
+  ): Promise<T>;
+  /**
+   * Calls `work` at most once for `key` and returns its result's JSON form, first run or replay.
+   *
+   * An exception from `work` propagates. It leaves the outcome unknown, unless it is a
+   * `NothingSent` or `FinalError`, or matches `releaseOn` or `finalOn`. Other failures throw a
+   * subclass of `OncegateError`.
+   */
+  run<T>(
+    operation: string,
+    key: Key,
+    payload: unknown,
+    work: Work<T>,
+    options?: RunOptions,
+  ): Promise<Jsonified<T>>;
+  async run(
+    operation: string,
+    key: Key,
+    payload: unknown,
+    work: Work<unknown>,
+    options: JobOptions = {},
+  ): Promise<unknown> {
+    return (await this.execute(operation, key, payload, work, options)).value;
+  }
+
+  /** With a serializer, results keep their type. */
+  execute<T>(
+    operation: string,
+    key: Key,
+    payload: unknown,
+    work: Work<T>,
+    options: SerializedRunOptions<T>,
+  ): Promise<Outcome<T>>;
+  /** Like `run`, and also tells whether the result was replayed. */
+  execute<T>(
+    operation: string,
+    key: Key,
+    payload: unknown,
+    work: Work<T>,
+    options?: RunOptions,
+  ): Promise<Outcome<Jsonified<T>>>;
+  async execute(
+    operation: string,
+    key: Key,
+    payload: unknown,
+    work: Work<unknown>,
+    options: JobOptions = {},
+  ): Promise<Outcome<unknown>> {
     try {
-      return await execute(this.protocol, operation, key, payload, work, options);
+      return await runJob(this.protocol, operation, key, payload, work, options);
     } catch (error) {
-      if (error instanceof NothingSent) consumed.add(error);
+      consume(error);
       throw error;
     }
   }
 
-  /** Runs each item like `run`, up to 256 at a time, with batched requests. */
-  async runBatch<Payload, T>(
+  /** With a serializer, results keep their type. */
+  runBatch<Payload, T>(
     operation: string,
-    items: readonly { key: string; payload: Payload }[],
-    work: (grant: Grant, payload: Payload) => T | Promise<T>,
-    options: RunOptions = {},
-  ): Promise<PromiseSettledResult<T>[]> {
+    items: Items<Payload>,
+    work: ItemWork<Payload, T>,
+    options: SerializedRunOptions<T>,
+  ): Promise<PromiseSettledResult<T>[]>;
+  /** Runs each item like `run`, up to 256 at a time, with batched requests. */
+  runBatch<Payload, T>(
+    operation: string,
+    items: Items<Payload>,
+    work: ItemWork<Payload, T>,
+    options?: RunOptions,
+  ): Promise<PromiseSettledResult<Jsonified<T>>[]>;
+  async runBatch<Payload>(
+    operation: string,
+    items: Items<Payload>,
+    work: ItemWork<Payload, unknown>,
+    options: JobOptions = {},
+  ): Promise<PromiseSettledResult<unknown>[]> {
+    const outcomes = await this.executeBatch(operation, items, work, options);
+    return outcomes.map((it) => (it.status === "rejected" ? it : { ...it, value: it.value.value }));
+  }
+
+  /** With a serializer, results keep their type. */
+  executeBatch<Payload, T>(
+    operation: string,
+    items: Items<Payload>,
+    work: ItemWork<Payload, T>,
+    options: SerializedRunOptions<T>,
+  ): Promise<PromiseSettledResult<Outcome<T>>[]>;
+  /** Like `runBatch`, and also tells which results were replayed. */
+  executeBatch<Payload, T>(
+    operation: string,
+    items: Items<Payload>,
+    work: ItemWork<Payload, T>,
+    options?: RunOptions,
+  ): Promise<PromiseSettledResult<Outcome<Jsonified<T>>>[]>;
+  async executeBatch<Payload>(
+    operation: string,
+    items: Items<Payload>,
+    work: ItemWork<Payload, unknown>,
+    options: JobOptions = {},
+  ): Promise<PromiseSettledResult<Outcome<unknown>>[]> {
     const { send, idle } = batched(this.protocol.send);
     const protocol = { ...this.protocol, send, pacer: new Pacer(idle, () => this.close()) };
-    const results: PromiseSettledResult<T>[] = [];
-    while (results.length < items.length) {
-      const chunk = items.slice(results.length, results.length + BATCH_ITEMS_MAX);
+    const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
+    while (outcomes.length < items.length) {
+      const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
       const runs = chunk.map(({ key, payload }) =>
-        execute(protocol, operation, key, payload, (grant) => work(grant, payload), options),
+        runJob(protocol, operation, key, payload, (grant) => work(grant, payload), options),
       );
-      results.push(...(await Promise.allSettled(runs)));
+      outcomes.push(...(await Promise.allSettled(runs)));
     }
-    for (const result of results) {
-      if ("reason" in result && result.reason instanceof NothingSent) consumed.add(result.reason);
-    }
-    return results;
+    for (const outcome of outcomes) if (outcome.status === "rejected") consume(outcome.reason);
+    return outcomes;
   }
 
   /** Waits briefly for unused claims to be released. Call it before the process exits. */
   close(): Promise<void> {
     return drain(this.protocol);
   }
-}
-
-async function execute<T>(
-  protocol: Protocol,
-  operation: string,
-  key: string,
-  payload: unknown,
-  work: (grant: Grant) => T | Promise<T>,
-  options: RunOptions,
-): Promise<T> {
-  const name = { operation, key, sub_account: options.subAccount };
-  const content = {
-    payload: payload ?? null,
-    lease: duration(options.lease),
-    retention: duration(options.retention),
-    on_unknown: options.onUnknown,
-  };
-  const done = await withLease<T, Replay>(protocol, { name, content }, async (lease) => {
-    let result: T;
-    try {
-      result = await work(lease.grant);
-    } catch (error) {
-      const unsent = error instanceof NothingSent && !consumed.has(error);
-      await (unsent ? lease.release() : lease.reportUnknown());
-      throw error;
-    }
-    try {
-      return (await store(lease, result)) as T;
-    } catch (error) {
-      if (error instanceof LeaseLostError || !(error instanceof OncegateError)) throw error;
-      throw new NotRecordedError(result, error);
-    }
-  });
-  return "result" in done ? done.result : (replayed(done.other) as T);
-}
-
-/** Completes the key, without the result if that cannot be stored. */
-async function store(lease: Lease, result: unknown): Promise<unknown> {
-  let json: unknown;
-  try {
-    // The first caller gets the same value as a replay: strings for dates, null for undefined.
-    json = JSON.parse(JSON.stringify(result ?? null));
-  } catch (cause) {
-    await lease.complete(OMITTED);
-    throw new TypeError("the work ran and is completed, but its result is not JSON", { cause });
-  }
-  try {
-    await lease.complete({ json });
-  } catch (error) {
-    if (!(error instanceof OncegateError && error.code === "body-too-large")) throw error;
-    await lease.complete(OMITTED);
-  }
-  return json;
-}
-
-function replayed({ response }: Replay): unknown {
-  const bytes = Uint8Array.from(atob(response.body_base64), (char) => char.charCodeAt(0));
-  try {
-    return JSON.parse(new TextDecoder().decode(bytes) || "null");
-  } catch (cause) {
-    throw new NotReplayableError("the work already ran, but its result is not JSON", { cause });
-  }
-}
-
-function duration(value?: number | string): string | undefined {
-  return typeof value === "number" ? `${Math.round(value)}ms` : value;
 }

@@ -6,7 +6,14 @@ import type { NextFunction, Request, RequestHandler, Response } from "express";
 
 import { BODY_MAX, type HeaderLines, holdResponse, peekRequest, setHeaders } from "./buffering.js";
 import type { Client } from "./client.js";
-import { OncegateError, UnavailableError } from "./errors.js";
+import {
+  isConsumed,
+  NothingSent,
+  OncegateError,
+  RETRYABLE,
+  UnavailableError,
+  UNSENT_RESPONSE,
+} from "./errors.js";
 import type { Lease } from "./lease.js";
 import { type Protocol, withLease } from "./protocol.js";
 
@@ -51,6 +58,17 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   };
 }
 
+/**
+ * Error middleware that releases the key for `NothingSent`. If the app has error handlers of its
+ * own, mount this after the routes and before them.
+ */
+export function releaseUnsent(error: unknown, _: Request, res: Response, next: NextFunction): void {
+  if (!(error instanceof NothingSent) || isConsumed(error) || res.headersSent) return next(error);
+  for (const [name, value] of Object.entries(UNSENT_RESPONSE.headers)) res.setHeader(name, value);
+  res.removeHeader("content-length");
+  res.status(UNSENT_RESPONSE.status).end();
+}
+
 async function protect(
   protocol: Protocol,
   { caller }: IdempotencyOptions,
@@ -66,7 +84,7 @@ async function protect(
     target: req.originalUrl,
   };
   const { headers, body } = await peekRequest(req);
-  const content = { headers, body_base64: encode(body) };
+  const content = JSON.stringify({ headers, body_base64: encode(body) });
   const tag = createHash("sha256")
     .update(req.get("idempotency-key") ?? body)
     .digest("base64");
@@ -97,9 +115,13 @@ async function execute(
   if (!req.socket.readable) return lease.release();
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));
   res.locals.grant = lease.grant;
-  const held = holdResponse(res);
+  const held = holdResponse(res, lease.grant.signal);
   next();
   const own = await held.response;
+  if (own?.status === 503 && res.getHeader("idempotency-outcome") === RETRYABLE) {
+    await lease.release();
+    return held.forward(own.headers);
+  }
   const response = own && {
     status: own.status,
     headers: own.headers,

@@ -1,5 +1,6 @@
-export { Client, type ClientOptions, type RunOptions } from "./client.js";
+export { Client, type ClientOptions } from "./client.js";
 export {
+  FinalError,
   IndeterminateError,
   InProgressError,
   KeyReusedError,
@@ -9,6 +10,11 @@ export {
   NotReplayableError,
   OncegateError,
   type Problem,
+  SerializationError,
   UnavailableError,
 } from "./errors.js";
+export type { ErrorRule } from "./failures.js";
+export type { Outcome, RunOptions, SerializedRunOptions, Serializer } from "./job.js";
+export type { Json, Jsonified } from "./json.js";
+export { encodeKey, type Key } from "./keys.js";
 export type { Grant } from "./lease.js";

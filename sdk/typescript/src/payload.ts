@@ -33,7 +33,7 @@ function sorted<T>(items: Iterable<T>, by: (item: T) => string): T[] {
 }
 
 /** The text of a value, whatever the order of its objects' members. */
-function canonical(value: unknown): string {
+export function canonical(value: unknown): string {
   return JSON.stringify(JSON.parse(stringify([value])), (_, member: unknown) =>
     typeof member === "object" && member !== null && !Array.isArray(member)
       ? Object.fromEntries(sorted(Object.entries(member), ([name]) => name))

@@ -3,7 +3,6 @@
 import { fromProblem, IndeterminateError, type Problem, UnavailableError } from "./errors.js";
 import { type Calls, type Claimed, Lease, now, proofOf, type Timed } from "./lease.js";
 import type { Pacer } from "./pacer.js";
-import { stringify } from "./payload.js";
 import type { Recovery } from "./recovery.js";
 import { byteLength, type Send, sleep } from "./transport.js";
 
@@ -39,10 +38,12 @@ async function call(
       return { body: reply.body, sent };
     } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
-      if (error.problem) explained = error;
+      // A try that the deadline cut short says less than an earlier one.
+      const isCutShort = performance.now() > deadline - 50;
+      if (error.problem || !explained || !(explained.problem || isCutShort)) explained = error;
       const required = error.problem?.status === 429 ? (error.retryAfterMs ?? 0) : 0;
       const wait = required + (backoff * (1 + Math.random())) / 2;
-      if (performance.now() + wait >= deadline) throw explained ?? error;
+      if (performance.now() + wait >= deadline) throw explained;
       await sleep(wait);
     }
   }
@@ -51,7 +52,8 @@ async function call(
 /** A claim. */
 export interface Request {
   name: object;
-  content: object;
+  /** The other members, as a JSON object that is not empty. */
+  content: string;
   /** Distinguishes requests whose key is not part of `name`. */
   tag?: string;
   query?: Record<string, string>;
@@ -67,9 +69,8 @@ export async function withLease<T, Other>(
   work: (lease: Lease) => Promise<T>,
 ): Promise<{ result: T } | { other: Other }> {
   const { pacer } = protocol;
-  const content = stringify({ ...request.name, ...request.content });
   for (;;) {
-    const lease = await claim<Other>(protocol, request, content);
+    const lease = await claim<Other>(protocol, request);
     if (!(lease instanceof Lease)) return { other: lease };
     // Other code can run, and block, at every await. There is none between this check and the work.
     const start = async (): Promise<{ result: T } | undefined> => {
@@ -84,8 +85,7 @@ export async function withLease<T, Other>(
 
 async function claim<Other>(
   protocol: Protocol,
-  { name, tag, query }: Request,
-  content: string,
+  { name, content, tag, query }: Request,
 ): Promise<Lease | Other> {
   const { recovery, timeoutMs, requestTimeoutMs } = protocol;
   const key = JSON.stringify([name, tag]);
@@ -102,7 +102,8 @@ async function claim<Other>(
   };
   while (performance.now() < deadline) {
     await recovery.wait(key, deadline);
-    const text = `${content.slice(0, -1)},"attempt":"${crypto.randomUUID()}"}`;
+    const head = JSON.stringify({ ...name, attempt: crypto.randomUUID() });
+    const text = `${head.slice(0, -1)},${content.slice(1)}`;
     const reply = await attempt(protocol, text, query, deadline).catch((error: unknown) => {
       if (error instanceof UnavailableError) {
         // The claim may have been granted unnoticed.

@@ -40,11 +40,20 @@ export function direct(endpoints: readonly string[], apiKey: string, fetcher: ty
       healthy = (reply.body.results ?? [reply]).every(({ status }) => status < 500);
       return reply;
     } catch (cause) {
-      throw new UnavailableError(`${url}: ${String(cause)}`, { cause });
+      throw new UnavailableError(`${url}: ${explain(cause)}`, { cause });
     } finally {
       if (!healthy && current === index) current = (index + 1) % endpoints.length;
     }
   };
+}
+
+/** `fetch` says only "fetch failed", and hides the reason in the chain of causes. */
+function explain(error: unknown, depth = 0): string {
+  const { cause, errors, code } = Object(error) as Record<string, unknown>;
+  const inner: unknown = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
+  if (inner && depth < 8) return explain(inner, depth + 1);
+  const text = String(error);
+  return typeof code === "string" && !text.includes(code) ? `${text} (${code})` : text;
 }
 
 async function parse(response: Response): Promise<Reply> {

@@ -3,29 +3,53 @@
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { runInThisContext } from "node:vm";
 
-import { Client, type Grant, NothingSent } from "oncegate";
-import { idempotency } from "oncegate/express";
+import type { NextFunction, Request, Response } from "express";
+import { Client, FinalError, type Grant, type Key, NothingSent, type Outcome } from "oncegate";
+import { idempotency, releaseUnsent } from "oncegate/express";
+import { InMemoryClient } from "oncegate/testing";
+
+type KeySpec = Key | { uuid: string } | { bigint: string };
 
 interface Command {
-  operation?: string;
-  key: string;
+  operation: string;
+  key: KeySpec;
   payload: unknown;
   /** JavaScript source of a payload that JSON cannot express. */
   expression?: string;
-  items?: [string, unknown][];
+  items?: [KeySpec, unknown][];
+  detailed?: boolean;
+}
+
+interface Action {
+  final?: { type: string; message: string; data: unknown };
+  nested?: Command;
 }
 
 const input = createInterface({ input: process.stdin }).on("close", () => process.exit());
 const lines = input[Symbol.asyncIterator]();
-const read = async <T>(): Promise<T> => JSON.parse((await lines.next()).value!) as T;
 const emit = (event: unknown): void => console.log(JSON.stringify(event));
+
+async function read<T>(): Promise<T> {
+  const line: string = (await lines.next()).value;
+  // `JSON.parse` would round an integer key.
+  return JSON.parse(line.replace(/("key": |\[)(-?\d{16,})/g, '$1{"bigint": "$2"}')) as T;
+}
+
+function parseKey(key: KeySpec): Key {
+  if (typeof key !== "object") return key;
+  return "uuid" in key ? key.uuid.toLowerCase() : BigInt(key.bigint);
+}
 
 function act(action: unknown): unknown {
   if (action === "fail") throw new Error("failed");
   if (action === "nothing sent") throw new NothingSent();
-  return action;
+  const { final, nested } = (action ?? {}) as Action;
+  if (final) throw new FinalError(final.message, final);
+  return nested ? run(nested) : action;
 }
 
 async function work(grant: Grant): Promise<unknown> {
@@ -47,13 +71,24 @@ async function itemWork(grant: Grant, payload: unknown): Promise<unknown> {
   return result;
 }
 
-function outcome(settled: PromiseSettledResult<unknown>): object {
-  if (settled.status === "fulfilled") return { result: settled.value };
-  const { name } = settled.reason as Error;
-  return { error: name.replace("Error", "").replace("Oncegate", "Rejected") || "Work" };
+function run({ operation, key, payload, expression, detailed }: Command): Promise<unknown> {
+  const value: unknown = expression ? runInThisContext(expression) : payload;
+  const args = [operation, parseKey(key), value, work] as const;
+  return detailed ? client.execute(...args) : client.run(...args);
 }
 
-async function serve(client: Client): Promise<void> {
+function outcome(settled: PromiseSettledResult<unknown>, detailed?: boolean): object {
+  if (settled.status === "fulfilled") {
+    if (!detailed) return { result: settled.value };
+    const { value, replayed } = settled.value as Outcome<unknown>;
+    return { result: value, replayed };
+  }
+  const { name, message, type, data, replayed } = settled.reason as FinalError;
+  const error = name.replace("Error", "").replace("Oncegate", "Rejected") || "Work";
+  return detailed ? { error, message, type, data, replayed } : { error };
+}
+
+async function serve(): Promise<void> {
   const { default: express } = await import("express");
   const app = express().disable("x-powered-by");
   app.use("/parsed", express.json());
@@ -63,32 +98,41 @@ async function serve(client: Client): Promise<void> {
   app.use(express.text({ type: () => true, limit: "8mb" }), async (req, res) => {
     const received: unknown = typeof req.body === "object" ? JSON.stringify(req.body) : req.body;
     emit({ body: received ?? "", fenced: "idempotency-fence" in req.headers });
-    const action = await read<"fail" | [number, string[][], string]>();
+    const action = await read<"fail" | "nothing sent" | [number, string[][], string]>();
     if (action === "fail") return void res.destroy();
+    if (action === "nothing sent") throw new NothingSent();
     const [status, headers, body] = action;
     for (const [name, value] of headers) res.appendHeader(name, value);
     res.writeHead(status);
-    for (let at = 0; at < body.length; at += 65536) {
-      if (!res.write(body.slice(at, at + 65536))) await once(res, "drain");
-    }
+    const chunks = body.match(/[^]{1,65536}/g) ?? [];
+    if (req.path === "/pipe") return void Readable.from(chunks).pipe(res);
+    if (req.path === "/pipeline") return pipeline(Readable.from(chunks), res);
+    for (const chunk of chunks) if (!res.write(chunk)) await once(res, "drain");
     res.end();
   });
+  // Other paths are left to the default error handler.
+  app.use("/money", releaseUnsent, (error: Error, _: Request, res: Response, next: NextFunction) =>
+    res.headersSent ? next(error) : res.sendStatus(500),
+  );
   const server = app.listen(0, "127.0.0.1");
   await once(server, "listening");
   emit({ port: (server.address() as AddressInfo).port });
 }
 
-const [endpoints, apiKey, timeout] = await read<[string[], string, number]>();
-const client = new Client(endpoints, { apiKey, timeoutMs: timeout * 1000 });
-for (;;) {
-  const { operation, key, payload, expression, items } = await read<Command>();
-  if (!operation) break;
+const [endpoints, apiKey, timeout] = await read<[string[] | null, string, number]>();
+const client = endpoints
+  ? new Client(endpoints, { apiKey, timeoutMs: timeout * 1000 })
+  : new InMemoryClient();
+for (let command: Command; (command = await read<Command>()).operation; ) {
+  const { operation, items, detailed } = command;
   if (items) {
-    const batch = items.map(([key, payload]) => ({ key, payload }));
-    emit((await client.runBatch(operation, batch, itemWork)).map(outcome));
+    const batch = items.map(([key, payload]) => ({ key: parseKey(key), payload }));
+    const settled = detailed
+      ? await client.executeBatch(operation, batch, itemWork)
+      : await client.runBatch(operation, batch, itemWork);
+    emit(settled.map((it) => outcome(it, detailed)));
   } else {
-    const value: unknown = expression ? runInThisContext(expression) : payload;
-    emit(outcome((await Promise.allSettled([client.run(operation, key, value, work)]))[0]));
+    emit(outcome((await Promise.allSettled([run(command)]))[0], detailed));
   }
 }
-await serve(client);
+await serve();
