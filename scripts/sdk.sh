@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
-# sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20 and a built server.
+# sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis and a
+# built server.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
@@ -33,11 +34,12 @@ typescript_package() (
     # The application has the packed client, and finds Express and the types one level up.
     mv node_modules "$work"
     mkdir "$work/app"
-    cp test/driver.ts "$work/app"
+    cp test/* examples/* "$work/app"
     cd "$work/app"
     echo '{"type": "module"}' >package.json
     npm install --legacy-peer-deps "$work"/*.tgz
-    "$work/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext driver.ts
+    ln -st node_modules "$tools"/node_modules/{bullmq,jest}
+    "$work/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext ./*.ts
 )
 
 # Outside the workspace, the crate gets none of the features that the server enables.

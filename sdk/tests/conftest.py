@@ -1,3 +1,4 @@
+import subprocess
 import uuid
 from contextlib import ExitStack, closing
 
@@ -41,3 +42,17 @@ def spawn(cluster, language):
 @pytest.fixture
 def key():
     return uuid.uuid4().hex
+
+
+@pytest.fixture(scope="session")
+def certificates(tmp_path_factory):
+    """A directory with `ca.pem`, and a `server.pem` for 127.0.0.1 that it signed."""
+    directory = tmp_path_factory.mktemp("tls")
+    create = "openssl req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+    for options in (
+        "-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",
+        "-subj /CN=server -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key"
+        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+    ):
+        subprocess.run(f"{create} {options}".split(), cwd=directory, check=True)
+    return directory

@@ -4,12 +4,17 @@ import asyncio
 import json
 import os
 import socket
+import ssl
 import sys
 import time
+import uuid
 from typing import Any
 
 import oncegate
 from oncegate.asgi import IdempotencyMiddleware, Scope
+from oncegate.testing import AsyncInMemoryClient, InMemoryClient
+
+client: oncegate.Client | oncegate.AsyncClient
 
 
 def read() -> Any:
@@ -26,6 +31,10 @@ def act(action: Any) -> Any:
         raise RuntimeError("failed")
     if action == "nothing sent":
         raise oncegate.NothingSent
+    if isinstance(action, dict) and "final" in action:
+        raise oncegate.FinalError(**action["final"])
+    if isinstance(action, dict) and "nested" in action:
+        return execute(action["nested"])
     return action
 
 
@@ -53,11 +62,17 @@ async def async_item_work(grant: oncegate.Grant, payload: Any) -> Any:
     return item_work(grant, await asyncio.to_thread(work, grant) if payload == "ask" else payload)
 
 
-def outcome(result: object) -> object:
+def describe(result: object, is_detailed: bool) -> object:
+    if isinstance(result, oncegate.Outcome):
+        return {"result": result.value, "replayed": result.replayed}
     if not isinstance(result, Exception):
         return {"result": result}
     name = type(result).__name__.removesuffix("Error")
-    return {"error": {"Runtime": "Work", "Oncegate": "Rejected"}.get(name, name)}
+    details: dict[str, object] = {"message": str(result)}
+    if isinstance(result, oncegate.FinalError):
+        details |= {"type": result.type, "data": result.data, "replayed": result.replayed}
+    kind = {"Runtime": "Work", "Oncegate": "Rejected"}.get(name, name)
+    return {"error": kind} | (details if is_detailed else {})
 
 
 async def serve(client: oncegate.AsyncClient, root_path: str) -> None:
@@ -90,33 +105,42 @@ async def serve(client: oncegate.AsyncClient, root_path: str) -> None:
     await uvicorn.Server(config).serve([listener])
 
 
-def execute(client: oncegate.Client, command: Any) -> object:
+def parse_key(key: Any) -> Any:
+    return uuid.UUID(key["uuid"]) if isinstance(key, dict) else key
+
+
+def execute(command: Any) -> Any:
+    """Runs a command. With asyncio, each has an event loop of its own."""
+    method = getattr(client, "execute" if command.get("detailed") else "run")
+    is_async = isinstance(client, oncegate.AsyncClient)
     if "items" in command:
-        return [outcome(it) for it in client.run_batch(**command, work=item_work)]
-    return outcome(client.run(**command, work=work))
+        items = [(parse_key(key), payload) for key, payload in command["items"]]
+        method = getattr(client, f"{method.__name__}_batch")
+        result = method(command["operation"], items, async_item_work if is_async else item_work)
+    else:
+        own = (lambda grant: asyncio.to_thread(work, grant)) if is_async else work
+        result = method(command["operation"], parse_key(command["key"]), command["payload"], own)
+    return asyncio.run(result) if is_async else result
 
 
-async def execute_async(client: oncegate.AsyncClient, command: Any) -> object:
-    if "operation" not in command:
-        await serve(client, command.get("root_path", ""))
-    if "items" in command:
-        return [outcome(it) for it in await client.run_batch(**command, work=async_item_work)]
-    return outcome(await client.run(**command, work=lambda grant: asyncio.to_thread(work, grant)))
+def connect(endpoints: Any, api_key: str, timeout: float) -> oncegate.Client | oncegate.AsyncClient:
+    is_async, ca = "--async" in sys.argv, os.environ.get("DRIVER_CA")
+    if endpoints is None:
+        return AsyncInMemoryClient() if is_async else InMemoryClient()
+    tls = ssl.create_default_context(cafile=ca) if ca else None
+    kind = oncegate.AsyncClient if is_async else oncegate.Client
+    return kind(endpoints, api_key=api_key, timeout=timeout, ssl_context=tls)
 
 
-async def main() -> None:
-    endpoints, api_key, timeout = read()
-    kind = oncegate.AsyncClient if "--async" in sys.argv else oncegate.Client
-    client = kind(endpoints, api_key=api_key, timeout=timeout)
-    while True:
-        command = await asyncio.to_thread(read)
-        try:
-            if isinstance(client, oncegate.Client):
-                emit(execute(client, command))
-            else:
-                emit(await execute_async(client, command))
-        except Exception as error:
-            emit(outcome(error))
-
-
-asyncio.run(main())
+client = connect(*read())
+while "operation" in (command := read()):
+    is_detailed = command.get("detailed", False)
+    try:
+        result = execute(command)
+    except Exception as error:
+        emit(describe(error, is_detailed))
+    else:
+        is_batch = "items" in command
+        emit([describe(it, is_detailed) for it in result] if is_batch else describe(result, False))
+assert isinstance(client, oncegate.AsyncClient)
+asyncio.run(serve(client, command.get("root_path", "")))

@@ -1,6 +1,8 @@
 """A three-node cluster, client drivers and scripted HTTP servers, all on loopback."""
 
+import base64
 import contextlib
+import hashlib
 import json
 import os
 import queue
@@ -8,6 +10,7 @@ import random
 import secrets
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -18,6 +21,8 @@ from pathlib import Path
 import httpx
 
 HERE = Path(__file__).parent
+# The Node.js application that has the packed TypeScript client.
+APP = Path(os.environ["TYPESCRIPT_DRIVER"]).parent
 TIMEOUT = 90
 WORKER = {"authorization": "Bearer dev"}
 ADMIN = {"authorization": "Bearer dev-admin"}
@@ -40,6 +45,11 @@ def wait_for(condition):
                 return value
         time.sleep(0.05)
     raise TimeoutError
+
+
+def digest_form(key):
+    digest = base64.urlsafe_b64encode(hashlib.sha256(key.encode()).digest())
+    return f"oncegate-key:{digest.decode().rstrip('=')}"
 
 
 def free_ports():
@@ -104,9 +114,10 @@ class Cluster:
 
 
 class Driver:
-    def __init__(self, language, endpoints, api_key="dev", timeout=60):
+    def __init__(self, language, endpoints, api_key="dev", timeout=60, ca=None):
         pipe = subprocess.PIPE
-        self.process = subprocess.Popen(DRIVERS[language], stdin=pipe, stdout=pipe)
+        env = os.environ | ({"DRIVER_CA": str(ca), "NODE_EXTRA_CA_CERTS": str(ca)} if ca else {})
+        self.process = subprocess.Popen(DRIVERS[language], stdin=pipe, stdout=pipe, env=env)
         self.events = queue.Queue()
         threading.Thread(target=self._read, daemon=True).start()
         self.send([endpoints, api_key, timeout])
@@ -127,8 +138,8 @@ class Driver:
         self.send(message)
         return self.next()
 
-    def run(self, key, operation="jobs", payload=1):
-        return self.ask({"operation": operation, "key": key, "payload": payload})
+    def run(self, key, operation="jobs", payload=1, **options):
+        return self.ask({"operation": operation, "key": key, "payload": payload} | options)
 
     def begin(self, *args, **kwargs):
         """Runs a key up to the middle of its work, and returns the fence."""
@@ -139,6 +150,15 @@ class Driver:
     def close(self):
         self.process.kill()
         self.process.wait()
+
+
+def run_batch(worker, items, operation="jobs", **options):
+    """Returns the number of successful executions, and the outcomes."""
+    worker.send({"operation": operation, "items": items} | options)
+    executions = 0
+    while (event := worker.next()) == "executed":
+        executions += 1
+    return executions, event
 
 
 class Server(ThreadingHTTPServer):
@@ -159,9 +179,15 @@ class Server(ThreadingHTTPServer):
 
         do_GET = do_PATCH = do_PUT = do_POST
 
-    def __init__(self):
+    def __init__(self, certificates=None):
         super().__init__(("127.0.0.1", 0), self.Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.url = f"{'https' if certificates else 'http'}://127.0.0.1:{self.server_port}"
+        if certificates:
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            tls.load_cert_chain(certificates / "server.pem", certificates / "server.key")
+            self.socket = tls.wrap_socket(
+                self.socket, server_side=True, do_handshake_on_connect=False
+            )
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def close(self):
@@ -185,10 +211,10 @@ class Upstream(Server):
 class LossyProxy(Server):
     """Loses the calls that `drops` selects, and the responses that `loses` selects."""
 
-    def __init__(self, endpoint):
+    def __init__(self, endpoint, certificates=None):
         self.endpoint, self.paths, self.grants = endpoint, [], set()
         self.drops = self.loses = lambda path: False
-        super().__init__()
+        super().__init__(certificates)
 
     def respond(self, request, body):
         path = request.path.removeprefix("/v1/claims")

@@ -189,6 +189,22 @@ def test_key_from_middleware_that_missed_the_route_is_replayed(cluster, spawn, l
     assert (response.status_code, received) == (202, None)
 
 
+@pytest.mark.parametrize("path", ["/x", "/money"])
+def test_nothing_sent_releases_the_key(cluster, app, key, path):
+    assert_retryable(execute(app, key, {"path": path, "reply": "nothing sent"}))
+    response, received = exchange(app.url, app, key, {"path": path})
+    assert response.text == "created" and received
+
+
+def test_nothing_sent_without_a_grant_is_marked_retryable(cluster, app, key):
+    assert_retryable(execute(app, key, {"key": None, "reply": "nothing sent"}))
+
+
+def assert_retryable(response):
+    headers = [response.headers.get(name) for name in ("retry-after", "idempotency-outcome")]
+    assert (response.status_code, headers) == (503, ["1", "retryable"])
+
+
 def test_concurrent_duplicate(cluster, upstream, app):
     def duplicates(url, handler):
         key, responses = uuid.uuid4().hex, []
@@ -201,17 +217,19 @@ def test_concurrent_duplicate(cluster, upstream, app):
     assert comparable(response) == comparable(reference)
 
 
-def test_client_disconnects(cluster, app, key):
+# The Express handler pipes its response on the last two paths.
+@pytest.mark.parametrize("path", ["/x", "/pipe", "/pipeline"])
+def test_client_disconnects(cluster, app, key, path):
     with socket.create_connection(("127.0.0.1", app.port)) as client:
         client.sendall(
-            f"POST /x HTTP/1.1\r\nhost: a\r\nauthorization: Bearer alice\r\n"
+            f"POST {path} HTTP/1.1\r\nhost: a\r\nauthorization: Bearer alice\r\n"
             f"idempotency-key: {key}\r\ncontent-type: application/json\r\n"
             'transfer-encoding: chunked\r\n\r\n7\r\n{"a":1}\r\n0\r\n\r\n'.encode()
         )
         assert app.next() == {"body": '{"a":1}', "fenced": True}
-    assert request(app.url, key, {}).status_code == 409
+    assert request(app.url, key, {"path": path}).status_code == 409
     app.send(CREATED)
-    wait_for(lambda: request(app.url, key, {}).text == "created")
+    wait_for(lambda: request(app.url, key, {"path": path}).text == "created")
 
 
 def test_lost_responses_and_renewal(spawn, proxy, key):

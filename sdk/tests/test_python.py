@@ -9,6 +9,10 @@ import threading
 import oncegate
 import pytest
 from harness import HERE, TIMEOUT, wait_for
+from oncegate.asgi import IdempotencyMiddleware
+from starlette.applications import Starlette
+from starlette.responses import PlainTextResponse
+from starlette.testclient import TestClient
 
 
 @pytest.fixture
@@ -51,6 +55,30 @@ def test_async_client_outlives_its_event_loops(cluster, key):
         job = client.run("jobs", f"{key}-{n}", n, lambda grant, n=n: asyncio.sleep(0, n))
         assert asyncio.run(job) == n
     asyncio.run(client.aclose())
+
+
+def test_middleware_around_starlettes_error_page(cluster, client, key):
+    """`TestClient` also starts an event loop for each request."""
+
+    def refuse(grant=None):
+        raise oncegate.NothingSent
+
+    def handle(request):
+        return PlainTextResponse(steps.pop(0)())
+
+    def post(key):
+        return http.post("/", headers={"idempotency-key": key}).status_code
+
+    steps = [refuse, lambda: "paid", lambda: client.run("inner", key, 1, refuse)]
+    app = Starlette()
+    app.add_route("/", handle, methods=["POST"])
+    shared = oncegate.AsyncClient(cluster.endpoints, api_key="dev")
+    wrapped = IdempotencyMiddleware(app, shared, caller=lambda scope: "alice")
+    http = TestClient(wrapped, raise_server_exceptions=False)
+    assert [post(key) for _ in range(3)] == [503, 200, 200]
+    assert [post(key + "2") for _ in range(2)] == [500, 500]
+    assert not steps
+    asyncio.run(shared.aclose())
 
 
 def test_cancelled_claim_is_released(client, proxy, key):

@@ -1,22 +1,20 @@
-"""The scenarios that every client must pass."""
+"""The scenarios that every client must pass against a cluster."""
 
+import json
 import socket
+from base64 import b64decode, b64encode
+from contextlib import closing
 from datetime import datetime, timedelta
 from signal import SIGCONT, SIGSTOP, SIGTERM
 
 import pytest
-from harness import DRIVERS, wait_for
+from harness import DRIVERS, WORKER, LossyProxy, digest_form, http, run_batch, wait_for
 
 pytestmark = pytest.mark.parametrize("language", DRIVERS)
 
 PAID = {"result": "paid"}
-
-
-def test_replay(spawn, key):
-    worker = spawn()
-    for n, result in enumerate([None, False, "", {"name": "Zoë 💸", "amounts": [1, 2.5]}]):
-        worker.begin(f"{key}-{n}", payload=result)
-        assert worker.ask(result) == worker.run(f"{key}-{n}", payload=result) == {"result": result}
+DECLINED = {"type": "CardDeclined", "message": "Zoë has no funds", "data": {"code": 51}}
+ERROR_HEADERS = [["content-type", "application/vnd.oncegate.error+json-seq"]]
 
 
 def test_race(cluster, spawn, key):
@@ -152,40 +150,91 @@ def test_worker_cut_off(spawn, proxy, key):
     assert worker.ask("paid") == {"error": "NotRecorded"}
 
 
-def test_changed_payload(spawn, key):
-    worker = spawn()
-    worker.begin(key, payload={"amount": 1, "to": "a"})
-    assert worker.ask("paid") == worker.run(key, payload={"to": "a", "amount": 1}) == PAID
-    assert worker.run(key, payload={"amount": 2, "to": "a"}) == {"error": "KeyReused"}
-
-
-def test_oversized_result(spawn, key):
-    worker = spawn()
-    for size in (100_000, 3_000_000):
-        worker.begin(f"{key}-{size}")
-        assert len(worker.ask("x" * size)["result"]) == size
-        assert worker.run(f"{key}-{size}") == {"error": "NotReplayable"}
-
-
-def test_failed_work_is_unknown(spawn, key):
-    worker = spawn()
-    worker.begin(key)
-    assert worker.ask("fail") == {"error": "Work"}
-    assert worker.run(key) == {"error": "Indeterminate"}
-
-
 def test_invalid_calls(spawn, key):
     assert spawn(api_key="wrong").run(key) == {"error": "Rejected"}
     worker = spawn()
     assert worker.run("") == worker.run(key, payload="x" * 3_000_000) == {"error": "Rejected"}
 
 
-def run_batch(worker, items, operation="jobs"):
-    worker.send({"operation": operation, "items": items})
-    executions = 0
-    while (event := worker.next()) == "executed":
-        executions += 1
-    return executions, event
+def test_refused_connection_is_named(spawn, key):
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{unused.getsockname()[1]}"
+        assert address in wait_for_cause(spawn([f"http://{address}"], timeout=2), key, "refused")
+
+
+def test_private_ca(cluster, spawn, certificates, key):
+    with closing(LossyProxy(cluster.endpoints[0], certificates)) as proxy:
+        wait_for_cause(spawn([proxy.url], timeout=2), key, "certificat")
+        worker = spawn([proxy.url], ca=certificates / "ca.pem")
+        worker.begin(key)
+        assert worker.ask("paid") == PAID
+
+
+def wait_for_cause(worker, key, cause):
+    """Repeats a call, because a busy machine can use up its short timeout before the first try."""
+    for n in range(10):
+        outcome = worker.run(f"{key}-{n}", detailed=True)
+        assert outcome["error"] == "Unavailable"
+        if cause in outcome["message"].lower():
+            return outcome["message"]
+    pytest.fail(outcome["message"])
+
+
+def test_keys_are_sent_in_the_shared_encoding(cluster, spawn, key):
+    worker, number = spawn(), -int(key[:15], 16)
+    sent = [(number, str(number)), (f"{key} %C3%A9\\", f"{key} %C3%A9\\")]
+    hashed = [f"{key} Zoë 💸", f"{key}\n", f'["{key}","é"]', digest_form(key)]
+    for given, expected in [*sent, *((it, digest_form(it)) for it in hashed)]:
+        worker.begin(given)
+        assert worker.ask("paid") == PAID
+        cluster.wait_state("jobs", expected, "completed")
+
+
+def test_natural_key_is_sent_unchanged(cluster, spawn, key):
+    worker, natural, payload = spawn(), f' ["{key} Zoë"]', {"id": f"{key} Zoë"}
+    worker.begin(natural, "POST /natural", payload)
+    assert worker.ask({"final": DECLINED}) == {"error": "Final"}
+    assert worker.run(natural, "POST /natural", payload) == {"error": "Final"}
+    cluster.wait_state("POST /natural", natural, "completed")
+
+
+def test_final_error_is_stored_in_the_shared_format(cluster, spawn, key):
+    worker = spawn()
+    worker.begin(key)
+    assert worker.ask({"final": DECLINED}) == {"error": "Final"}
+    response = cluster.wait_state("jobs", key, "completed")["revisions"][0]["response"]
+    assert (response["status"], response["headers"]) == (200, ERROR_HEADERS)
+    body = b64decode(response["body_base64"])
+    assert (body[:1], body[-1:]) == (b"\x1e", b"\n")
+    assert json.loads(body[1:]).items() >= DECLINED.items()
+
+
+def test_records_of_other_clients_are_replayed(cluster, spawn, key):
+    def error(document):
+        body = b64encode(b"\x1e%s\n" % json.dumps(document).encode()).decode()
+        return {"status": 200, "headers": ERROR_HEADERS, "body_base64": body}
+
+    def post(path, body):
+        url = f"{cluster.endpoints[0]}/v1/claims{path}"
+        return wait_for(lambda: (it := http.post(url, json=body, headers=WORKER)).is_success and it)
+
+    final = {"error": "Final", "replayed": True}
+    short = {"type": "Short", "message": ""}
+    records = [
+        ({"status": 200, "json": DECLINED}, {"result": DECLINED, "replayed": True}),
+        ({"status": 402, "json": "declined"}, {"result": "declined", "replayed": True}),
+        (error(DECLINED), final | DECLINED),
+        (error(short | {"unknown": 1}), final | short | {"data": None}),
+        (error(["not an error"]), {"error": "NotReplayable"}),
+    ]
+    worker, payload = spawn(), {"to": "Zoë", "amounts": [1, 2.5, None]}
+    for n, (response, expected) in enumerate(records):
+        name = {"operation": "jobs", "key": f"{key}-{n}"}
+        grant = post("", name | {"payload": payload, "attempt": "1"}).json()
+        proof = name | {"fence": grant["fence"], "token": grant["token"]}
+        post("/complete", proof | {"response": response})
+        assert worker.run(name["key"], payload=payload, detailed=True).items() >= expected.items()
 
 
 def test_batch(spawn, proxy, key):
@@ -198,19 +247,6 @@ def test_batch(spawn, proxy, key):
     assert set(proxy.paths) - {"/batch/renew"} == {"/batch", "/batch/complete"}
     assert proxy.paths.count("/batch") < 300
     assert run_batch(worker, []) == (0, [])
-
-
-def test_batch_items_are_independent(spawn, key):
-    worker = spawn()
-    items = [(key + "a", "paid"), (key + "b", "fail"), (key + "c", "nothing sent"), ("", 1)]
-    errors = [{"error": kind} for kind in ("Work", "NothingSent", "Rejected")]
-    assert run_batch(worker, items) == (1, [PAID, *errors])
-    items = [(key + "a", "changed"), (key + "b", "fail"), (key + "c", "paid")]
-    errors = [{"error": "KeyReused"}, {"error": "Indeterminate"}]
-    assert run_batch(worker, items) == (1, [*errors, PAID])
-    assert run_batch(worker, [(key, "duplicate")] * 3)[0] == 1
-    executions, large = run_batch(worker, [(f"{key}-{n}", "x" * 800_000) for n in range(3)])
-    assert executions == 3 and all("result" in it for it in large)
 
 
 @pytest.mark.parametrize(("count", "block_ms"), [(128, 50), (2, 5500)])

@@ -1,8 +1,9 @@
 """What only the TypeScript package has."""
 
-import pytest
+import subprocess
 
-pytestmark = pytest.mark.parametrize("language", ["typescript"])
+import pytest
+from harness import APP, TIMEOUT
 
 # A payload, an equal one and a different one.
 COLLECTIONS = [
@@ -18,6 +19,16 @@ OPAQUE = [
     "({order: Promise.resolve(1)})",
     "new (class { #amount = 1; get amount() { return this.#amount } })()",
 ]
+
+
+@pytest.fixture
+def language():
+    return "typescript"
+
+
+def test_default_jest(tmp_path):
+    command = ["node_modules/jest/bin/jest.js", "--cacheDirectory", tmp_path]
+    subprocess.run(["node", *command], cwd=APP, check=True, timeout=TIMEOUT)
 
 
 def run(worker, key, expression):

@@ -1,0 +1,74 @@
+"""Consumes the Redis stream `transfers` in batches. `process` also fits SQS and Kafka."""
+
+import json
+import os
+import socket
+from contextlib import suppress
+from typing import Any, Literal
+
+import oncegate
+import provider
+import redis
+
+Action = Literal["acknowledge", "redeliver", "dead-letter"]
+
+STREAM, GROUP = "transfers", "workers"
+# Items that have not started when the process is killed become indeterminate.
+BATCH_SIZE = 10
+REDELIVERY_MS = 1000
+
+client = oncegate.Client(os.environ["ONCEGATE_URLS"].split(","), os.environ["ONCEGATE_API_KEY"])
+
+
+def process(bodies: list[str]) -> list[Action]:
+    """Run a batch of messages, and decide what happens to each."""
+    items = {}
+    for index, body in enumerate(bodies):
+        with suppress(KeyError, TypeError, ValueError):
+            message = json.loads(body)
+            # The producer's ID survives a second publication. The queue's message ID does not.
+            items[index] = message["id"], {"amount": message["amount"]}
+    results = client.run_batch(
+        "transfers",
+        items.values(),
+        lambda grant, payload: provider.transfer(payload["amount"]),
+        release_on=provider.NOT_SENT,
+        final_on=provider.Declined,
+    )
+    actions = dict(zip(items, map(decide, results), strict=True))
+    return [actions.get(index, "dead-letter") for index in range(len(bodies))]
+
+
+def decide(result: object) -> Action:
+    finished = (provider.Declined, oncegate.FinalError, oncegate.NotReplayableError)
+    if not isinstance(result, Exception) or isinstance(result, finished):
+        return "acknowledge"
+    if isinstance(result, oncegate.KeyReusedError | oncegate.IndeterminateError | TypeError):
+        return "dead-letter"
+    if isinstance(result, oncegate.OncegateError) and result.problem.get("status") == 400:
+        return "dead-letter"
+    # This is always safe: if the work may have run, the next delivery is indeterminate.
+    return "redeliver"
+
+
+def main() -> None:
+    queue: Any = redis.Redis.from_url(os.environ["REDIS_URL"], decode_responses=True, protocol=2)
+    consumer = f"{socket.gethostname()}-{os.getpid()}"
+    with suppress(redis.ResponseError):  # The group exists.
+        queue.xgroup_create(STREAM, GROUP, id="0", mkstream=True)
+    while True:
+        entries = queue.xautoclaim(STREAM, GROUP, consumer, REDELIVERY_MS, count=BATCH_SIZE)[1]
+        if not entries:
+            new = queue.xreadgroup(GROUP, consumer, {STREAM: ">"}, BATCH_SIZE, REDELIVERY_MS)
+            entries = new[0][1] if new else []
+        actions = process([fields.get("body", "") for _, fields in entries])
+        for (entry_id, fields), action in zip(entries, actions, strict=True):
+            if action == "dead-letter":
+                queue.xadd(f"{STREAM}:dead", fields)
+            if action != "redeliver":
+                queue.xack(STREAM, GROUP, entry_id)
+
+
+if __name__ == "__main__":
+    with client:
+        main()
