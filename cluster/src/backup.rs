@@ -30,7 +30,7 @@ pub use self::coverage::{Coverage, ShardCoverage};
 pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
-pub(crate) use self::manifest::{ExtendedManifest, Manifest};
+pub(crate) use self::manifest::{ExtendedManifest, Manifest, ManifestWithSets};
 pub use self::recover::recover;
 pub use self::restore::{Restoration, begin_restore};
 pub use self::take::take;

@@ -8,6 +8,7 @@ mod naming;
 mod queue;
 pub(crate) mod remote;
 pub(crate) mod scan;
+pub(crate) mod shard_sets;
 mod traffic;
 
 use std::sync::Arc;

@@ -22,6 +22,8 @@
 //! | [`FORWARD_META_COMMAND`] | `control::metadata` | between processes |
 //! | [`META_HISTORY_HEAD`], [`NAMINGS_PROPOSAL`] | `meta::history` | the meta group, from version 7 |
 //! | [`META_SUMMARY_WITH_HISTORY`], [`FORWARD_NAMINGS`] | `meta::history` | between processes |
+//! | [`META_LAYOUT_HEAD`], [`LAYOUT_PROPOSAL`] | `meta::layout` | the meta group, from version 7 |
+//! | [`META_SUMMARY_WITH_LAYOUT`], [`FORWARD_LAYOUT`] | `meta::layout` | between processes |
 //! | [`FORWARD_QUALIFIED`] | `router` | between processes |
 //! | [`NAME_LOOKUP`], [`NAME_STATUS`] | `router::name_lookup` | between processes |
 //! | [`CENSUS`], [`CENSUS_PAGE`] | `control::census` | between processes |
@@ -53,6 +55,7 @@
 //! | [`PAGE_REQUEST`], [`PAGE`], [`EXTENDED_PAGE`] | `control::backup_pages` | between processes |
 //! | [`BACKUP`], [`BACKUP_WITH_CONSTANTS`] | `backup::Manifest` | file `backup` of a backup |
 //! | [`EXTENDED_BACKUP`] | `backup::ExtendedManifest` | [`BACKUP`] from feature version 7 |
+//! | [`BACKUP_WITH_SETS`] | the same, and its shard sets | once the layout has changed |
 //! | [`CLUSTER_ID`] | `storage::identity::ClusterId` | between processes |
 //! | [`QUEUE_REPORT`] | `health::queue::QueueReport` | between processes |
 //! | [`USAGE_REQUEST`], [`USAGE`] | `router::usage` | between nodes |
@@ -120,6 +123,10 @@ pub(crate) const META_HISTORY_HEAD: u8 = 6;
 pub(crate) const NAMINGS_PROPOSAL: u8 = 6;
 pub(crate) const META_SUMMARY_WITH_HISTORY: u8 = 6;
 pub(crate) const FORWARD_NAMINGS: u8 = 6;
+pub(crate) const META_LAYOUT_HEAD: u8 = 7;
+pub(crate) const LAYOUT_PROPOSAL: u8 = 7;
+pub(crate) const META_SUMMARY_WITH_LAYOUT: u8 = 7;
+pub(crate) const FORWARD_LAYOUT: u8 = 7;
 pub(crate) const FORWARD_QUALIFIED: u8 = 8;
 pub(crate) const NAME_LOOKUP: u8 = 1;
 pub(crate) const NAME_STATUS: u8 = 1;
@@ -174,6 +181,7 @@ pub(crate) const EXTENDED_PAGE: u8 = 2;
 pub(crate) const BACKUP: u8 = 1;
 pub(crate) const BACKUP_WITH_CONSTANTS: u8 = 2;
 pub(crate) const EXTENDED_BACKUP: u8 = 3;
+pub(crate) const BACKUP_WITH_SETS: u8 = 4;
 pub(crate) const CLUSTER_ID: u8 = 1;
 pub(crate) const QUEUE_REPORT: u8 = 1;
 pub(crate) const USAGE_REQUEST: u8 = 1;

@@ -48,6 +48,9 @@ pub const FRAMEWORK_ROUTES: u16 = 7;
 /// Adds [former namings](protocol::naming) and the policy history.
 pub const FORMER_NAMINGS: u16 = 7;
 
+/// Adds [shard sets](crate::meta::ShardSet) that come and go, and zones.
+pub const SHARD_SETS: u16 = 7;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = 7;
 

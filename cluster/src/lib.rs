@@ -33,9 +33,10 @@ mod types;
 pub use client::Client;
 pub use client::remote::Remote;
 pub use client::scan::{ScanCursor, ScanPage};
+pub use client::shard_sets::StartedSets;
 pub use clock::{AcceptError, Clock, ClusterTime, SystemClock};
 pub use config::{NodeConfig, NodeOptions, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
-pub use control::census::{CensusGroup, CensusPage, CensusRequest, RecordCount};
+pub use control::census::{CensusGroup, CensusPage, CensusRequest};
 pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
 pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
@@ -47,7 +48,7 @@ pub use runtime::failpoint;
 pub use runtime::metric_names::register_metrics;
 pub use shard::TransferError;
 pub use types::address::{Address, Addresses, InvalidAddress};
-pub use types::{NodeId, Quota, ShardId};
+pub use types::{NodeId, Quota, RecordCount, ShardId};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

@@ -9,6 +9,7 @@ mod change;
 pub(crate) mod chunks;
 mod extension;
 mod history;
+mod layout;
 pub mod placement;
 mod requests;
 mod scheduler;
@@ -27,6 +28,12 @@ pub(crate) use self::change::{ChangeOutcome, Entry};
 pub(crate) use self::extension::{Constants, Extension, MemberAddress};
 pub use self::history::{FORMER_NAMINGS_BYTES_MAX, FormerNamings, POLICY_VERSIONS_MAX};
 pub(crate) use self::history::{History, NamingsChange};
+pub use self::layout::{
+    DRAINING_SETS_MAX, SetError, SetPlan, SetSpec, SetState, ShardSet, Survive,
+};
+pub(crate) use self::layout::{
+    Layout, LayoutChange, LayoutProposal, SHARD_IDS_MAX, SetInfo, SetUse, initial_sets,
+};
 pub use self::requests::TopologyError;
 pub use self::scheduler::REPLICAS;
 pub(crate) use self::state::{MetaCommand, MetaState, Proposal, Summary};
@@ -55,9 +62,10 @@ pub struct Meta {
     pub nodes: BTreeMap<NodeId, Member>,
     /// The ids of nodes that were removed; none is used again.
     pub removed: BTreeSet<NodeId>,
-    /// The placement of each shard.
+    /// The placement of each shard, by ID. A shard that has been dropped has no replicas.
     pub shards: Vec<Placement>,
-    /// The homes, as the cluster was created with, in the order of their shards.
+    /// The homes that the cluster was created with, in the order of their shards. See
+    /// [`Client::shard_sets`](crate::Client::shard_sets) for the current ones.
     pub homes: Vec<Home>,
     /// The active policy, if any.
     pub policy: Option<PolicyDocument>,
@@ -110,6 +118,11 @@ impl Placement {
     /// Whether a node has a replica, or is to have one.
     pub fn has(&self, node: NodeId) -> bool {
         self.replicas.contains(&node) || self.goal().contains(&node)
+    }
+
+    /// Whether the shard has been dropped with its set.
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.replicas.is_empty()
     }
 
     /// The replicas with `to` in the place of `from`.
@@ -217,19 +230,6 @@ impl Meta {
         let home = self.homes.iter().find(|home| home.has(shard))?;
         let changed = self.policy.as_ref().and_then(|it| it.terms.prefer.get(&home.name));
         Some(changed.unwrap_or(&home.prefer))
-    }
-
-    /// The leader candidates among `nodes`: replicas in the shard's preferred region if there are
-    /// any, otherwise all replicas.
-    pub(crate) fn heirs(&self, shard: u16, nodes: &[NodeId]) -> Vec<NodeId> {
-        let placement = self.shards.get(usize::from(shard));
-        let able =
-            |node: &NodeId| placement.is_none_or(|placement| placement.replicas.contains(node));
-        let able: Vec<_> = nodes.iter().copied().filter(able).collect();
-        let preferred = self.preferred_region(shard);
-        let is_there = |node: &NodeId| preferred.is_some() && self.region(*node) == preferred;
-        let there: Vec<_> = able.iter().copied().filter(is_there).collect();
-        if there.is_empty() { able } else { there }
     }
 }
 

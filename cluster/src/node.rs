@@ -11,6 +11,7 @@ mod replicas;
 mod resources;
 mod saved_time;
 mod shard_engines;
+mod shard_sets;
 mod witness;
 
 use std::net::TcpListener;
@@ -159,14 +160,14 @@ impl Node {
             Arc<dyn Service>,
         ) -> Result<Arc<dyn Transport>, StartError>,
     ) -> Result<Self, StartError> {
+        let (config, announced) = resources.resolve_shard_count(config)?;
         let Resources { directory, files, wal, records, clock, checkpoints, threads } = resources;
-        let integrity = Integrity::load(&wal, config.shards)?;
-        let wal = Arc::new(wal);
-        let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
+        let (integrity, wal) = (Integrity::load(&wal)?, Arc::new(wal));
         let guard = saved_time::resumed_guard(&*files, &config, clock.clone());
-        let bootstrapper = Bootstrapper::new(config.id, members, directory);
+        let bootstrapper = Bootstrapper::new(config.id, &config.peers, directory);
         let service = NodeService::new(bootstrapper.clone(), integrity.clone());
-        let transport = connect(&config, bootstrapper.instance(), guard.clone(), service.clone())?;
+        let transport =
+            connect(&announced, bootstrapper.instance(), guard.clone(), service.clone())?;
         let disk = Arc::new(DiskWatch::default());
         let starter = ReplicaFactory {
             node: config.id,
@@ -442,7 +443,7 @@ impl Service for NodeService {
 
     fn closed(&self, from: Caller) {
         let Some(router) = self.router() else { return };
-        for id in router.shard_ids().chain([ShardId::META]) {
+        for id in router.groups() {
             if let Some(inbound) = router.inbound(id) {
                 inbound.closed(from);
             }

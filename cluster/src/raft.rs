@@ -56,9 +56,9 @@ use self::catch_up::CatchUp;
 pub(crate) use self::catch_up::SnapshotSlots;
 pub(crate) use self::checkpoint::Checkpoints;
 pub use self::digest::ShardDigest;
-pub(crate) use self::export::{LogPosition, RecoveredShard, ShardState, salvaged_meta};
+pub(crate) use self::export::{LogPosition, RecoveredShard, ShardState, has_layout, salvaged_meta};
 #[cfg(feature = "testing")]
-pub(crate) use self::formats::formats;
+pub(crate) use self::formats::{formats, meta_formats};
 pub(crate) use self::inbound::Inbound;
 pub(crate) use self::indeterminate::Transitions;
 use self::integrity::Gate;

@@ -18,6 +18,7 @@ mod metadata_sync;
 mod name_lookup;
 mod read_index;
 pub(crate) mod shard_commands;
+mod shard_table;
 mod time_sync;
 pub(crate) mod timing;
 mod usage;
@@ -40,13 +41,14 @@ pub(crate) use self::formats::formats;
 pub(crate) use self::forward::RemoteLeader;
 use self::forward::{under_one_policy, unless_leader_changed, wait_until_visible};
 use self::leader_cache::LeaderCache;
+use self::shard_table::ShardTable;
 use self::timing::deadline_after;
 use crate::clock::{self, ClockGuard};
 use crate::codec;
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::meta::placement::SlotTable;
-use crate::meta::{Meta, MetaState, Summary};
+use crate::meta::{Meta, MetaState, Summary, initial_sets};
 use crate::raft::{Inbound, RecordLookup, Replica};
 use crate::runtime::task;
 use crate::shard::{Responder, ShardHandle, SubmitResult};
@@ -79,8 +81,8 @@ pub(crate) struct Router {
     seeds: Vec<Peer>,
     /// Their addresses, including host names.
     configured: Addresses,
-    table: SlotTable,
-    shards: Vec<Shard>,
+    table: RwLock<SlotTable>,
+    shards: ShardTable,
     /// This node's replica of the meta group; a gateway has none.
     meta_group: Option<Replica>,
     meta_cache: LeaderCache,
@@ -102,19 +104,12 @@ pub(crate) struct Router {
     guard: Arc<ClockGuard>,
 }
 
-/// A shard's local replica, if any, and its leader cache.
-#[derive(Default)]
-struct Shard {
-    here: RwLock<Option<Arc<ShardHandle>>>,
-    cache: LeaderCache,
-}
-
 /// A router's dependencies.
 pub(crate) struct RouterParts {
     pub(crate) own: NodeId,
     pub(crate) seeds: Vec<Peer>,
     pub(crate) configured: Addresses,
-    /// Number of shards of the cluster.
+    /// The number of shards to assume until the metadata is known.
     pub(crate) shards: u16,
     pub(crate) meta_group: Option<Replica>,
     pub(crate) transport: Arc<dyn Transport>,
@@ -126,13 +121,13 @@ impl Router {
     pub(crate) fn new(parts: RouterParts) -> Self {
         let RouterParts { own, seeds, configured, shards, meta_group, transport, guard } = parts;
         let metadata = watch::Sender::<Arc<Meta>>::default();
-        let table = SlotTable::new(shards, metadata.subscribe());
+        let table = RwLock::new(SlotTable::new(&initial_sets(shards, &[]), shards));
         let router = Self {
             own,
             seeds,
             configured,
             table,
-            shards: (0..shards).map(|_| Shard::default()).collect(),
+            shards: ShardTable::new(),
             meta_group,
             meta_cache: LeaderCache::default(),
             metadata,
@@ -172,14 +167,29 @@ impl Router {
         self.metadata.borrow().clone()
     }
 
-    /// The shards of the cluster.
+    fn table(&self) -> std::sync::RwLockReadGuard<'_, SlotTable> {
+        self.table.read().expect(UNPOISONED)
+    }
+
+    /// The shards that requests use, in order.
     pub(crate) fn shard_ids(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (0..self.shards.len() as u16).map(ShardId)
+        let serving = self.table().serving.clone();
+        (0..serving.len()).map(move |position| serving[position])
+    }
+
+    /// Every shard that may have a local replica, whether or not requests use it.
+    fn known_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.table().id_count).map(ShardId)
+    }
+
+    /// Those, and the meta group.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.known_shards().chain([ShardId::META])
     }
 
     /// This node's replicas of shards.
     pub(crate) fn shards(&self) -> Vec<(ShardId, Arc<ShardHandle>)> {
-        self.shard_ids().filter_map(|id| Some((id, self.shard(id)?))).collect()
+        self.known_shards().filter_map(|id| Some((id, self.shard(id)?))).collect()
     }
 
     /// Sets or clears a shard's local replica and returns the previous one.
@@ -188,7 +198,7 @@ impl Router {
         id: ShardId,
         replica: Option<Arc<ShardHandle>>,
     ) -> Option<Arc<ShardHandle>> {
-        let mut here = self.shards[usize::from(id.0)].here.write().expect(UNPOISONED);
+        let mut here = self.shards[id].here.write().expect(UNPOISONED);
         std::mem::replace(&mut *here, replica)
     }
 
@@ -210,19 +220,19 @@ impl Router {
 
     /// The handle of a local shard replica.
     pub(crate) fn shard(&self, id: ShardId) -> Option<Arc<ShardHandle>> {
-        self.shards.get(usize::from(id.0))?.here.read().expect(UNPOISONED).clone()
+        self.shards.get(id)?.here.read().expect(UNPOISONED).clone()
     }
 
     fn cache(&self, id: ShardId) -> Option<&LeaderCache> {
         match id {
             ShardId::META => Some(&self.meta_cache),
-            _ => self.shards.get(usize::from(id.0)).map(|shard| &shard.cache),
+            _ => self.shards.get(id).map(|shard| &shard.cache),
         }
     }
 
     /// The shard that owns a name.
     pub(crate) fn shard_of(&self, name: &RecordName) -> ShardId {
-        self.table.shard_of(name)
+        self.table().shard_of(name)
     }
 
     /// The position to attach to a claim for `name`: the highest index seen for its shard and an
@@ -231,8 +241,8 @@ impl Router {
     /// # Errors
     /// If the local clock is not trusted. The claim must not be submitted.
     pub(crate) fn seen(&self, name: &RecordName) -> Result<ShardPosition, SubmitError> {
-        let id = self.table.shard_of(name);
-        let seen = &self.shards[usize::from(id.0)].cache.seen;
+        let id = self.shard_of(name);
+        let seen = &self.shards[id].cache.seen;
         if let Some(shard) = self.shard(id) {
             // The local replica's applied position is committed, so it counts as observed.
             seen.observe(shard.replica().shard_position());
@@ -265,11 +275,6 @@ impl Router {
         here.or_else(|| Some(self.cache(id)?.is_filling())).unwrap_or(false)
     }
 
-    /// The leader of every shard as far as this process knows.
-    pub(crate) fn leaders(&self) -> Vec<Option<NodeId>> {
-        self.shard_ids().map(|id| self.leader(id)).collect()
-    }
-
     /// Returns the shard's leader, or triggers a poll and fails.
     pub(crate) fn require_leader(&self, id: ShardId) -> Result<NodeId, SubmitError> {
         self.leader(id).ok_or_else(|| {
@@ -290,7 +295,7 @@ impl Router {
         }
         #[cfg(feature = "testing")]
         let command = injected_bugs::twisted(command);
-        let id = self.table.shard_of(command.name());
+        let id = self.shard_of(command.name());
         let decided =
             self.retry(id, deadline, |until| self.try_submit(id, &command, qualifier, until)).await;
         #[cfg(feature = "testing")]
@@ -302,7 +307,7 @@ impl Router {
             None => decided,
         };
         let decided = decided?;
-        self.shards[usize::from(id.0)].cache.seen.observe(decided.basis);
+        self.shards[id].cache.seen.observe(decided.basis);
         wait_until_visible(&decided).await;
         under_one_policy(decided)
     }
@@ -312,9 +317,9 @@ impl Router {
         if name.is_too_long() {
             return Err(SubmitError::NameTooLong);
         }
-        let id = self.table.shard_of(name);
+        let id = self.shard_of(name);
         let found = self.retry(id, deadline, |deadline| self.try_read(id, name, deadline)).await?;
-        self.shards[usize::from(id.0)].cache.seen.observe(found.basis);
+        self.shards[id].cache.seen.observe(found.basis);
         Ok(found)
     }
 

@@ -118,6 +118,9 @@ pub(crate) trait Transport: Send + Sync {
     /// has not been called since it last responded.
     fn silence(&self, of: NodeId) -> Duration;
 
+    /// Stops comparing `[cluster] shards` with peers, because the metadata has replaced it.
+    fn accept_any_shard_count(&self) {}
+
     /// The unresolved handshake rejections between this node and its peers.
     fn refusals(&self) -> Vec<Refusal>;
 

@@ -4,6 +4,7 @@ pub(crate) mod address;
 
 use std::fmt;
 
+use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a node of a cluster; chosen by the operator, never reused. Below 2^63.
@@ -31,7 +32,11 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Identifies a shard of a cluster: 0 to one less than the number of shards.
+/// The shard count of a process whose cluster has changed its shard sets. Only peers of feature
+/// version 7 can connect then.
+pub(crate) const ANY_SHARD_COUNT: u16 = 0;
+
+/// Identifies a shard of a cluster. IDs count from 0 and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShardId(pub u16);
 
@@ -57,4 +62,25 @@ pub struct Quota {
     pub records: Option<u64>,
     /// The maximum total size, including names and stored responses; `None` for no limit.
     pub bytes: Option<u64>,
+}
+
+/// A number of records, and when they will be gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecordCount {
+    /// All records.
+    pub records: u64,
+    /// Those that never expire: they are indeterminate or kept forever.
+    pub permanent: u64,
+    /// When the last of the others expires, in shard time. Running requests are estimated.
+    pub expires_at: Timestamp,
+}
+
+impl RecordCount {
+    /// Adds `other` to this count.
+    pub fn add(&mut self, other: Self) {
+        self.records += other.records;
+        self.permanent += other.permanent;
+        self.expires_at = self.expires_at.max(other.expires_at);
+    }
 }

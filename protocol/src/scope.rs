@@ -22,7 +22,8 @@ pub const NAME_BYTES_MAX: usize = 16 * 1024;
 pub struct Scope {
     /// The tenant, from verified credentials only.
     pub tenant: String,
-    /// The tenant's home, if any: the set of shards that stores its keys.
+    /// The name of the shard set that stores the key. A home's first set has the home's name, and
+    /// the first set of tenants without a home has none.
     pub home: Option<String>,
     /// The values of the `scope_by` fields, in configured order.
     pub sub_account: Vec<String>,
@@ -129,6 +130,16 @@ impl RecordName {
             }
             _ => self.clone(),
         }
+    }
+
+    /// The same name with another home. A malformed name is unchanged. The name must not have a
+    /// [digest](Self::with_key_digest) yet, because that covers the home.
+    #[must_use]
+    pub fn with_home(&self, home: Option<&str>) -> Self {
+        let Some((space, scope, key)) = self.split() else { return self.clone() };
+        let mut bytes = within(space & !AT_HOME, &Scope { home: home.map(str::to_owned), ..scope });
+        bytes.extend_from_slice(key);
+        Self(bytes)
     }
 
     /// The first byte, the scope and the encoded key.

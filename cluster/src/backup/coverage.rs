@@ -26,11 +26,11 @@ pub struct Coverage(Vec<ShardCoverage>);
 
 impl Coverage {
     pub(super) fn of(manifest: &Manifest) -> Self {
-        let shards = (0..manifest.shard_count).map(|shard| {
-            let entry = manifest.shards.get(&shard);
+        let shards = manifest.shard_ids().into_iter().map(|shard| {
+            let entry = manifest.shards.get(&shard.0);
             let known_until = entry.map(|entry| entry.state.known_until);
             ShardCoverage {
-                shard: ShardId(shard),
+                shard,
                 records: entry.map(|entry| entry.records),
                 known_until: known_until.filter(|time| *time > Timestamp::ZERO),
             }

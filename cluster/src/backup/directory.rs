@@ -15,7 +15,7 @@ use super::coverage::Coverage;
 use super::manifest::{FILE, Manifest, ShardEntry, create, sync};
 use super::{BackupError, Progress, failed, unusable};
 use crate::codec;
-use crate::meta::{PolicyDocument, PolicyTerms};
+use crate::meta::{PolicyDocument, PolicyTerms, ShardSet};
 use crate::raft::ShardState;
 use crate::storage::identity::LOST_AND_FOUND;
 use crate::storage::records::Chunk;
@@ -75,7 +75,8 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Opens a directory for a backup of `cluster`, which may hold an older one.
+    /// Opens a directory for a backup of `cluster`, which may hold an older one. `shard_count`
+    /// applies until the cluster or a node reports its own.
     ///
     /// # Errors
     /// [`BackupError::Unusable`] when it holds anything else.
@@ -84,7 +85,7 @@ impl Backup {
         fs::create_dir_all(dir).map_err(failed("create", dir))?;
         let lock = lock(dir)?;
         let manifest = match Manifest::read(dir)? {
-            Some(manifest) if manifest.cluster == cluster => Manifest { shard_count, ..manifest },
+            Some(manifest) if manifest.cluster == cluster => manifest,
             Some(manifest) => {
                 let why = format!("contains a backup of cluster {:?}", manifest.cluster);
                 return Err(unusable(dir, why));
@@ -147,6 +148,12 @@ impl Backup {
     /// The former namings of that policy.
     pub fn former_namings(&self) -> bytes::Bytes {
         self.manifest.namings.clone()
+    }
+
+    /// The shard sets that its records are named into. Empty if they are the ones that a cluster is
+    /// created with: one for each home of its policy, and one for the other tenants.
+    pub fn shard_sets(&self) -> &[ShardSet] {
+        &self.manifest.sets
     }
 
     /// Calls `visit` with each record of a shard, in its stored form. Blocks.

@@ -5,7 +5,7 @@ use super::directory::Backup;
 use super::manifest::Manifest;
 use super::{BackupError, unusable};
 use crate::clock::Clock;
-use crate::meta::PolicyDocument;
+use crate::meta::{PolicyDocument, ShardSet};
 use crate::raft::ShardState;
 use crate::types::ShardId;
 
@@ -44,23 +44,23 @@ impl<'a> Fill<'a> {
         assume_same: bool,
     ) -> Result<Self, BackupError> {
         let (mut merged, other) = (target.manifest.clone(), &source.manifest);
-        if (&other.cluster, other.shard_count) != (&merged.cluster, merged.shard_count) {
+        if other.cluster != merged.cluster || !numbers_shards_alike(&merged, other) {
             let why = format!(
                 "this is a backup of cluster {:?} with {} shards; use one of cluster {:?} with {} \
-                 shards",
+                 shards in the same sets",
                 other.cluster, other.shard_count, merged.cluster, merged.shard_count
             );
             return Err(unusable(&source.dir, why));
         }
         target.check_source(source, assume_same)?;
-        merged.adopt_newer_policy(other.policy.as_ref(), &other.namings);
+        merged.adopt_newer_policy(other.policy.as_ref(), &other.namings, &other.sets);
         for (name, value) in &other.constants {
             merged.constants.entry(name.clone()).or_insert(*value);
         }
         // A restore from the source may already have issued fences of that epoch.
         merged.restored = merged.restored.max(other.restored);
-        let mut shards = Vec::new();
-        for (&shard, entry) in &other.shards {
+        let (mut shards, needed) = (Vec::new(), merged.shard_ids());
+        for (&shard, entry) in other.shards.iter().filter(|it| needed.contains(&ShardId(*it.0))) {
             match merged.shards.get_mut(&shard) {
                 Some(own) if !supersedes(entry.state, own.state) => {
                     // With the same last write, a live backup adds how long the shard stayed idle.
@@ -97,6 +97,11 @@ impl<'a> Fill<'a> {
         self.merged.namings.clone()
     }
 
+    /// The shard sets of [`Self::policy`]; see [`Backup::shard_sets`].
+    pub fn shard_sets(&self) -> &[ShardSet] {
+        &self.merged.sets
+    }
+
     /// Copies the shards into the target's directory. Blocks.
     ///
     /// # Errors
@@ -112,6 +117,21 @@ impl<'a> Fill<'a> {
             target.copy_file(source, shard, &merged.shards[&shard.0])?;
         }
         target.keep(Manifest { at: clock.wall(), ..merged })
+    }
+}
+
+/// Whether a shard ID stands for the same keys in both. Within one cluster it always does.
+fn numbers_shards_alike(one: &Manifest, other: &Manifest) -> bool {
+    let sets = |it: &Manifest| {
+        Vec::from_iter(it.sets.iter().map(|set| (set.name.clone(), set.shards.clone())))
+    };
+    let is_one_cluster = one.origin.zip(other.origin).is_some_and(|(a, b)| a.cluster == b.cluster);
+    // A backup that was taken before the upgrade has no cluster ID; its source is checked later.
+    let may_be_older = other.origin.is_none() && other.sets.is_empty();
+    let restored = one.origin.is_some_and(|it| it.restored_from.is_some());
+    match (sets(one), sets(other)) {
+        (a, b) if a == b => one.shard_count == other.shard_count,
+        _ => is_one_cluster || (may_be_older && !restored),
     }
 }
 

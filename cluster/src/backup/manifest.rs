@@ -1,6 +1,6 @@
 //! The backup manifest: a sealed [`Manifest`] that is replaced atomically.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -15,8 +15,9 @@ use super::origin::Origin;
 use super::{BackupError, failed, unusable};
 use crate::codec;
 use crate::codec::sealed::{SealedError, seal, unseal};
-use crate::meta::{Constants, PolicyDocument};
+use crate::meta::{Constants, PolicyDocument, ShardSet};
 use crate::raft::ShardState;
+use crate::types::ShardId;
 
 /// Name of the file.
 pub(super) const FILE: &str = "backup";
@@ -33,7 +34,7 @@ const MAGIC: &[u8; 8] = b"oncegbak";
 pub(crate) struct Manifest {
     /// The source cluster.
     pub(super) cluster: String,
-    /// The source cluster's shard count. The backup is complete if `shards` has them all.
+    /// The source cluster's shard count.
     pub(super) shard_count: u16,
     /// When the backup finished, in cluster time.
     pub(super) at: Timestamp,
@@ -52,7 +53,14 @@ pub(crate) struct Manifest {
     /// The former namings of `policy`. Likewise encoded only if there are any.
     #[serde(skip)]
     pub(super) namings: Bytes,
+    /// The shard sets that `policy` names records into. Empty, and not encoded, if they are the
+    /// ones that the cluster was created with.
+    #[serde(skip)]
+    pub(super) sets: Vec<ShardSet>,
 }
+
+/// An extended manifest and its shard sets.
+pub(crate) type ManifestWithSets = (ExtendedManifest, Vec<ShardSet>);
 
 /// A manifest with its constants, its shards' extensions, its origin and its former namings.
 pub(crate) type ExtendedManifest =
@@ -91,13 +99,12 @@ impl Manifest {
 
     fn decode(bytes: &[u8]) -> Result<Self, SealedError> {
         match bytes.get(MAGIC.len()).copied() {
+            Some(version @ codec::BACKUP_WITH_SETS) => {
+                let (extended, sets): ManifestWithSets = unseal(MAGIC, version, bytes)?;
+                Ok(Self { sets, ..Self::from_extended(extended) })
+            }
             Some(version @ codec::EXTENDED_BACKUP) => {
-                let (mut manifest, constants, extensions, origin, namings): ExtendedManifest =
-                    unseal(MAGIC, version, bytes)?;
-                for (shard, extension) in manifest.shards.values_mut().zip(extensions) {
-                    shard.extension = extension;
-                }
-                Ok(Self { constants, origin, namings, ..manifest })
+                unseal(MAGIC, version, bytes).map(Self::from_extended)
             }
             Some(version @ codec::BACKUP_WITH_CONSTANTS) => {
                 let (manifest, constants) = unseal(MAGIC, version, bytes)?;
@@ -107,14 +114,25 @@ impl Manifest {
         }
     }
 
+    fn from_extended(extended: ExtendedManifest) -> Self {
+        let (mut manifest, constants, extensions, origin, namings) = extended;
+        for (shard, extension) in manifest.shards.values_mut().zip(extensions) {
+            shard.extension = extension;
+        }
+        Self { constants, origin, namings, ..manifest }
+    }
+
     /// Uses the oldest format that can hold the manifest.
     fn encode(&self) -> Vec<u8> {
         let extensions: Vec<_> = self.shards.values().map(|shard| &shard.extension).collect();
+        let extended = (self, &self.constants, &extensions, self.origin, &self.namings);
+        if !self.sets.is_empty() {
+            return seal(MAGIC, codec::BACKUP_WITH_SETS, &(extended, &self.sets));
+        }
         if self.origin.is_some()
             || !self.namings.is_empty()
             || extensions.iter().any(|it| **it != ShardExtension::default())
         {
-            let extended = (self, &self.constants, extensions, self.origin, &self.namings);
             return seal(MAGIC, codec::EXTENDED_BACKUP, &extended);
         }
         if self.constants.is_empty() {
@@ -137,12 +155,40 @@ impl Manifest {
         self
     }
 
-    /// Replaces the policy and its former namings if `policy` was applied later. Versions only
-    /// break ties, because they start again in a restored cluster.
-    pub(super) fn adopt_newer_policy(&mut self, policy: Option<&PolicyDocument>, namings: &Bytes) {
+    /// The shards that a complete backup has, in order.
+    pub(super) fn shard_ids(&self) -> BTreeSet<ShardId> {
+        match self.sets.is_empty() {
+            true => (0..self.shard_count).map(ShardId).collect(),
+            false => self.sets.iter().flat_map(|set| set.shards.iter().copied()).collect(),
+        }
+    }
+
+    /// Stores the shard sets, and forgets the shards of those that have drained.
+    pub(super) fn set_sets(&mut self, mut sets: Vec<ShardSet>) {
+        // The counts change while the records in the backup do not.
+        sets.iter_mut().for_each(|set| set.remaining = None);
+        self.sets = sets;
+        let ids = self.shard_ids();
+        self.shard_count = ids.len() as u16;
+        self.shards.retain(|id, _| ids.contains(&ShardId(*id)));
+    }
+
+    /// Replaces the policy, its former namings and its shard sets if `policy` was applied later.
+    /// Versions only break ties, because they start again in a restored cluster. Under one policy,
+    /// sets only disappear.
+    pub(super) fn adopt_newer_policy(
+        &mut self,
+        policy: Option<&PolicyDocument>,
+        namings: &Bytes,
+        sets: &[ShardSet],
+    ) {
         let applied = |policy: &PolicyDocument| (policy.at, policy.version);
-        if policy.map(applied) > self.policy.as_ref().map(applied) {
+        let (theirs, ours) = (policy.map(applied), self.policy.as_ref().map(applied));
+        if theirs > ours {
             (self.policy, self.namings) = (policy.cloned(), namings.clone());
+        }
+        if theirs > ours || (theirs == ours && (1..self.sets.len()).contains(&sets.len())) {
+            self.set_sets(sets.to_vec());
         }
     }
 

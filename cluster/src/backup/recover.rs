@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::Timestamp;
 
 use super::directory::Backup;
-use super::manifest::{Manifest, ShardEntry};
+use super::manifest::ShardEntry;
 use super::origin::Origin;
 use super::{BackupError, Progress, unusable};
 use crate::clock::Clock;
@@ -33,16 +33,6 @@ pub fn recover(
     if !config.data_dir.exists() {
         return Err(BackupError::Node(format!("{} does not exist", config.data_dir.display())));
     }
-    // Under another shard count, the same shard number covers other keys.
-    if let Some(existing) = Manifest::read(&backup.dir)?
-        && existing.shard_count != config.shards
-    {
-        let why = format!(
-            "it holds a backup with {} shards, but cluster.shards is {}; use an empty directory",
-            existing.shard_count, config.shards
-        );
-        return Err(unusable(&backup.dir, why));
-    }
     let directory = Directory::open(
         &config.data_dir,
         &config.cluster,
@@ -56,14 +46,27 @@ pub fn recover(
     let options = WalOptions::new(config.data_dir.join("wal"), false);
     let wal = Wal::open(Arc::new(OsDisk), options).map_err(crate::error::StartError::from)?;
     let records = Records::open(&config.data_dir.join("records"))?;
-    let recovered = copy(config, formation.cluster, &wal, &records, clock, backup);
+    let recovered = copy(config, (&directory, formation.cluster), &wal, &records, clock, backup);
     wal.close();
     recovered
 }
 
+/// Under another shard count, the same shard number covers other keys.
+fn check_shard_count(backup: &Backup, shards: u16) -> Result<(), BackupError> {
+    let existing = backup.manifest.shard_count;
+    if existing == shards {
+        return Ok(());
+    }
+    let why = format!(
+        "it holds a backup with {existing} shards, but cluster.shards is {shards}; use an empty \
+         directory"
+    );
+    Err(unusable(&backup.dir, why))
+}
+
 fn copy(
     config: &NodeConfig,
-    cluster: ClusterId,
+    (directory, cluster): (&Directory, ClusterId),
     wal: &Wal,
     records: &Records,
     clock: &Arc<dyn Clock>,
@@ -71,14 +74,18 @@ fn copy(
 ) -> Result<Progress, BackupError> {
     let mut manifest = backup.manifest.clone();
     let metadata = salvaged_meta(&wal.shard(ShardId::META), &records.shard(ShardId::META))?;
-    let origin = Origin::new(cluster, &metadata);
+    let (origin, sets) = (Origin::new(cluster, &metadata), metadata.changed_sets());
+    if sets.is_empty() && manifest.sets.is_empty() {
+        directory.check_shards(config.shards)?;
+        check_shard_count(backup, config.shards)?;
+    }
     backup.check_recovery(origin, metadata.policy.as_ref())?;
     // This node may have missed the restore that another survivor knows of.
     manifest.origin = manifest.origin.filter(|it| it.restored_from.is_some()).or(Some(origin));
-    manifest.adopt_newer_policy(metadata.policy.as_ref(), &metadata.namings);
+    manifest.adopt_newer_policy(metadata.policy.as_ref(), &metadata.namings, &sets);
     manifest.constants.extend(metadata.summary.extension.constants.clone());
     let mut progress = Progress::default();
-    for shard in (0..config.shards).map(ShardId) {
+    for shard in manifest.shard_ids() {
         let held = RecoveredShard::of(shard, &wal.shard(shard), &records.shard(shard))?;
         let (state, extension) = (held.state, held.extension.clone());
         if state.is_filling {

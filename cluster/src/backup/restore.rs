@@ -208,8 +208,9 @@ async fn note(client: &Client, backup: &Backup, epoch: u8) -> Result<(), BackupE
         }
         let change = Change::Quarantine { epoch, backup_at: ours };
         let made = client.change(metadata.version, change, until).await;
-        if matches!(made, Ok(Ok(_))) {
-            return Ok(());
+        if let Ok(Ok(version)) = made {
+            // The caller then knows every shard that the restore has added.
+            return client.await_version(version, until).await.map_err(of(ShardId::META));
         }
         if clock::now() >= until {
             let error = made.err().unwrap_or(SubmitError::TimedOut);

@@ -33,8 +33,8 @@ pub async fn take(
     pace: u64,
 ) -> Result<Progress, BackupError> {
     // Read first, so that no naming of a copied record has been retired.
-    let (metadata, namings) = client.former_namings();
-    let (policy, namings) = (metadata.policy.clone(), namings.document);
+    let metadata = client.router().meta_state();
+    let (policy, namings) = (metadata.policy.clone(), metadata.namings.clone());
     let naming = policy.as_ref().map(|policy| policy.naming);
     let origin = origin(client).await?;
     let mut before = backup.manifest.clone();
@@ -50,7 +50,11 @@ pub async fn take(
     let mut progress = Progress::default();
     for shard in client.shards() {
         let known = before.shards.get(&shard.0);
-        let kept = copy(client, backup, shard, known, pace.max(1)).await?;
+        let kept = match copy(client, backup, shard, known, pace.max(1)).await {
+            // Its set has drained meanwhile.
+            Err(_) if client.shards().all(|id| id != shard) => continue,
+            copied => copied?,
+        };
         if known.is_some_and(|known| known.file == kept.file) {
             progress.unchanged += 1;
         } else {
@@ -63,11 +67,13 @@ pub async fn take(
     // Read last, so that it includes every constant that a copied record depends on.
     manifest.constants =
         with_retries(|| client.constants(soon())).await.map_err(of(ShardId::META))?;
-    let metadata = client.meta().borrow().clone();
+    let metadata = client.router().meta_state();
     if metadata.renaming.is_some() || metadata.policy.as_ref().map(|policy| policy.naming) != naming
     {
         return Err(BackupError::Renamed);
     }
+    manifest.shard_count = manifest.shards.len() as u16;
+    manifest.set_sets(metadata.changed_sets());
     manifest.at = client.cluster_time().earliest();
     backup.keep(manifest)?;
     Ok(progress)
@@ -79,7 +85,7 @@ async fn origin(client: &Client) -> Result<Option<Origin>, BackupError> {
         return Ok(None);
     }
     let id = with_retries(|| client.control().backup.cluster_id(soon())).await;
-    Ok(Some(Origin::new(id.map_err(of(ShardId(0)))?, &client.meta().borrow())))
+    Ok(Some(Origin::new(id.map_err(of(client.any_shard()))?, &client.meta().borrow())))
 }
 
 /// Protects a backup that does not carry this cluster's ID: it may be all that is left of a lost
@@ -95,8 +101,10 @@ async fn check_replaceable(client: &Client, backup: &Backup) -> Result<(), Backu
     }
     for (&shard, known) in &backup.manifest.shards {
         let shard = ShardId(shard);
-        if !client.shards().any(|it| it == shard) {
-            return Err(refusal());
+        match client.meta().borrow().shards.get(usize::from(shard.0)) {
+            None => return Err(refusal()),
+            Some(placement) if placement.is_dropped() => continue,
+            Some(_) => {}
         }
         let request = PageRequest::State;
         let page = with_retries(|| client.first_page(shard, &request, soon())).await;

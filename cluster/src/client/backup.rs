@@ -17,13 +17,18 @@ impl Client {
     /// See [`SubmitError`]; any may be retried.
     pub async fn known_until(&self, deadline: Instant) -> Result<Option<Timestamp>, SubmitError> {
         // A restore gives all shards the same time, because it may distribute keys differently.
-        let (_, page) = self.first_page(ShardId(0), &PageRequest::State, deadline).await?;
+        let (_, page) = self.first_page(self.any_shard(), &PageRequest::State, deadline).await?;
         Ok(page.state.in_quarantine.then_some(page.state.known_until))
     }
 
-    /// The shards of the cluster.
+    /// The shards that requests use, in order.
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.inner.router.shard_ids()
+    }
+
+    /// A shard that requests use: the newest, which is the least likely to be dropped.
+    pub(crate) fn any_shard(&self) -> ShardId {
+        self.shards().last().unwrap_or(ShardId(0))
     }
 
     /// The shard that a name belongs to.

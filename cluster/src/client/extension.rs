@@ -86,7 +86,11 @@ impl Client {
         service.propose(base, command, deadline).await
     }
 
-    async fn await_version(&self, version: u64, deadline: Instant) -> Result<(), SubmitError> {
+    pub(crate) async fn await_version(
+        &self,
+        version: u64,
+        deadline: Instant,
+    ) -> Result<(), SubmitError> {
         let mut metadata = self.meta();
         let known = metadata.wait_for(|meta| meta.version >= version);
         match tokio::time::timeout_at(deadline.into(), known).await {

@@ -22,9 +22,8 @@ impl Client {
 
     /// The local metadata, and the former namings of its policy.
     pub fn former_namings(&self) -> (Arc<Meta>, FormerNamings) {
-        let state = self.inner.router.meta_state();
-        let progress = state.summary.history.progress.clone();
-        (state.meta.clone(), FormerNamings::new(state.namings.clone(), progress))
+        let (metadata, namings, _) = self.naming_state();
+        (metadata, namings)
     }
 
     /// Replaces the former namings, together with `change` if there is one. Without, it is refused
@@ -40,7 +39,7 @@ impl Client {
         namings: FormerNamings,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        self.inner.control.metadata.change_namings(base, change, namings, deadline).await
+        self.inner.control.metadata.change_namings(base, (change, None), namings, deadline).await
     }
 
     /// Looks up `name` on a replica that has reached the naming version `naming`: the local one if
@@ -63,8 +62,9 @@ impl Client {
     /// # Errors
     /// See [`SubmitError`]; any may be retried.
     pub async fn align_fences(&self, deadline: Instant) -> Result<Fence, SubmitError> {
-        let highest = self.inner.router.raise_fences(Fence::new(0, 0), deadline).await?;
-        self.inner.router.raise_fences(highest, deadline).await?;
+        let router = &self.inner.router;
+        let highest = router.raise_fences(self.shards(), Fence::new(0, 0), deadline).await?;
+        router.raise_fences(self.shards(), highest, deadline).await?;
         Ok(highest)
     }
 

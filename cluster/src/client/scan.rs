@@ -43,12 +43,14 @@ impl Client {
         cursor: ScanCursor,
         deadline: Instant,
     ) -> Result<ScanPage, SubmitError> {
-        let start_of =
-            |shard| self.shards().nth(shard).map(|id| ScanCursor { shard: id.0, view: None });
-        let (shard, index) = (ShardId(cursor.shard), usize::from(cursor.shard));
-        let restart = ScanPage { records: Vec::new(), next: start_of(index) };
+        // Shards that were dropped meanwhile were empty.
+        let start_of = |first: u16| {
+            self.shards().find(|id| id.0 >= first).map(|id| ScanCursor { shard: id.0, view: None })
+        };
+        let shard = ShardId(cursor.shard);
+        let restart = ScanPage { records: Vec::new(), next: start_of(shard.0) };
         let (node, page) = match cursor.view {
-            _ if restart.next.is_none() => return Ok(restart),
+            _ if restart.next.as_ref().is_none_or(|it| it.shard != shard.0) => return Ok(restart),
             None => self.first_page(shard, &PageRequest::First { known: None }, deadline).await?,
             Some((node, view, name)) => {
                 match self
@@ -74,7 +76,7 @@ impl Client {
             Some(next) => {
                 Some(ScanCursor { shard: shard.0, view: Some((node, page.view, next.into_name())) })
             }
-            None => start_of(index + 1),
+            None => start_of(shard.0 + 1),
         };
         Ok(ScanPage { records, next })
     }

@@ -170,7 +170,7 @@ impl BackupPages {
             return Ok(id);
         }
         // Every member knows it, and a shard's leader is a member that is running.
-        let shard = ShardId(0);
+        let shard = self.router.shard_ids().last().unwrap_or(ShardId(0));
         let fetch = |until| async move {
             let remote = self.router.remote_leader(self.router.require_leader(shard)?, shard);
             let timeout = time_left(until)?;

@@ -21,7 +21,7 @@ use crate::runtime::task;
 use crate::shard::ShardHandle;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
-use crate::types::ShardId;
+use crate::types::{RecordCount, ShardId};
 
 /// A page ends after reading this many bytes of records, after this many bytes of groups, or with
 /// this many records to change.
@@ -76,26 +76,7 @@ pub struct CensusGroup {
     pub retention: Retention,
 }
 
-/// A number of records, and when they will be gone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct RecordCount {
-    /// All records.
-    pub records: u64,
-    /// Those that never expire: they are indeterminate or kept forever.
-    pub permanent: u64,
-    /// When the last of the others expires, in shard time. Running requests are estimated.
-    pub expires_at: Timestamp,
-}
-
 impl RecordCount {
-    /// Adds `other` to this count.
-    pub fn add(&mut self, other: Self) {
-        self.records += other.records;
-        self.permanent += other.permanent;
-        self.expires_at = self.expires_at.max(other.expires_at);
-    }
-
     fn of(generation: &Generation) -> Self {
         let expires_at = match generation.state {
             State::Done { retain_until, .. } => retain_until,
@@ -223,9 +204,12 @@ impl Scan {
         let boundaries = &self.request.boundaries;
         let boundary = *boundaries.get(boundaries.partition_point(|it| *it < generation.id))?;
         let scope = name.scope()?;
-        // Records without an operation hold approval requests, which no naming concerns.
         let operation = scope.operation.or_else(|| generation.operation.clone());
-        let operation = operation.filter(|it| !it.is_empty())?;
+        // An empty operation marks an approval request, which no naming concerns.
+        if operation.as_deref() == Some("") {
+            return None;
+        }
+        let operation = operation.unwrap_or_default();
         let (count, terms) = (RecordCount::of(generation), generation.terms);
         let is_shadow = terms.on_unknown == OnUnknown::Forget;
         let is_due = |before| count.permanent == 0 && count.expires_at < before;

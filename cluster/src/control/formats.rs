@@ -6,7 +6,7 @@ use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
 use super::metadata::{ChangeResult, ForwardChange, OperationsResult};
 use crate::codec;
-use crate::meta::{MetaCommand, NamingsChange};
+use crate::meta::{LayoutProposal, MetaCommand, NamingsChange};
 use crate::testing::formats::Format;
 
 pub(crate) fn formats() -> Vec<Format> {
@@ -21,6 +21,7 @@ pub(crate) fn formats() -> Vec<Format> {
         ),
         Format::of::<(Page, ShardExtension), { codec::EXTENDED_PAGE }>("extended page"),
         Format::of::<ForwardChange<NamingsChange>, { codec::FORWARD_NAMINGS }>("forwarded namings"),
+        Format::of::<ForwardChange<LayoutProposal>, { codec::FORWARD_LAYOUT }>("forwarded layout"),
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
     ]

@@ -210,6 +210,10 @@ fn decode_forwarded(body: &[u8]) -> Result<ForwardChange<MetaCommand>, codec::Co
             let forward: ForwardChange<_> = codec::decode(codec::FORWARD_NAMINGS, body)?;
             Ok(forward.map(MetaCommand::Namings))
         }
+        Some(codec::FORWARD_LAYOUT) => {
+            let forward: ForwardChange<_> = codec::decode(codec::FORWARD_LAYOUT, body)?;
+            Ok(forward.map(MetaCommand::Layout))
+        }
         _ => codec::decode(codec::FORWARD_META_COMMAND, body),
     }
 }
@@ -233,6 +237,10 @@ impl RemoteLeader<'_> {
             MetaCommand::Namings(change) => {
                 let forward = ForwardChange { base, change, timeout_ms };
                 self.call::<_, { codec::FORWARD_NAMINGS }>(opcode, &forward, timeout).await?
+            }
+            MetaCommand::Layout(change) => {
+                let forward = ForwardChange { base, change, timeout_ms };
+                self.call::<_, { codec::FORWARD_LAYOUT }>(opcode, &forward, timeout).await?
             }
             change => {
                 let forward = ForwardChange { base, change, timeout_ms };

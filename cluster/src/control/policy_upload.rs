@@ -11,8 +11,8 @@ use crate::error::SubmitError;
 use crate::features::{FORMER_NAMINGS, LARGE_POLICIES};
 use crate::meta::chunks::{CHUNKS_IN_FLIGHT, ChunkId, split, split_bytes};
 use crate::meta::{
-    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, MetaCommand,
-    NamingsChange, POLICY_BYTES_MAX, Refusal,
+    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, LayoutChange,
+    LayoutProposal, MetaCommand, NamingsChange, POLICY_BYTES_MAX, Refusal,
 };
 use crate::runtime::task;
 
@@ -35,11 +35,11 @@ impl MetadataService {
         self.propose(base, MetaCommand::ChunkedChange(change, ids), until).await
     }
 
-    /// Replaces the former namings, and makes `change` in the same entry.
+    /// Replaces the former namings, and makes `change` and `layout` in the same entry.
     pub(crate) async fn change_namings(
         &self,
         base: u64,
-        change: Option<Change>,
+        (change, layout): (Option<Change>, Option<LayoutChange>),
         FormerNamings { document, progress }: FormerNamings,
         until: Instant,
     ) -> ChangeResult {
@@ -64,7 +64,11 @@ impl MetadataService {
         if let Err(refusal) = self.stage_all(base, missing, until).await? {
             return Ok(Err(refusal));
         }
-        let command = MetaCommand::Namings(NamingsChange { change, namings, progress, chunks });
+        let namings = NamingsChange { change, namings, progress, chunks };
+        let command = match layout {
+            Some(change) => MetaCommand::Layout(LayoutProposal { change, namings: Some(namings) }),
+            None => MetaCommand::Namings(namings),
+        };
         self.propose(base, command, until).await
     }
 

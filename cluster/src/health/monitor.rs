@@ -52,7 +52,7 @@ impl Monitor {
             let store = records.stats();
             self.state().records_stall = store.stalled_for;
             self.state().read_stall = store.read_stalled_for;
-            for id in router.shard_ids().chain([ShardId::META]) {
+            for id in router.groups() {
                 let Some(replica) = router.replica(id) else {
                     self.state().trackers.remove(&id);
                     continue;
@@ -115,7 +115,8 @@ impl Monitor {
     fn stalled_replica(&self, router: &Router, counts: impl Fn(ShardId) -> bool) -> Option<String> {
         let meta = router.metadata();
         // A replica that is moving to or from this node is expected to be behind.
-        let shards = router.shard_ids().zip(&meta.shards).filter_map(|(id, placement)| {
+        let shards = router.shard_ids().filter_map(|id| {
+            let placement = meta.shards.get(usize::from(id.0))?;
             let stays = placement.goal().contains(&self.node);
             (stays && placement.replicas.contains(&self.node) && counts(id)).then_some(id)
         });
@@ -132,7 +133,7 @@ impl Monitor {
 
     /// The node's report to other processes.
     pub(super) fn report(&self, router: &Router) -> Report {
-        let replicas = router.shard_ids().chain([ShardId::META]).filter_map(|id| {
+        let replicas = router.groups().filter_map(|id| {
             let progress = router.replica(id)?.progress();
             let stall = self.stall(id, RELIABLE_WITHIN);
             Some(ReplicaReport {

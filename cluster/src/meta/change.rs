@@ -319,7 +319,10 @@ impl Meta {
     }
 
     fn placement(&mut self, shard: u16) -> Result<&mut Placement, Refusal> {
-        self.shards.get_mut(usize::from(shard)).ok_or(Refusal::Placement)
+        self.shards
+            .get_mut(usize::from(shard))
+            .filter(|it| !it.is_dropped())
+            .ok_or(Refusal::Placement)
     }
 
     /// Places every shard on all initial members and sets its target placement.
@@ -335,7 +338,7 @@ impl Meta {
         Ok(())
     }
 
-    fn check_placement(&self, replicas: &[NodeId]) -> Result<(), Refusal> {
+    pub(super) fn check_placement(&self, replicas: &[NodeId]) -> Result<(), Refusal> {
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
         sorted.dedup();

@@ -1,18 +1,17 @@
 //! Maps record names to shards. The mapping must never change; golden tests pin it.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use protocol::RecordName;
 use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 
-use crate::meta::{Home, Meta};
+use crate::meta::{SetState, ShardSet};
 
 #[doc(hidden)]
 pub use crate::compat::placement::*;
 
-/// Number of slots that names hash to. Slots map to shards by a table fixed when the cluster is
-/// created, so that a later version may split shards without moving names between slots.
+/// Number of slots that names hash to, and so the largest number of shards.
 pub const SLOTS: u16 = 4096;
 
 /// The slot of a name: the first eight bytes of its SHA-256, big endian, modulo [`SLOTS`].
@@ -23,49 +22,44 @@ pub fn slot_of(name: &RecordName) -> u16 {
     (u64::from_be_bytes(head) % u64::from(SLOTS)) as u16
 }
 
-/// The shard that owns `name`. Slots are divided into even, contiguous ranges over the shards of
-/// the name's home or, if it has none, over the shards outside all homes.
-///
-/// `homes` must be sorted by first shard and leave at least one shard unassigned.
-fn place(name: &RecordName, shards: u16, homes: &[Home]) -> ShardId {
-    let dealt = |among: u16| {
-        let slot = u32::from(slot_of(name));
-        (slot * u32::from(among) / u32::from(SLOTS)) as u16
-    };
-    let home = name.home().and_then(|of| homes.iter().find(|home| home.name == of));
-    if let Some(home) = home {
-        return ShardId(home.first_shard + dealt(home.shards));
-    }
-    let taken: u16 = homes.iter().map(|home| home.shards).sum();
-    let among_free = dealt(shards - taken);
-    // Skip over each home that starts at or before the shard.
-    ShardId(homes.iter().fold(among_free, |shard, home| {
-        if home.first_shard <= shard { shard + home.shards } else { shard }
-    }))
-}
-
 /// One cluster's mapping of record names to shards.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct SlotTable {
-    shards: u16,
-    /// Supplies the homes, which never change. Until they are known there is no policy either, so
-    /// no record name can be built.
-    metadata: watch::Receiver<Arc<Meta>>,
+    /// The shards for each set name. The empty name stands for none.
+    sets: HashMap<String, Arc<[ShardId]>>,
+    /// The shards for names without a known set.
+    default: Arc<[ShardId]>,
+    /// The shards that requests use, in order.
+    pub(crate) serving: Arc<[ShardId]>,
+    /// One more than the highest ID that a shard has had.
+    pub(crate) id_count: u16,
 }
 
 impl SlotTable {
-    /// The table of a cluster with `shards` shards.
-    ///
-    /// # Panics
-    /// When `shards` is 0 or above [`SLOTS`]; the configuration layer refuses such a number.
-    pub(crate) fn new(shards: u16, metadata: watch::Receiver<Arc<Meta>>) -> Self {
-        assert!((1..=SLOTS).contains(&shards), "a cluster has 1 to {SLOTS} shards");
-        Self { shards, metadata }
+    /// The table for `sets`, oldest first. The names of a dropped set have no records, and go to
+    /// their home's active set, which says so.
+    pub(crate) fn new(sets: &[ShardSet], id_count: u16) -> Self {
+        let active = |home: Option<&str>| {
+            sets.iter().find(|set| set.state == SetState::Active && set.home.as_deref() == home)
+        };
+        let entry = |set: &ShardSet| {
+            let own = Some(set).filter(|set| set.state != SetState::Dropped);
+            let target = own.or_else(|| active(set.home.as_deref())).or_else(|| active(None))?;
+            Some((set.name.clone().unwrap_or_default(), Arc::from(target.shards.as_slice())))
+        };
+        let by_name: HashMap<_, _> = sets.iter().filter_map(entry).collect();
+        let serving = sets.iter().filter(|set| set.is_serving()).flat_map(|set| &set.shards);
+        let mut serving: Vec<_> = serving.copied().collect();
+        serving.sort_unstable();
+        let default = by_name.get("").cloned().unwrap_or_default();
+        Self { sets: by_name, default, serving: serving.into(), id_count }
     }
 
-    /// The shard that owns `name`.
+    /// The shard that owns `name`. Slots are divided into even, contiguous ranges over the shards
+    /// of the name's set.
     pub(crate) fn shard_of(&self, name: &RecordName) -> ShardId {
-        place(name, self.shards, &self.metadata.borrow().homes)
+        let shards = name.home().and_then(|set| self.sets.get(set)).unwrap_or(&self.default);
+        shards[usize::from(slot_of(name)) * shards.len() / usize::from(SLOTS)]
     }
 }
 
@@ -76,6 +70,11 @@ mod tests {
     use protocol::{IdempotencyKey, Scope};
 
     use super::*;
+    use crate::meta::{Home, initial_sets};
+
+    fn place(name: &RecordName, shards: u16, homes: &[Home]) -> ShardId {
+        SlotTable::new(&initial_sets(shards, homes), shards).shard_of(name)
+    }
 
     fn name(tenant: &str, key: &str) -> RecordName {
         at_home(tenant, None, key)

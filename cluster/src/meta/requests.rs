@@ -207,7 +207,7 @@ impl Meta {
             return Err(TopologyError::Unfit(to));
         }
         let replicas = placement.replaced(from, to);
-        if !self.is_spread(shard, &replicas) {
+        if !self.is_spread(self.preferred_region(shard), &replicas) {
             return Err(TopologyError::Region(shard));
         }
         majority(shard, &placement.replicas, reached)?;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Change, Member, MemberState, Meta, Placement};
+use super::{Change, Member, MemberState, Meta, MetaState, Placement, SetError, SetInfo};
 use crate::types::NodeId;
 
 /// The replication factor, given enough nodes. It tolerates one failure.
@@ -99,6 +99,94 @@ impl Meta {
         leaves && !self.shards.iter().any(|shard| shard.has(node))
     }
 
+    fn are_hosts(&self, nodes: &[NodeId]) -> bool {
+        nodes.iter().all(|node| self.hosts().any(|(host, _)| host == *node))
+    }
+
+    /// The placement that the scheduler would choose now.
+    pub(super) fn replicas_after(&self, shard: u16, reached: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let kept = &self.shards[usize::from(shard)].replicas;
+        self.desired(self.preferred_region(shard), kept, reached, &self.loads())
+    }
+
+    fn desired(
+        &self,
+        prefer: Option<&str>,
+        kept: &[NodeId],
+        reached: &BTreeSet<NodeId>,
+        loads: &Loads,
+    ) -> Vec<NodeId> {
+        let hosts = self.able_hosts(kept, reached);
+        Self::chosen(&hosts, REPLICAS, prefer, kept, loads)
+    }
+
+    /// The hosts that have a replica of a group already, or could take one now.
+    fn able_hosts(&self, kept: &[NodeId], reached: &BTreeSet<NodeId>) -> Vec<(NodeId, &str)> {
+        let able = |id: &NodeId| kept.contains(id) || reached.contains(id);
+        let hosts = self.hosts().filter(|(id, _)| able(id));
+        hosts.map(|(id, member)| (id, &*member.region)).collect()
+    }
+
+    /// Whether a placement meets the replica count, region preference and region spread.
+    pub(super) fn is_spread(&self, prefer: Option<&str>, replicas: &[NodeId]) -> bool {
+        let hosts: Vec<_> = self.hosts().map(|(id, member)| (id, &*member.region)).collect();
+        let best = Self::chosen(&hosts, REPLICAS, prefer, replicas, &Loads::new());
+        same(&best, replicas)
+    }
+}
+
+impl MetaState {
+    /// The preferred region for a shard's leader, if any.
+    fn preferred_region(&self, shard: u16) -> Option<&str> {
+        self.set_of(shard)?.prefer.as_deref()
+    }
+
+    /// The shards that may move: those that requests use.
+    fn movable(&self) -> impl Iterator<Item = (u16, &Placement)> {
+        let is_serving = |shard: u16| self.set_of(shard).is_some_and(|set| set.is_serving());
+        (0..).zip(&self.shards).filter(move |(shard, _)| is_serving(*shard))
+    }
+
+    /// The leader candidates among `nodes`: replicas in the shard's preferred region if there are
+    /// any, otherwise all replicas.
+    pub(crate) fn heirs(&self, shard: u16, nodes: &[NodeId]) -> Vec<NodeId> {
+        let placement = self.shards.get(usize::from(shard));
+        let able =
+            |node: &NodeId| placement.is_none_or(|placement| placement.replicas.contains(node));
+        let able: Vec<_> = nodes.iter().copied().filter(able).collect();
+        let preferred = self.preferred_region(shard);
+        let is_there = |node: &NodeId| preferred.is_some() && self.region(*node) == preferred;
+        let there: Vec<_> = able.iter().copied().filter(is_there).collect();
+        if there.is_empty() { able } else { there }
+    }
+
+    /// Chooses the replicas of each shard of new sets, given their shard counts.
+    pub(crate) fn place_new<'a>(
+        &self,
+        sets: impl IntoIterator<Item = (&'a SetInfo, u16)>,
+        reached: &BTreeSet<NodeId>,
+    ) -> Result<Vec<Vec<Vec<NodeId>>>, SetError> {
+        let (mut loads, mut placed) = (Loads::new(), Vec::new());
+        let needed = REPLICAS.min(self.hosts().count());
+        for (set, shards) in sets {
+            let mut placements = Vec::new();
+            for _ in 0..shards {
+                let chosen = self.desired(set.prefer.as_deref(), &[], reached, &loads);
+                if chosen.len() < needed {
+                    let reason = format!(
+                        "new shards need {needed} healthy nodes, and only {} are",
+                        chosen.len()
+                    );
+                    return Err(SetError::Placement(reason));
+                }
+                chosen.iter().for_each(|node| *loads.entry(*node).or_default() += 1);
+                placements.push(chosen);
+            }
+            placed.push(placements);
+        }
+        Ok(placed)
+    }
+
     /// The next topology change, if one is due. Only nodes in `reached` receive replicas.
     pub(crate) fn next_step(&self, reached: &BTreeSet<NodeId>) -> Option<Change> {
         if let Some(node) = self.nodes.keys().find(|node| self.is_rid(**node)) {
@@ -106,13 +194,14 @@ impl Meta {
         }
         let moving = self.shards.iter().filter(|placement| placement.next.is_some()).count();
         let loads = self.loads();
-        let due = (0..).zip(&self.shards).find_map(|(shard, placement)| {
+        let due = self.movable().find_map(|(shard, placement)| {
             // A move to a leaving node is redirected at once; other moves wait for a slot.
             let lost = placement.next.as_ref().is_some_and(|next| !self.are_hosts(next));
             if !lost && (placement.next.is_some() || moving >= MOVES_MAX) {
                 return None;
             }
-            let replicas = self.desired(shard, &placement.replicas, reached, &loads);
+            let replicas =
+                self.desired(self.preferred_region(shard), &placement.replicas, reached, &loads);
             // Keep a leaving replica until its replacement is reachable, to preserve fault
             // tolerance.
             let enough = placement.replicas.len().min(REPLICAS).min(self.staying().count());
@@ -127,40 +216,12 @@ impl Meta {
         self.share_with_joining(reached, &loads)
     }
 
-    fn are_hosts(&self, nodes: &[NodeId]) -> bool {
-        nodes.iter().all(|node| self.hosts().any(|(host, _)| host == *node))
-    }
-
-    /// The placement that the scheduler would choose now.
-    pub(super) fn replicas_after(&self, shard: u16, reached: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        let kept = &self.shards[usize::from(shard)].replicas;
-        self.desired(shard, kept, reached, &self.loads())
-    }
-
-    fn desired(
-        &self,
-        shard: u16,
-        kept: &[NodeId],
-        reached: &BTreeSet<NodeId>,
-        loads: &Loads,
-    ) -> Vec<NodeId> {
-        let hosts = self.able_hosts(kept, reached);
-        Self::chosen(&hosts, REPLICAS, self.preferred_region(shard), kept, loads)
-    }
-
-    /// The hosts that have a replica of a group already, or could take one now.
-    fn able_hosts(&self, kept: &[NodeId], reached: &BTreeSet<NodeId>) -> Vec<(NodeId, &str)> {
-        let able = |id: &NodeId| kept.contains(id) || reached.contains(id);
-        let hosts = self.hosts().filter(|(id, _)| able(id));
-        hosts.map(|(id, member)| (id, &*member.region)).collect()
-    }
-
     /// Moves replicas to a joining node until it has its share, then marks it active.
     fn share_with_joining(&self, reached: &BTreeSet<NodeId>, loads: &Loads) -> Option<Change> {
         let load = |node: NodeId| loads.get(&node).copied().unwrap_or(0);
         let joining = self.hosts().filter(|(_, member)| member.standing == MemberState::Joining);
         joining.filter(|(id, _)| reached.contains(id)).find_map(|(node, _)| {
-            let still = (0..).zip(&self.shards).filter(|(_, shard)| shard.next.is_none());
+            let still = self.movable().filter(|(_, shard)| shard.next.is_none());
             let swaps = still.flat_map(|(shard, placement)| {
                 let from = placement.replicas.iter().copied();
                 from.map(move |from| (shard, from, placement.replaced(from, node)))
@@ -169,7 +230,7 @@ impl Meta {
                 let placement = &self.shards[usize::from(*shard)];
                 !placement.has(node)
                     && load(*from) >= load(node) + 2
-                    && self.is_spread(*shard, replicas)
+                    && self.is_spread(self.preferred_region(*shard), replicas)
                     && has_majority(replicas, reached)
             });
             let heaviest = moves.max_by_key(|(shard, from, _)| (load(*from), u16::MAX - shard));
@@ -179,14 +240,6 @@ impl Meta {
             let is_stable = self.shards.iter().all(|placement| placement.next.is_none());
             is_stable.then_some(Change::Stand { node, standing: MemberState::Active })
         })
-    }
-
-    /// Whether a placement meets the replica count, region preference and region spread.
-    pub(super) fn is_spread(&self, shard: u16, replicas: &[NodeId]) -> bool {
-        let hosts: Vec<_> = self.hosts().map(|(id, member)| (id, &*member.region)).collect();
-        let prefer = self.preferred_region(shard);
-        let best = Self::chosen(&hosts, REPLICAS, prefer, replicas, &Loads::new());
-        same(&best, replicas)
     }
 }
 

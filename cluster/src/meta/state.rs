@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::chunks::{self, ChunkId, Chunks, chunk_id};
 use super::{
-    Change, Constants, Entry, Extension, History, MemberAddress, Meta, NamingsChange,
-    PolicyDocument, Refusal,
+    Change, Constants, Entry, Extension, History, Layout, LayoutProposal, MemberAddress, Meta,
+    NamingsChange, PolicyDocument, Refusal, SetState, ShardSet,
 };
 use crate::codec::{self, CodecError};
 use crate::features;
+use crate::types::ShardId;
 
 /// Chunks of abandoned uploads are dropped when all chunks exceed this size. Replicas must agree on
 /// it, so changing it needs a feature version.
@@ -38,6 +39,9 @@ pub(crate) enum MetaCommand {
     /// Encoded in formats of its own, because the released ones are fixed.
     #[serde(skip)]
     Namings(NamingsChange),
+    /// Likewise.
+    #[serde(skip)]
+    Layout(LayoutProposal),
 }
 
 /// A log entry of the meta group.
@@ -59,6 +63,9 @@ impl Proposal {
             MetaCommand::Namings(change) => {
                 codec::encode(codec::NAMINGS_PROPOSAL, &(self.at, self.base, change))
             }
+            MetaCommand::Layout(change) => {
+                codec::encode(codec::LAYOUT_PROPOSAL, &(self.at, self.base, change))
+            }
             _ => codec::encode(codec::META_PROPOSAL, &self),
         }
     }
@@ -72,6 +79,10 @@ impl Proposal {
             Some(codec::NAMINGS_PROPOSAL) => {
                 let (at, base, change) = codec::decode(codec::NAMINGS_PROPOSAL, bytes)?;
                 Ok(Self { at, base, command: MetaCommand::Namings(change) })
+            }
+            Some(codec::LAYOUT_PROPOSAL) => {
+                let (at, base, change) = codec::decode(codec::LAYOUT_PROPOSAL, bytes)?;
+                Ok(Self { at, base, command: MetaCommand::Layout(change) })
             }
             _ => codec::decode(codec::META_PROPOSAL, bytes),
         }
@@ -92,6 +103,9 @@ pub(crate) struct Summary {
     /// Encoded after the rest and only unless it is empty, because earlier releases cannot read it.
     #[serde(skip)]
     pub(crate) history: History,
+    /// Likewise, after the history.
+    #[serde(skip)]
+    pub(crate) layout: Layout,
 }
 
 impl From<Meta> for Summary {
@@ -103,6 +117,7 @@ impl From<Meta> for Summary {
             renaming: vec![],
             extension: Extension::default(),
             history: History::default(),
+            layout: Layout::default(),
         }
     }
 }
@@ -125,6 +140,10 @@ impl Summary {
 
     /// Encodes the summary for another process, in the oldest format that can hold it.
     pub(crate) fn encode(&self) -> Vec<u8> {
+        if self.layout != Layout::default() {
+            let parts = (self, &self.history, &self.layout);
+            return codec::encode(codec::META_SUMMARY_WITH_LAYOUT, &parts);
+        }
         if self.history == History::default() {
             return codec::encode(codec::META_SUMMARY, self);
         }
@@ -132,11 +151,17 @@ impl Summary {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if codec::version_of(bytes) != Some(codec::META_SUMMARY_WITH_HISTORY) {
-            return codec::decode(codec::META_SUMMARY, bytes);
+        match codec::version_of(bytes) {
+            Some(version @ codec::META_SUMMARY_WITH_LAYOUT) => {
+                let (summary, history, layout) = codec::decode(version, bytes)?;
+                Ok(Self { history, layout, ..summary })
+            }
+            Some(version @ codec::META_SUMMARY_WITH_HISTORY) => {
+                let (summary, history) = codec::decode(version, bytes)?;
+                Ok(Self { history, ..summary })
+            }
+            _ => codec::decode(codec::META_SUMMARY, bytes),
         }
-        let (summary, history) = codec::decode(codec::META_SUMMARY_WITH_HISTORY, bytes)?;
-        Ok(Self { history, ..summary })
     }
 }
 
@@ -150,6 +175,8 @@ pub(crate) struct MetaState {
     pub(crate) meta: Arc<Meta>,
     /// The reassembled [`History::namings`].
     pub(crate) namings: Bytes,
+    /// Every shard set, oldest first, whether or not the layout has ever changed.
+    pub(crate) sets: Arc<[ShardSet]>,
 }
 
 impl Default for MetaState {
@@ -161,7 +188,8 @@ impl Default for MetaState {
 impl From<Meta> for MetaState {
     fn from(meta: Meta) -> Self {
         let summary = Arc::new(meta.clone().into());
-        Self { summary, chunks: Chunks::new(), meta: Arc::new(meta), namings: Bytes::new() }
+        let sets = Layout::default().effective_sets(&meta);
+        Self { summary, chunks: Chunks::new(), meta: Arc::new(meta), namings: Bytes::new(), sets }
     }
 }
 
@@ -190,7 +218,19 @@ impl MetaState {
             ids if *ids == self.summary.history.namings => self.namings.clone(),
             ids => chunks::join_bytes(ids, &chunks)?,
         };
-        Ok(Self { summary: Arc::new(summary), chunks, meta: Arc::new(meta), namings })
+        let sets = summary.layout.effective_sets(&meta);
+        Ok(Self { summary: Arc::new(summary), chunks, meta: Arc::new(meta), namings, sets })
+    }
+
+    /// The set that a shard belongs to; `None` once it is dropped.
+    pub(crate) fn set_of(&self, shard: u16) -> Option<&ShardSet> {
+        self.sets.iter().find(|set| set.shards.binary_search(&ShardId(shard)).is_ok())
+    }
+
+    /// The sets that requests use, unless they are those that the cluster was created with.
+    pub(crate) fn changed_sets(&self) -> Vec<ShardSet> {
+        let is_changed = !self.summary.layout.sets.is_empty();
+        self.sets.iter().filter(|set| is_changed && set.is_serving()).cloned().collect()
     }
 
     fn policy_of(&self, ids: &[ChunkId]) -> Option<&PolicyDocument> {
@@ -224,7 +264,27 @@ impl MetaState {
                 self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
             }
             MetaCommand::Namings(change) => self.with_namings(at, base, change),
+            MetaCommand::Layout(proposal) => self.with_layout(at, base, proposal),
         }
+    }
+
+    fn with_layout(&self, at: Timestamp, base: u64, new: LayoutProposal) -> Result<Self, Refusal> {
+        if self.summary.feature_version < features::SHARD_SETS || self.version == 0 {
+            return Err(Refusal::State);
+        }
+        if base > self.version {
+            return Err(Refusal::Stale(self.version));
+        }
+        let state = match new.namings {
+            Some(namings) => self.with_namings(at, base, namings)?,
+            None => self.clone(),
+        };
+        let is_behind_barrier = self.renaming.is_some() && state.renaming.is_none();
+        let mut summary = Summary::clone(&state.summary);
+        // A home that the new policy removes keeps the region that the old one preferred.
+        summary.layout.sets = self.sets.to_vec();
+        summary.layout.apply(&mut summary.meta, (at, base), new.change, is_behind_barrier)?;
+        state.assemble(summary, state.chunks.clone()).map_err(|_| Refusal::State)
     }
 
     fn with_namings(&self, at: Timestamp, base: u64, new: NamingsChange) -> Result<Self, Refusal> {
@@ -288,6 +348,12 @@ impl MetaState {
         ids: Vec<ChunkId>,
     ) -> Result<Self, Refusal> {
         summary.meta.apply(entry)?;
+        // Until a group has started, its placement is the only record of its first members.
+        if let Change::Place { shard, .. } = entry.change
+            && self.set_of(shard).is_some_and(|set| set.state == SetState::Starting)
+        {
+            return Err(Refusal::Placement);
+        }
         summary.extension.set_address(&entry.change, None);
         if summary.feature_version >= features::FORMER_NAMINGS
             && matches!(entry.change, Change::Policy(_) | Change::Renamed)

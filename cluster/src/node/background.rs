@@ -11,7 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
     Inner, Node, balance, feature_activation, joining, membership, rename_recovery, saved_time,
-    witness,
+    shard_sets, witness,
 };
 use crate::client::gauges;
 use crate::clock;
@@ -77,6 +77,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(feature_activation::run(inner())),
         Box::pin(balance::run(inner())),
         Box::pin(rename_recovery::run(inner())),
+        Box::pin(shard_sets::run(inner())),
         Box::pin(count_elsewhere(inner())),
         Box::pin(joining::run(inner())),
         Box::pin(membership::run(inner())),
@@ -127,6 +128,10 @@ async fn tell_first(inner: &Inner) -> Result<(), StartError> {
         match inner.client.control().metadata.change(0, found.clone(), until).await {
             Ok(Err(reason @ meta::Refusal::TooLong)) if found.policy_bytes() > POLICY_BYTES_MAX => {
                 return Err(StartError::Config(reason.to_string()));
+            }
+            Ok(Err(meta::Refusal::Placement)) => {
+                let reason = "the policy's homes leave no shard for tenants without a home";
+                return Err(StartError::Config(reason.to_owned()));
             }
             Ok(Err(reason @ meta::Refusal::TooLong)) => {
                 tracing::warn!(%reason, "initial policy is waiting")
@@ -215,7 +220,7 @@ async fn rounds(inner: Arc<Inner>) {
         look_at_actors(&inner);
         let led = inner.router.shards().iter().filter(|(_, it)| it.replica().leads()).count();
         // Look each replica up afresh, so that one dropped meanwhile is not mistaken for a failure.
-        for id in inner.router.shard_ids().chain([ShardId::META]) {
+        for id in inner.router.groups() {
             let Some(replica) = inner.router.replica(id) else { continue };
             if let Some(reason) = replica.failure() {
                 inner.fail(StartError::Engine(reason));
@@ -294,7 +299,7 @@ async fn give_up_leaderships(inner: &Inner, peers: &[NodeId]) -> usize {
     }
     let mut led = inner.router.shards();
     led.retain(|(_, shard)| shard.replica().leads());
-    let metadata = inner.router.meta().borrow().clone();
+    let metadata = inner.router.meta_state();
     let count = led.len();
     // A random offset avoids retrying the same failing target.
     let turn: usize = random::rng().random_range(0..peers.len());

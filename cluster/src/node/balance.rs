@@ -82,17 +82,18 @@ pub(super) async fn run(inner: Arc<Inner>) {
     round.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         round.tick().await;
-        let leaders = inner.router.leaders();
+        // The functions below number the shards by their position in this list.
+        let shards: Vec<_> = inner.router.shard_ids().collect();
+        let leaders: Vec<_> = shards.iter().map(|id| inner.router.leader(*id)).collect();
         let mut fit = inner.router.fit_peers();
         fit.extend(inner.router.is_fit().then_some(inner.config.id));
         fit.sort_unstable();
-        let metadata = inner.router.meta().borrow().clone();
+        let metadata = inner.router.meta_state();
         let is_stable =
             metadata.version > 0 && metadata.shards.iter().all(|shard| shard.next.is_none());
         // Even out the load only when all nodes are up, or a returning node would undo it.
         let spreads = fit.len() >= metadata.nodes.len();
-        let heirs: Vec<_> =
-            (0..leaders.len()).map(|shard| metadata.heirs(shard as u16, &fit)).collect();
+        let heirs: Vec<_> = shards.iter().map(|shard| metadata.heirs(shard.0, &fit)).collect();
         let next = |leaders: &[Option<NodeId>]| next_move(&fit, leaders, &heirs, spreads);
         if !stable.lasts(clock::now(), &fit, is_stable, &leaders, next) {
             continue;
@@ -103,13 +104,13 @@ pub(super) async fn run(inner: Arc<Inner>) {
         if next.from != inner.config.id {
             continue;
         }
-        let (shard, to) = (next.shard.0, next.to.0);
+        let (shard, to) = (shards[usize::from(next.shard.0)].0, next.to.0);
         if !inner.router.is_fit_now(next.to).await {
             // The target may have started to shut down.
             stable = StablePeriod::default();
             continue;
         }
-        match inner.router.transfer_leadership(next.shard, next.to).await {
+        match inner.router.transfer_leadership(ShardId(shard), next.to).await {
             Ok(()) => tracing::info!(shard, to, "rebalanced a shard leader"),
             // Back off for another stable period.
             Err(reason) => {

@@ -59,8 +59,9 @@ enum BootstrapError {
 }
 
 impl Bootstrapper {
-    /// `members` are the configured initial members.
-    pub(crate) fn new(node: NodeId, mut members: Vec<NodeId>, directory: Directory) -> Arc<Self> {
+    /// `peers` are the configured initial members.
+    pub(crate) fn new(node: NodeId, peers: &[Peer], directory: Directory) -> Arc<Self> {
+        let mut members: Vec<_> = peers.iter().map(|peer| peer.id).collect();
         members.sort_unstable();
         let belongs = members.contains(&node) || directory.formation().is_some();
         let (directory, belongs) = (Mutex::new(directory), AtomicBool::new(belongs));

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Inner;
 use crate::clock;
-use crate::meta::{Change, Meta, Placement};
+use crate::meta::{Change, Meta, MetaState, Placement};
 use crate::raft::MembershipProgress;
 use crate::shard::ShardHandle;
 use crate::types::ShardId;
@@ -33,7 +33,7 @@ type LeaderTerms = BTreeMap<ShardId, (u64, Instant)>;
 pub(super) async fn run(inner: Arc<Inner>) {
     let mut leading = LeaderTerms::new();
     loop {
-        let metadata = inner.router.meta().borrow().clone();
+        let metadata = inner.router.meta_state();
         let busy = metadata.version > 0 && {
             let moved = move_shards(&inner, &metadata, &mut leading).await;
             let arranged = lead(&inner, &metadata).await;
@@ -49,7 +49,7 @@ async fn move_shards(inner: &Inner, metadata: &Meta, leading: &mut LeaderTerms) 
     led.retain(|(_, shard)| shard.replica().takes_proposals());
     leading.retain(|id, _| led.iter().any(|(led, _)| led == id));
     let steps = led.into_iter().filter_map(|(id, shard)| {
-        let placement = metadata.shards.get(usize::from(id.0))?;
+        let placement = metadata.shards.get(usize::from(id.0)).filter(|it| !it.is_dropped())?;
         let term = shard.replica().status().term;
         let (known_term, since) = leading.entry(id).or_insert_with(|| (term, clock::now()));
         if *known_term != term {
@@ -90,7 +90,7 @@ async fn step(
 
 /// On the meta group's leader, reconciles its membership and schedules the next change. Returns
 /// whether there was work.
-async fn lead(inner: &Inner, metadata: &Meta) -> bool {
+async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
     let group = &inner.meta_group;
     if !group.is_leader() {
         return false;

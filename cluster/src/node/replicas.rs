@@ -2,7 +2,7 @@
 //!
 //! A replica is dropped only if the metadata places the shard elsewhere and the shard's leader
 //! confirms that this node is not a member. The replica stops serving before that check, so it
-//! cannot rejoin in between.
+//! cannot rejoin in between. A shard that was dropped with its set needs no such check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use super::Inner;
 use crate::clock;
 use crate::error::StartError;
 use crate::meta::Meta;
+use crate::shard::ShardHandle;
 use crate::types::ShardId;
 
 /// The retry interval while work remains.
@@ -57,8 +58,12 @@ async fn follow(
         return Err(StartError::Removed { node: own.0 });
     }
     let mut leaving = Vec::new();
-    for (id, placement) in inner.router.shard_ids().zip(&meta.shards) {
-        if !placement.has(own) {
+    for (id, placement) in (0..).map(ShardId).zip(&meta.shards) {
+        if placement.is_dropped() {
+            if dropped.insert(id) {
+                remove(inner, id, inner.router.put(id, None)).await?;
+            }
+        } else if !placement.has(own) {
             leaving.extend((!dropped.contains(&id)).then_some(id));
         } else if inner.router.shard(id).is_none() {
             let shard = inner.starter.shard(id, &inner.quotas).await?;
@@ -67,6 +72,7 @@ async fn follow(
             tracing::info!(shard = id.0, "replica added");
         }
     }
+    super::shard_sets::initialize(inner).await?;
     // After a restart the metadata may be stale and omit replicas that were assigned since.
     if !inner.router.is_up_to_date(meta.version) {
         return Ok(false);
@@ -92,12 +98,7 @@ async fn leave(inner: &Inner, id: ShardId, begin: Instant) -> Result<bool, Start
     let shard = inner.router.put(id, None);
     let since = if shard.is_some() { clock::now() } else { begin };
     if !belongs(inner, id, since).await {
-        if let Some(shard) = shard {
-            shard.replica().stop().await;
-            shard.replica().ended().await;
-            tracing::info!(shard = id.0, "replica removed");
-        }
-        inner.starter.drop_replica(id).await?;
+        remove(inner, id, shard).await?;
         return Ok(true);
     }
     let shard = match shard {
@@ -106,6 +107,20 @@ async fn leave(inner: &Inner, id: ShardId, begin: Instant) -> Result<bool, Start
     };
     inner.router.put(id, Some(shard));
     Ok(false)
+}
+
+/// Stops a replica that no longer serves, and deletes its data.
+async fn remove(
+    inner: &Inner,
+    id: ShardId,
+    shard: Option<Arc<ShardHandle>>,
+) -> Result<(), StartError> {
+    if let Some(shard) = shard {
+        shard.replica().stop().await;
+        shard.replica().ended().await;
+        tracing::info!(shard = id.0, "replica removed");
+    }
+    inner.starter.drop_replica(id).await
 }
 
 /// Whether the leader lists this node as a member at `since` or later; `true` on timeout.

@@ -6,7 +6,9 @@ use super::shard_engines::ShardEngines;
 use crate::clock::{Clock, ClockGuard};
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::raft::{Checkpoints, Integrity, Replica, ReplicaParts, SnapshotSlots, drop_replica};
+use crate::raft::{
+    Checkpoints, Integrity, Replica, ReplicaParts, SnapshotSlots, drop_replica, has_layout,
+};
 use crate::router::{Router, RouterParts};
 use crate::runtime::engine::{Engine, EngineThreads};
 use crate::shard::{Admission, Proposals, Quotas, ShardHandle};
@@ -17,7 +19,7 @@ use crate::storage::space::DiskWatch;
 use crate::storage::wal::{ShardLog, Wal};
 use crate::transport::Transport;
 use crate::types::address::Addresses;
-use crate::types::{NodeId, ShardId};
+use crate::types::{ANY_SHARD_COUNT, NodeId, ShardId};
 
 /// A node's storage and clock, real or simulated.
 pub(crate) struct Resources {
@@ -28,6 +30,26 @@ pub(crate) struct Resources {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) threads: EngineThreads,
+}
+
+impl Resources {
+    /// Returns the configuration to run with, and the one to present to peers. The configured shard
+    /// count matters only until the cluster changes its shard sets.
+    pub(super) fn resolve_shard_count(
+        &self,
+        config: NodeConfig,
+    ) -> Result<(NodeConfig, NodeConfig), StartError> {
+        let (log, records) = (self.wal.shard(ShardId::META), self.records.shard(ShardId::META));
+        let is_changed = has_layout(&log, &records)
+            .map_err(|error| StartError::Engine(format!("metadata group: {error}")))?;
+        if !is_changed {
+            self.directory.check_shards(config.shards)?;
+        }
+        let config = NodeConfig { shards: self.directory.shards(), ..config };
+        let shards = if is_changed { ANY_SHARD_COUNT } else { config.shards };
+        let announced = NodeConfig { shards, first_policy: None, ..config.clone() };
+        Ok((config, announced))
+    }
 }
 
 /// The storage shared by a node's shards.
@@ -85,6 +107,7 @@ impl ReplicaFactory {
         shard: ShardId,
         quotas: &Arc<Quotas>,
     ) -> Result<ShardHandle, StartError> {
+        self.integrity.add_shards(shard.0 + 1);
         let (engine, batcher) = self.engines.assign(shard);
         let parts =
             self.parts(shard, self.stores.wal.shard(shard).batched(batcher), engine.clone());
@@ -125,7 +148,7 @@ impl ReplicaFactory {
         let metadata = router.meta().borrow().clone();
         // Until metadata exists, each initial member hosts every shard.
         let has_all = metadata.version == 0 && is_first_member;
-        for id in router.shard_ids() {
+        for id in router.groups().filter(|id| *id != ShardId::META) {
             let placement = metadata.shards.get(usize::from(id.0));
             if has_all || placement.is_some_and(|placement| placement.has(self.node)) {
                 router.put(id, Some(Arc::new(self.shard(id, &quotas).await?)));

@@ -56,7 +56,7 @@ pub(super) fn obstacle(integrity: &Integrity, router: &Router) -> Option<String>
 
 /// The most serious fault of any replica here.
 pub(super) fn alarm(router: &Router) -> Option<String> {
-    let faults = groups(router).filter_map(|id| Some((id, router.replica(id)?.fault()?)));
+    let faults = router.groups().filter_map(|id| Some((id, router.replica(id)?.fault()?)));
     Some(match faults.min_by_key(|(_, fault)| *fault == Fault::RolledBack)? {
         (ShardId::META, fault) => format!("metadata group: {fault}"),
         (shard, fault) => format!("shard {shard}: {fault}"),
@@ -234,10 +234,6 @@ async fn take_override(inner: &Inner, file: &'static str) -> bool {
     }
 }
 
-fn groups(router: &Router) -> impl Iterator<Item = ShardId> + use<> {
-    router.shard_ids().chain([ShardId::META])
-}
-
 fn replicas(router: &Router) -> Vec<Replica> {
-    groups(router).filter_map(|id| router.replica(id)).collect()
+    router.groups().filter_map(|id| router.replica(id)).collect()
 }

@@ -14,6 +14,7 @@ use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::CHUNK_BYTES;
 use super::state_machine::StateMachine;
 use super::{Replica, Stopped, wire};
+use crate::codec;
 use crate::meta::MetaState;
 use crate::runtime::task;
 use crate::storage::records::{Chunk, RecordsView, ShardRecords};
@@ -173,6 +174,22 @@ pub(crate) fn salvaged_meta(
     let metadata = machine.meta_group().expect("the meta group has a meta");
     let meta = metadata.borrow().clone();
     Ok(MetaState::clone(&meta))
+}
+
+/// Whether the meta group's replica has a layout change, applied or not. Reads no policy.
+pub(crate) fn has_layout(log: &ShardLog, records: &ShardRecords) -> Result<bool, ApplyError> {
+    if records.meta()?.is_some_and(|head| codec::version_of(&head) == Some(codec::META_LAYOUT_HEAD))
+    {
+        return Ok(true);
+    }
+    for (_, bytes) in log.read(0, u64::MAX, usize::MAX) {
+        if let openraft::EntryPayload::Normal(body) = wire::decode_entry(bytes)?.payload
+            && codec::version_of(&body.0) == Some(codec::LAYOUT_PROPOSAL)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Applies the entries after the machine's applied position.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{Ledger, LedgerWithDisputes, Report, ReportWithEvidence};
-use super::meta_store::{HistoryHead, SummaryHead};
+use super::meta_store::{HistoryHead, LayoutHead, SummaryHead};
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
@@ -63,9 +63,19 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<(String, meta::PolicyTerms), { codec::POLICY_BODY }>("policy body"),
         Format::of::<protocol::machine::LogEntry, { codec::EXTENDED_BATCH }>("extended batch"),
         Format::of::<ShardMeta, { codec::EXTENDED_SHARD_META }>("extended shard head"),
+    ]
+}
+
+/// The formats of the meta group that feature version 7 adds.
+pub(crate) fn meta_formats() -> Vec<Format> {
+    vec![
         Format::of::<HistoryHead, { codec::META_HISTORY_HEAD }>("meta head with history"),
         Format::of::<(protocol::Timestamp, u64, meta::NamingsChange), { codec::NAMINGS_PROPOSAL }>(
             "namings proposal",
+        ),
+        Format::of::<LayoutHead, { codec::META_LAYOUT_HEAD }>("meta head with layout"),
+        Format::of::<(protocol::Timestamp, u64, meta::LayoutProposal), { codec::LAYOUT_PROPOSAL }>(
+            "layout proposal",
         ),
     ]
 }

@@ -68,7 +68,6 @@ pub(crate) enum Fault {
 
 /// The integrity state of one node, shared by its replicas.
 pub(crate) struct Integrity {
-    shards: u16,
     /// Stores the ledger in its vote slot, so that it is synced, and rolled back, with the logs.
     log: ShardLog,
     state: Mutex<State>,
@@ -78,6 +77,8 @@ pub(crate) struct Integrity {
 
 struct State {
     ledger: Ledger,
+    /// One more than the highest shard ID that this process has seen.
+    shards: u16,
     sessions: BTreeMap<NodeId, Session>,
     /// Whether all peers have had their chance to report a rollback since the process started.
     open: bool,
@@ -99,8 +100,8 @@ struct Session {
 }
 
 impl Integrity {
-    /// Reads the ledger of a node in a cluster with `shards` shards.
-    pub(crate) fn load(wal: &Wal, shards: u16) -> Result<Arc<Self>, StartError> {
+    /// Reads the node's ledger.
+    pub(crate) fn load(wal: &Wal) -> Result<Arc<Self>, StartError> {
         let log = wal.shard(ShardId::NODE);
         let ledger = log
             .vote()
@@ -111,8 +112,24 @@ impl Integrity {
         let session = |durable| Session { durable, ..Session::default() };
         let sessions = ledger.peers.iter().map(|(peer, it)| (*peer, session(*it))).collect();
         let (fenced_at, targets, verdicts) = (clock::now(), BTreeMap::new(), BTreeMap::new());
-        let state = State { ledger, sessions, open: false, fenced_at, targets, verdicts };
-        Ok(Arc::new(Self { fencing: Mutex::default(), shards, log, state: Mutex::new(state) }))
+        let state =
+            State { ledger, shards: 0, sessions, open: false, fenced_at, targets, verdicts };
+        Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
+    }
+
+    /// Notes that the cluster has shards with IDs below `count`. While the metadata is rolled back,
+    /// this node may have forgotten a replica of any of them.
+    pub(crate) fn add_shards(&self, count: u16) {
+        let added = {
+            let mut state = self.lock();
+            let added = state.shards..count;
+            state.shards = state.shards.max(count);
+            if added.is_empty() || !state.ledger.rolled_back.contains(&ShardId::META.0) {
+                return;
+            }
+            added
+        };
+        self.update(|state| state.ledger.rolled_back.extend(added));
     }
 
     /// Builds the report for `peer` on this node's `replicas`.
@@ -207,7 +224,7 @@ impl Integrity {
             "a simulated crash was mistaken for a rollback"
         );
         self.update(|state| {
-            state.ledger.roll_back(witnessed, (0..self.shards).chain([ShardId::META.0]));
+            state.ledger.roll_back(witnessed, (0..state.shards).chain([ShardId::META.0]));
             state.fenced_at = clock::now();
             state.targets.clear();
         });

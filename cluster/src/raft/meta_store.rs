@@ -11,7 +11,7 @@ use super::record_store::{ApplyError, PendingRecords};
 use crate::codec::{self, CodecError};
 use crate::features;
 use crate::meta::chunks::{ChunkId, Chunks};
-use crate::meta::{ChangeOutcome, History, MetaState, Proposal, Summary};
+use crate::meta::{ChangeOutcome, History, Layout, MetaState, Proposal, Summary};
 use crate::storage::records::ShardRecords;
 
 /// The head once a feature version is active. The list names every stored chunk.
@@ -20,11 +20,18 @@ pub(super) type SummaryHead = Head<(Summary, Vec<ChunkId>)>;
 /// The head once there is a policy history.
 pub(super) type HistoryHead = Head<(Summary, Vec<ChunkId>, History)>;
 
+/// The head once the layout has changed.
+pub(super) type LayoutHead = Head<(Summary, Vec<ChunkId>, History, Layout)>;
+
 pub(super) fn encode_head(head: Head<&MetaState>) -> Vec<u8> {
     if head.machine.summary.feature_version == features::BASELINE {
         return codec::encode(codec::META, &head.map(|state| &*state.meta));
     }
     let head = head.map(|state| (&*state.summary, state.chunks.keys().collect::<Vec<_>>()));
+    if head.machine.0.layout != Layout::default() {
+        let head = head.map(|(summary, ids)| (summary, ids, &summary.history, &summary.layout));
+        return codec::encode(codec::META_LAYOUT_HEAD, &head);
+    }
     if head.machine.0.history == History::default() {
         return codec::encode(codec::META_SUMMARY_HEAD, &head);
     }
@@ -40,6 +47,13 @@ pub(super) fn decode_head(stored: Option<&[u8]>) -> Result<SummaryHead, CodecErr
             let head: HistoryHead = codec::decode(codec::META_HISTORY_HEAD, bytes)?;
             return Ok(head.map(|(mut summary, ids, history)| {
                 summary.history = history;
+                (summary, ids)
+            }));
+        }
+        Some(bytes @ [codec::META_LAYOUT_HEAD, ..]) => {
+            let head: LayoutHead = codec::decode(codec::META_LAYOUT_HEAD, bytes)?;
+            return Ok(head.map(|(mut summary, ids, history, layout)| {
+                (summary.history, summary.layout) = (history, layout);
                 (summary, ids)
             }));
         }

@@ -159,7 +159,7 @@ async fn rejoined_replica_is_elected_only_with_its_former_entries() {
         checkpoints: Checkpoints::default(),
         engine: Default::default(),
         slots: Default::default(),
-        integrity: super::Integrity::load(&wal, 1).unwrap(),
+        integrity: super::Integrity::load(&wal).unwrap(),
     });
     let replica = replica.await.unwrap();
     let leads = || replica.until(|metrics| metrics.state.is_leader().then_some(true));

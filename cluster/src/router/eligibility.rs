@@ -104,7 +104,7 @@ impl Router {
         id: ShardId,
         to: NodeId,
     ) -> Result<(), TransferError> {
-        if usize::from(id.0) >= self.shards.len() {
+        if self.shard_ids().all(|shard| shard != id) {
             return Err(TransferError::NoShard);
         }
         let leader = self.require_leader(id)?;

@@ -84,12 +84,12 @@ impl Router {
         if claim.name.is_too_long() {
             return None;
         }
-        let id = self.table.shard_of(&claim.name);
+        let id = self.shard_of(&claim.name);
         let shard = self.shard(id).filter(|shard| !shard.replica().is_fenced())?;
         let replica = shard.replica();
         let position = replica.shard_position();
         let leads = || Some(replica.confirmed()?.age).filter(|age| *age <= AGE_MAX);
-        let known = &self.shards[usize::from(id.0)].cache.known;
+        let known = &self.shards[id].cache.known;
         // A new leader may also hold a read index from its predecessor.
         let ages = [known.covers(position.index, clock::now()), leads()];
         let age = ages.into_iter().flatten().min()?;
@@ -107,7 +107,7 @@ impl Router {
             Some(Entry { shard: id.0, term, index, age_ms, members, filling })
         };
         let leader = |id: ShardId| Some((id.0, self.replica(id)?.leadership()?));
-        let groups = || self.shard_ids().chain([ShardId::META]);
+        let groups = || self.groups();
         let (shards, leaders) = (groups().filter_map(entry).collect(), groups().filter_map(leader));
         // Read after the confirmations, so that the version includes all changes before them.
         let applied = self.meta_group.as_ref().map_or(0, |group| group.meta().borrow().version);

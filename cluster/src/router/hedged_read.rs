@@ -51,7 +51,7 @@ impl Router {
     /// Requests a replay from the nearest replica. This helps even if that is the leader, because
     /// the claim waits for a quorum.
     async fn read_nearby(&self, claim: &Claim) -> Option<CommandOutput> {
-        let id = self.table.shard_of(&claim.name);
+        let id = self.shard_of(&claim.name);
         let nearest = self.nearest_replica(id)?;
         let requested = clock::now();
         let body = codec::encode(codec::FOLLOWER_READ, claim).into();

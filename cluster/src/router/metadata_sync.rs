@@ -13,6 +13,7 @@ use crate::codec;
 use crate::error::SubmitError;
 use crate::features::{BASELINE, FeatureStatus};
 use crate::meta::chunks::{self, CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
+use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, MetaState, PolicyDocument, Summary};
 use crate::runtime::task;
 use crate::transport::Reply;
@@ -33,6 +34,12 @@ impl Router {
         let is_newer = self.metadata.send_if_modified(|own| {
             let is_newer = state.version > own.version;
             if is_newer {
+                // First, so that whoever reads this version can also route by it.
+                let table = SlotTable::new(&state.sets, state.shards.len() as u16);
+                *self.table.write().expect("no holder panics") = table;
+                if !state.summary.layout.sets.is_empty() {
+                    self.transport.accept_any_shard_count();
+                }
                 *own = state.meta.clone();
                 *self.meta_state.lock().expect("no holder panics") = state;
             }

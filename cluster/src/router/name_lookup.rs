@@ -98,15 +98,16 @@ impl Router {
         self.leader_status(id, &lookup(Source::Log), until).await
     }
 
-    /// Raises every shard's fence counter to at least `floor`, and returns the highest.
+    /// Raises the fence counters of `shards` to at least `floor`, and returns the highest.
     pub(crate) async fn raise_fences(
         &self,
+        shards: impl Iterator<Item = ShardId>,
         floor: Fence,
         until: Instant,
     ) -> Result<Fence, SubmitError> {
         let (name, source) = (RecordName::from_bytes(Vec::new()), Source::RaisingFences(floor));
         let lookup = NameLookup { name, naming: 0, source, timeout_ms: 0 };
-        let raised = self.shard_ids().map(|id| self.leader_status(id, &lookup, until));
+        let raised = shards.map(|id| self.leader_status(id, &lookup, until));
         let fences = try_join_all(raised).await?.into_iter().map(|status| status.last_fence);
         Ok(fences.max().unwrap_or(NO_FENCE))
     }

@@ -128,6 +128,27 @@ impl Directory {
         Ok(Self { path: path.to_path_buf(), disk, identity, _lock: Some(lock) })
     }
 
+    /// The shard count that this directory was created with.
+    pub(crate) fn shards(&self) -> u16 {
+        self.identity.shards
+    }
+
+    /// Checks the configured shard count of a cluster whose shard sets have never changed.
+    pub(crate) fn check_shards(&self, configured: u16) -> Result<(), StartError> {
+        let shards = self.shards();
+        if shards == configured {
+            return Ok(());
+        }
+        Err(StartError::ForeignDirectory {
+            dir: self.path.clone(),
+            found: format!("it was created with {shards} shards"),
+            remedy: format!(
+                "set shards = {shards} and change the count with `oncegate cluster reshard`, or \
+                 empty the directory if this node never joined the cluster"
+            ),
+        })
+    }
+
     /// The unique ID of this data directory. Recreating the directory changes it.
     pub(crate) fn instance(&self) -> [u8; 16] {
         self.identity.instance
@@ -203,15 +224,6 @@ impl Identity {
                 format!(
                     "this is node {}: correct [node] id or use another data_dir",
                     expected.node
-                ),
-            )
-        } else if self.shards != expected.shards {
-            (
-                format!("it was created with {} shards", self.shards),
-                format!(
-                    "set shards = {} (the shard count cannot change), or empty the directory if \
-                     this node never joined the cluster",
-                    self.shards
                 ),
             )
         } else {

@@ -53,6 +53,7 @@ pub fn formats() -> Vec<Format> {
         Format::of::<Batch, { codec::BATCH }>("batch"),
     ];
     all.extend(raft::formats());
+    all.extend(raft::meta_formats());
     all.extend(router::formats());
     all.extend(control::formats());
     all.push(Format::of::<crate::health::Report, { codec::HEALTH }>("health report"));
@@ -76,6 +77,9 @@ pub fn formats() -> Vec<Format> {
         { codec::BACKUP_WITH_CONSTANTS },
     >("backup with constants"));
     all.push(Format::of::<backup::ExtendedManifest, { codec::EXTENDED_BACKUP }>("extended backup"));
+    all.push(Format::of::<backup::ManifestWithSets, { codec::BACKUP_WITH_SETS }>(
+        "backup with sets",
+    ));
     all.push(Format::of::<storage::identity::ClusterId, { codec::CLUSTER_ID }>("cluster ID"));
     all
 }

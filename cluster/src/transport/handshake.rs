@@ -27,6 +27,7 @@ mod message;
 mod seal;
 
 use std::io;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -40,7 +41,7 @@ use super::{PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
 use crate::config::{NodeConfig, RemoteConfig};
-use crate::types::NodeId;
+use crate::types::{ANY_SHARD_COUNT, NodeId};
 
 /// The handshake timeout. It allows for slow round trips to the most distant peer, and limits how
 /// long an idle unauthenticated connection holds a slot.
@@ -55,7 +56,8 @@ pub(super) struct Identity {
     /// One for each accepted secret.
     keys: Vec<ClusterKey>,
     versions: Versions,
-    shards: u16,
+    /// The configured shard count, or [`ANY_SHARD_COUNT`].
+    shards: AtomicU16,
     instance: [u8; 16],
 }
 
@@ -91,7 +93,7 @@ impl Identity {
             id: config.id,
             keys: ClusterKey::all(&config.secret, &config.cluster),
             versions: SPOKEN,
-            shards: config.shards,
+            shards: config.shards.into(),
             instance,
         }
     }
@@ -102,9 +104,13 @@ impl Identity {
             id,
             keys: ClusterKey::all(&config.secret, &config.cluster),
             versions: SPOKEN,
-            shards: config.shards,
+            shards: config.shards.into(),
             instance: [0; 16],
         }
+    }
+
+    pub(super) fn accept_any_shard_count(&self) {
+        self.shards.store(ANY_SHARD_COUNT, Ordering::Relaxed);
     }
 
     /// The node or gateway ID.
@@ -184,7 +190,7 @@ impl Identity {
     fn hello(&self, guard: &ClockGuard) -> Hello {
         Hello {
             versions: self.versions,
-            shards: self.shards,
+            shards: self.shards.load(Ordering::Relaxed),
             instance: self.instance,
             wall: guard.wall(),
         }
@@ -237,11 +243,12 @@ impl Identity {
                 hello.versions
             ));
         };
-        if hello.shards != self.shards {
+        let shards = self.shards.load(Ordering::Relaxed);
+        if hello.shards != shards && ![hello.shards, shards].contains(&ANY_SHARD_COUNT) {
             return Err(format!(
                 "{} has {} shards but {} has {}; [cluster] shards must be the same everywhere",
                 called(us),
-                self.shards,
+                shards,
                 called(peer),
                 hello.shards
             ));

@@ -124,6 +124,10 @@ fn candidates(peers: &Addresses) -> Vec<(NodeId, Vec<Address>)> {
 }
 
 impl Transport for TcpTransport {
+    fn accept_any_shard_count(&self) {
+        self.local().iter().for_each(|local| local.identity.accept_any_shard_count());
+    }
+
     fn reach(&self, peers: &[(NodeId, Vec<Address>)]) {
         let Some(local) = self.local().clone() else { return };
         let mut links = self.lock();

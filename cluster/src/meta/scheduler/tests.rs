@@ -32,6 +32,10 @@ fn arrive(meta: &mut Meta) {
     }
 }
 
+fn next_step(meta: &Meta, reached: &BTreeSet<NodeId>) -> Option<Change> {
+    MetaState::from(meta.clone()).next_step(reached)
+}
+
 fn all(meta: &Meta) -> BTreeSet<NodeId> {
     meta.nodes.keys().copied().collect()
 }
@@ -39,11 +43,11 @@ fn all(meta: &Meta) -> BTreeSet<NodeId> {
 /// Runs the scheduler to completion and returns the step count.
 fn converge(meta: &mut Meta, reached: &BTreeSet<NodeId>) -> usize {
     for steps in 0..1000 {
-        let Some(change) = meta.next_step(reached) else { return steps };
+        let Some(change) = next_step(meta, reached) else { return steps };
         apply(meta, change);
         arrive(meta);
     }
-    panic!("there is always something left to do: {:?}", meta.next_step(reached));
+    panic!("there is always something left to do: {:?}", next_step(meta, reached));
 }
 
 /// Whether each shard has as many replicas as it should, in as many regions as there are.
@@ -62,9 +66,9 @@ fn check(meta: &Meta) {
 fn join(meta: &mut Meta, id: u64, region: &str) {
     let addr = ([127, 0, 0, 1], 7000 + id as u16).into();
     let change = meta.addition(NodeId(id), addr, region.to_owned()).unwrap().unwrap();
-    let due = meta.next_step(&all(meta));
+    let due = next_step(meta, &all(meta));
     apply(meta, change);
-    assert_eq!(meta.next_step(&all(meta)), due, "it has not come yet");
+    assert_eq!(next_step(meta, &all(meta)), due, "it has not come yet");
     apply(meta, Change::Enter { node: NodeId(id), instance: [id as u8; 16] });
 }
 
@@ -125,7 +129,7 @@ fn replica_move_waits_for_an_eligible_target() {
     let without: BTreeSet<_> = [1, 2, 3].map(NodeId).into();
     let change = meta.removal(third, &without).unwrap().unwrap();
     apply(&mut meta, change);
-    assert_eq!(meta.next_step(&without), None, "two replicas would not survive a loss");
+    assert_eq!(next_step(&meta, &without), None, "two replicas would not survive a loss");
     let voters: Vec<_> = without.iter().copied().collect();
     assert!(meta.meta_members(&voters, &without).0.contains(&third));
     let mut given_up = meta.clone();
@@ -148,12 +152,12 @@ fn move_to_a_lost_node_is_redirected() {
     let everybody = all(&meta);
     let change = meta.relocation(0, stands[0], free[0], &everybody).unwrap().unwrap();
     apply(&mut meta, change);
-    assert_eq!(meta.next_step(&everybody), None, "it is on its way");
+    assert_eq!(next_step(&meta, &everybody), None, "it is on its way");
     let reached: BTreeSet<_> = everybody.into_iter().filter(|node| *node != free[0]).collect();
     let change = meta.removal(free[0], &reached).unwrap().unwrap();
     apply(&mut meta, change);
-    let Some(Change::Place { replicas, .. }) = meta.next_step(&reached) else {
-        panic!("{:?}", meta.next_step(&reached));
+    let Some(Change::Place { replicas, .. }) = next_step(&meta, &reached) else {
+        panic!("{:?}", next_step(&meta, &reached));
     };
     assert!(!replicas.contains(&free[0]), "{replicas:?}");
     converge(&mut meta, &reached);

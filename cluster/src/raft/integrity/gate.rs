@@ -86,6 +86,10 @@ impl Gate {
         self.integrity.lock().targets.get(&self.shard).copied()
     }
 
+    pub(super) fn add_shards(&self, count: u16) {
+        self.integrity.add_shards(count);
+    }
+
     /// Lifts the rollback fence if the replica has `applied` its target.
     pub(super) fn release(&self, applied: Option<LogId>) {
         let reached = self.target().is_some_and(|target| applied >= Some(target));

@@ -56,6 +56,11 @@ impl Replica {
     /// Lets a rolled-back replica vote and serve again if it has caught up.
     pub(crate) fn rejoin_if_caught_up(&self) {
         let applied = self.raft.metrics().borrow_watched().last_applied;
+        if let Some(meta) = &self.meta {
+            // After `applied`, so that it has every shard that the metadata had by then.
+            let count = meta.borrow().shards.len() as u16;
+            self.gate.add_shards(count);
+        }
         self.gate.release(applied);
     }
 

@@ -20,7 +20,8 @@ impl TestNode {
         let folder = tempfile::tempdir().unwrap();
         let options = WalOptions::new(folder.path().join("wal"), true);
         let wal = Wal::open(Arc::new(OsDisk), options).unwrap();
-        let integrity = Integrity::load(&wal, 1).unwrap();
+        let integrity = Integrity::load(&wal).unwrap();
+        integrity.add_shards(1);
         integrity.open();
         Self { id: NodeId(id), integrity, wal, _folder: folder }
     }
@@ -31,7 +32,8 @@ impl TestNode {
 
     fn start_from(&mut self, copy: Bytes) {
         self.integrity.log.save_vote(copy, Box::new(|_| ()));
-        self.integrity = Integrity::load(&self.wal, 1).unwrap();
+        self.integrity = Integrity::load(&self.wal).unwrap();
+        self.integrity.add_shards(1);
         self.integrity.open();
     }
 

@@ -101,7 +101,8 @@ fn foreign_directories_are_rejected_with_a_remedy() {
     ];
     for (cluster, node, shards, says) in cases {
         let error = refused(root.path(), |path| {
-            Directory::open(path, cluster, NodeId(node), shards, [0; 16])
+            let directory = Directory::open(path, cluster, NodeId(node), shards, [0; 16])?;
+            directory.check_shards(shards).map(|()| directory)
         });
         assert_foreign(&error, says);
     }
