@@ -72,6 +72,21 @@ pub fn router<B: Backend>(
         lease_stats,
     });
     claims::routes()
+        .merge(admin_routes())
+        .merge(console::router())
+        .route(health::PATH, get(health::alive))
+        .route("/readyz", get(health::ready::<B>))
+        .route("/readyz/traffic", get(health::traffic::<B>))
+        .route("/openapi.json", get(openapi::serve))
+        .route(terms::PATH, get(published::<B>))
+        .route("/metrics", get(metrics::render::<B>))
+        .fallback(not_found)
+        .method_not_allowed_fallback(wrong_method)
+        .with_state(api)
+}
+
+fn admin_routes<B: Backend>() -> Router<Arc<Api<B>>> {
+    Router::new()
         .route("/v1/admin/record", get(admin::get::<B>))
         .route("/v1/admin/records", get(admin::list::<B>))
         .route("/v1/admin/records/resolve", post(admin::resolve::<B>))
@@ -90,6 +105,7 @@ pub fn router<B: Backend>(
         .route("/v1/admin/cluster/set-address", post(admin::set_address::<B>))
         .route("/v1/admin/cluster/add-node", post(admin::add_node::<B>))
         .route("/v1/admin/cluster/remove-node", post(admin::remove_node::<B>))
+        .route("/v1/admin/cluster/reshard", post(admin::reshard::<B>))
         .route("/v1/admin/cluster/move-shard", post(admin::move_shard::<B>))
         .route("/v1/admin/policy", get(admin::show_policy::<B>).post(admin::apply_policy::<B>))
         .route("/v1/admin/policy/history", get(admin::policy_history::<B>))
@@ -97,16 +113,6 @@ pub fn router<B: Backend>(
         .route("/v1/admin/operations", get(admin::operations::<B>))
         .route("/v1/admin/stats", get(admin::stats::<B>))
         .route("/v1/admin/whoami", get(admin::whoami::<B>))
-        .merge(console::router())
-        .route(health::PATH, get(health::alive))
-        .route("/readyz", get(health::ready::<B>))
-        .route("/readyz/traffic", get(health::traffic::<B>))
-        .route("/openapi.json", get(openapi::serve))
-        .route(terms::PATH, get(published::<B>))
-        .route("/metrics", get(metrics::render::<B>))
-        .fallback(not_found)
-        .method_not_allowed_fallback(wrong_method)
-        .with_state(api)
 }
 
 /// The router used until a policy is loaded. It serves only health and metrics.

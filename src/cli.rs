@@ -119,12 +119,23 @@ impl ConfigFiles {
         let regions = || process.cluster.peers.iter().map(|peer| peer.region.as_str());
         let first = |file: &PathBuf| {
             let (policy, text) = read_policy(file)?;
-            print_warnings(&policy.fits(file, process.cluster.shards, regions())?);
+            if may_form_cluster(&process) {
+                print_warnings(&policy.fits(file, process.cluster.shards, regions())?);
+            }
             Ok::<_, CliError>(InitialPolicy::of(&policy, text))
         };
         let first = file.map(first).transpose()?;
         Ok((process, options, first))
     }
+}
+
+/// Whether a process may form a new cluster: it is an initial member that has never run.
+fn may_form_cluster(process: &Process) -> bool {
+    process.node.as_ref().is_some_and(|node| {
+        let mut entries = std::fs::read_dir(&node.data_dir).into_iter().flatten().flatten();
+        process.cluster.peers.iter().any(|peer| peer.id == node.id)
+            && entries.all(|entry| entry.file_name() == "lost+found")
+    })
 }
 
 /// A file's parent directory. Paths in a policy are relative to that of the process file.

@@ -179,6 +179,8 @@ pub struct Policy {
     naming: u64,
     /// How earlier policies named the records that may still exist.
     pub(crate) former: Arc<naming::FormerNamings>,
+    /// The shard sets of its homes.
+    pub(crate) sets: naming::SetNames,
     /// The base directory for relative paths.
     folder: PathBuf,
     pub(crate) encryption: encryption::EncryptionPolicy,

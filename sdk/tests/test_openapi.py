@@ -169,6 +169,8 @@ def administration(api):
     api.get("admin/cluster")
     # A transfer conflicts with one that the cluster has started itself.
     api.post_until_accepted("admin/cluster/transfer", shard=0, to=1)
+    api.post("admin/cluster/reshard", 400, shards=2, home="nowhere")
+    api.post_until_accepted("admin/cluster/reshard", shards=2)
     api.post("admin/cluster/accept-clock", reason="checked")
     api.post("admin/cluster/end-quarantine", 409, reason="checked")
     api.post("admin/cluster/move-shard", 404, shard=99, to=2, **{"from": 1})

@@ -42,6 +42,7 @@ mod records;
 mod replicas;
 mod resolve;
 mod safe_to_stop;
+mod shard_sets;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -63,6 +64,7 @@ pub(super) use records::{get, list};
 pub(super) use replicas::replicas;
 pub(super) use resolve::{forget, resolve};
 pub(super) use safe_to_stop::safe_to_stop;
+pub(super) use shard_sets::reshard;
 pub(super) use stats::stats;
 pub(super) use whoami::whoami;
 

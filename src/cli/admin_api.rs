@@ -114,7 +114,17 @@ impl ApiArgs {
 
     /// Posts a JSON object and returns the response body.
     pub(super) fn post(&self, path: &str, body: Map<String, Value>) -> Result<Value, CliError> {
-        self.call(Method::POST, path, Value::Object(body).to_string().into(), WRITE_TIMEOUT)
+        self.post_within(path, body, WRITE_TIMEOUT)
+    }
+
+    /// Sends a POST request with a custom timeout.
+    pub(super) fn post_within(
+        &self,
+        path: &str,
+        body: Map<String, Value>,
+        timeout: Duration,
+    ) -> Result<Value, CliError> {
+        self.call(Method::POST, path, Value::Object(body).to_string().into(), timeout)
     }
 
     /// Posts a file's contents with a custom timeout. Diagnostics refer to the local path.

@@ -4,6 +4,7 @@ mod backups;
 mod clock;
 mod coverage;
 mod init;
+mod reshard;
 mod restore;
 mod safe_to_stop;
 mod table;
@@ -19,6 +20,7 @@ use super::admin_api::ApiArgs;
 use backups::{BackupArgs, EndQuarantineArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use init::InitArgs;
+use reshard::ReshardArgs;
 use restore::RestoreArgs;
 use safe_to_stop::SafeToStopArgs;
 
@@ -96,6 +98,12 @@ enum ClusterCommand {
     #[command(after_help = "Example:\n  \
         oncegate cluster move-shard --shard 3 --from 1 --to 4 --wait 10m")]
     MoveShard(MoveShardArgs),
+    /// Change the number of shards under traffic. New records go to a new set of shards, and the
+    /// old set is dropped once its records have expired
+    #[command(after_help = "Examples:\n  \
+        oncegate cluster reshard --shards 12\n  \
+        oncegate cluster reshard --shards 4 --home eu")]
+    Reshard(ReshardArgs),
 }
 
 /// The `--wait` flag of topology changes.
@@ -196,6 +204,7 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
         ClusterCommand::RemoveNode(args) => remove_node(args),
         ClusterCommand::SetAddress(args) => set_address(args),
         ClusterCommand::MoveShard(args) => move_shard(args),
+        ClusterCommand::Reshard(args) => reshard::run(args),
     }
 }
 

@@ -35,12 +35,13 @@ struct CheckArgs {
 
 pub(super) fn run(args: &ConfigArgs) -> Result<(), CliError> {
     let ConfigCommand::Check(args) = &args.command;
-    // If a process file is given, also validate policies against its cluster settings.
+    // If a process file is given, also validate policies against the cluster that it would form.
     let is_process =
         |file: &&PathBuf| read_file(file).is_ok_and(|it| Kind::of(&it) == Some(Kind::Process));
     let process =
         args.files.iter().filter(is_process).find_map(|file| Some(Process::load(file).ok()?.0));
-    let cluster = process.map(|process| process.cluster);
+    let has_run = |it: &Process| it.node.is_some() && !super::may_form_cluster(it);
+    let cluster = process.filter(|it| !has_run(it)).map(|process| process.cluster);
     let diagnostics = args.files.iter().flat_map(|file| check(file, cluster.as_ref()));
     let diagnostics: Vec<Diagnostic> = diagnostics.collect();
     let refused = diagnostics.iter().any(|finding| finding.severity == Severity::Error);

@@ -209,7 +209,7 @@ async fn apply_changed(
         abandon_old_names: false,
         check: false,
         from_backup: None,
-        former_namings: Default::default(),
+        backup_namings: Default::default(),
     };
     match policy::apply(&backend, update).await {
         Ok(_) => fs::write(&last, text).map_err(failed_to("save the policy")),

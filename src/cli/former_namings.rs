@@ -31,7 +31,8 @@ fn line(naming: &Value) -> String {
     format!("former naming {} ({}): {}\n", naming["id"], subjects.join(", "), remaining(naming))
 }
 
-fn remaining(naming: &Value) -> String {
+/// The records that a former naming or a shard set still has.
+pub(super) fn remaining(naming: &Value) -> String {
     let Some(records) = naming["records"].as_u64() else {
         return "drains when its records have expired; see `oncegate cluster status`".to_owned();
     };

@@ -166,7 +166,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         abandon_old_names: args.abandon_old_names,
         check: false,
         from_backup: None,
-        former_namings: Default::default(),
+        backup_namings: Default::default(),
     };
     // Diagnostics use the cluster's policy path; replace it with the local one.
     let of_file = |findings: Vec<Diagnostic>| -> Vec<Diagnostic> {

@@ -78,7 +78,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
     // Unprotected gateway traffic leaves the engines idle, so it may use their cores too.
     let reserved = match gateway {
         Some(_) => 0,
-        None => options.resources.engine_threads(config.shards).get(),
+        None => options.resources.engine_threads().get(),
     };
     http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
         NodePlan { config, peers, api },
@@ -102,7 +102,7 @@ async fn serve(
     let region = gateway.as_ref().map(|(_, settings)| settings.region.clone());
     let finish_within = gateway.as_ref().map(|(_, settings)| settings.finish_within);
     let metrics = telemetry::metrics()?;
-    let engine_threads = options.resources.engine_threads(plan.config.shards).get();
+    let engine_threads = options.resources.engine_threads().get();
     let limits = ConnectionLimits::for_process(Workload::Node {
         gateway: gateway.is_some(),
         engine_threads,

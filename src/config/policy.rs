@@ -147,6 +147,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         services,
         naming: 0,
         former: Default::default(),
+        sets: Default::default(),
         encryption,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),
         by_name,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use protocol::Scope;
 
+use super::naming::SetNames;
 use super::policy::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
 use super::policy::services;
 use super::{
@@ -38,6 +39,7 @@ pub struct RouteMatch<'a> {
     pub(crate) service: Option<&'a str>,
     /// Home names by tenant.
     pub(super) at_home: &'a HashMap<String, String>,
+    pub(super) sets: &'a SetNames,
 }
 
 impl<'a> RouteMatch<'a> {
@@ -64,7 +66,10 @@ impl<'a> RouteMatch<'a> {
         }
         Scope {
             tenant: tenant.to_owned(),
-            home: self.at_home.get(tenant).cloned(),
+            home: self
+                .sets
+                .of_home(self.at_home.get(tenant).map(String::as_str))
+                .map(str::to_owned),
             sub_account,
             credential,
             operation: match self.operation.scope {

@@ -138,7 +138,7 @@ impl StartingNode {
         let name = format!("node-{}", plan.config.id);
         let cluster = plan.config.cluster.clone();
         let api = (port(plan.api, shared.limits.api)?, Handle::current());
-        let options = node_options(&shared.options, plan.config.shards);
+        let options = node_options(&shared.options);
         let life = async move {
             let clock = Arc::new(SystemClock);
             match Node::start_with_options(plan.config, options, plan.peers, clock).await {
@@ -171,10 +171,10 @@ impl StartingNode {
     }
 }
 
-fn node_options(process: &ProcessOptions, shards: u16) -> NodeOptions {
+fn node_options(process: &ProcessOptions) -> NodeOptions {
     let mut options = NodeOptions::default();
     options.addresses = process.network.peers.clone();
-    options.engine_threads = Some(process.resources.engine_threads(shards));
+    options.engine_threads = Some(process.resources.engine_threads());
     options.block_cache_bytes = process.resources.block_cache.map(|size| size.as_u64());
     options
 }

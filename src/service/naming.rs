@@ -2,7 +2,8 @@
 //!
 //! A request has one current name, and a name under each [former naming](crate::config::naming).
 //! If one of those still has a record, that record decides the request. Otherwise it never will,
-//! and the current name is used. `docs/internals/protocol.md` has the rules.
+//! and the current name is used. Each name is also looked up in the draining shard sets of its
+//! home. `docs/internals/protocol.md` has the rules.
 
 mod call;
 mod caller;
@@ -49,7 +50,7 @@ pub(crate) struct Located<B> {
     /// The store for every command on the record.
     pub(crate) store: B,
     pub(crate) subject: Subject,
-    /// Whether a former naming gave the name. The record then exists.
+    /// Whether a former naming or a draining shard set gave the name. The record then exists.
     pub(crate) is_former: bool,
 }
 
@@ -62,7 +63,8 @@ impl<B: ClaimStore> Search<'_, B> {
     /// cannot be computed or looked up.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located<B>, Problem> {
         let (current, subject) = self.current(subject).await;
-        if self.policy.former.is_empty() {
+        let has_one_set = |it: &NamedRecord| self.policy.sets.draining(it.name.home()).is_empty();
+        if self.policy.former.is_empty() && current.as_ref().map_or(true, has_one_set) {
             let (record, store) = (current?, self.store.clone());
             return Ok(Located { record, store, subject, is_former: false });
         }
@@ -96,7 +98,7 @@ impl<B: ClaimStore> Search<'_, B> {
         };
         offload::run(subject.bytes(), move || {
             let record = route(&policy, &subject, is_admin).and_then(|route| {
-                let home = policy.home_of(&caller.identity.tenant);
+                let home = policy.sets.of_home(policy.home_of(&caller.identity.tenant));
                 Ok(RequestKey::of(&route, &subject)?.record(&route, &caller, home))
             });
             (record, subject)

@@ -11,14 +11,16 @@ mod progress;
 mod reload;
 mod restore;
 pub(crate) mod retry;
+mod sets;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-pub(crate) use apply::{ApplyError, PolicyUpdate, apply};
+pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
 pub(crate) use diff::difference;
 use document::read;
 pub(crate) use document::{document, place, refuse_empty};
 pub(crate) use progress::NamingProgress;
 pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{PolicyChoice, RestoreError, RestorePolicy};
+pub(crate) use sets::reshard;

@@ -76,8 +76,9 @@ fn keys_survive_a_tenant_leaving_its_home_and_a_change_of_region() {
         let homeless = Order::new(&fresh_key());
         assert_eq!(homeless.post(cluster.gateway(0)).await.status, 201);
         let larger = preferring("us-east").replace("shards = 4", "shards = 5");
-        let refused = cluster.apply(0, &larger, false).await;
-        assert!(refused.text().contains("homes-are-fixed"), "{}", refused.text());
+        let resized = cluster.apply(0, &larger, false).await;
+        assert_eq!(resized.status.as_u16(), 200, "{}", resized.text());
+        assert!(order.post(cluster.gateway(0)).await.is_replay());
 
         let applied = cluster.apply(0, &preferring("ap-south"), false).await;
         assert_eq!(applied.status.as_u16(), 200, "{}", applied.text());

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::clock::ClockView;
+use super::shard_sets::ShardSetView;
 use super::{Call, quarantine};
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
@@ -36,7 +37,9 @@ struct ClusterView<'a> {
     /// The reporting node, or `null` for a stateless gateway.
     node: Option<u64>,
     nodes: Vec<NodeView<'a>>,
+    /// The shards that requests use. Their IDs have gaps once a set has been dropped.
     shards: Vec<ShardView<'a>>,
+    shard_sets: Vec<ShardSetView>,
     clock: ClockView,
     feature_version: FeatureVersionView,
     /// Present while records of earlier policies are draining.
@@ -131,7 +134,8 @@ pub(in crate::api) async fn status<B: Backend>(
     let view = view(&status, &time, &api.backend.features(), &api.backend.addresses());
     let progress = api.backend.client().map(|client| client.former_namings().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
-    Ok(rendered(&ClusterView { former_namings, quarantine, ..view }))
+    let shard_sets = ShardSetView::all(&api.backend);
+    Ok(rendered(&ClusterView { shard_sets, former_namings, quarantine, ..view }))
 }
 
 /// `POST /v1/admin/cluster/transfer`: transfers a shard's leadership.
@@ -229,6 +233,7 @@ fn view<'a>(
             supported: SUPPORTED,
             waiting_for: features.waiting_for(),
         },
+        shard_sets: Vec::new(),
         former_namings: None,
         quarantine: None,
     }

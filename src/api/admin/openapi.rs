@@ -20,6 +20,7 @@
     super::policy_history::abandon_naming,
     super::policy::show_policy,
     super::quarantine::end_quarantine,
+    super::shard_sets::reshard,
     super::records::get,
     super::records::list,
     super::resolve::forget,

@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use bytesize::ByteSize;
 use cluster::Certainty;
-use cluster::meta::PolicyDocument;
+use cluster::meta::{PolicyDocument, SetError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
@@ -153,7 +153,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
         abandon_old_names: body.abandon_old_names,
         check: body.check,
         from_backup: None,
-        former_namings: Default::default(),
+        backup_namings: Default::default(),
     };
     let (backend, admin, check) = (api.backend.clone(), admin.name.clone(), body.check);
     // Spawn the update so that it finishes even if the client disconnects.
@@ -180,7 +180,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
     Ok(response)
 }
 
-fn apply_problem(error: ApplyError) -> Problem {
+pub(super) fn apply_problem(error: ApplyError) -> Problem {
     let detail = error.to_string();
     match error {
         ApplyError::Refused(refused) => {
@@ -193,9 +193,17 @@ fn apply_problem(error: ApplyError) -> Problem {
         | ApplyError::RestRoutesPending
         | ApplyError::SettingPending(..)
         | ApplyError::NamingsPending(_)
+        | ApplyError::SetsPending
         | ApplyError::TooManyNamings
         | ApplyError::UnreadableNamings(_)
         | ApplyError::OldNames(_) => {
+            Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
+        }
+        ApplyError::UnknownHome(_) | ApplyError::Sets(SetError::ShardCount) => {
+            Problem::invalid(detail)
+        }
+        ApplyError::Sets(SetError::Unavailable(_)) => Problem::unavailable(detail),
+        ApplyError::Sets(_) => {
             Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
         }
         ApplyError::ScanLimit | ApplyError::ShardUnavailable(_) => Problem::unavailable(detail),

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::ShardId;
 use cluster::meta::{Change, Quarantine};
 use futures_util::future::try_join_all;
 use protocol::command::ShardCommand;
@@ -104,7 +103,7 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
     let known_until = known_until(&api.backend).await;
     let epoch = note(&api.backend, &call, body.force, by, reason).await?;
     tracing::info!(by, reason, force = body.force, epoch, "quarantine ended");
-    let shards = (0..api.backend.status().shards.len()).map(|shard| ShardId(shard as u16));
+    let shards = api.backend.status().shards.into_iter().map(|it| it.shard);
     let order = ShardCommand::EndQuarantine { epoch };
     try_join_all(shards.map(|shard| api.backend.order(shard, order, call.deadline)))
         .await

@@ -76,7 +76,8 @@ pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
     let mut backup = Backup::create(&args.directory, &name, shards)?;
     let progress = runtime()?.block_on(async {
         let remote = by_secret::reach(process, &options).await?;
-        let bar = progress::bar("backing up", shards.into(), "shards");
+        let shards = remote.client().status().shards.len();
+        let bar = progress::bar("backing up", shards as u64, "shards");
         tokio::spawn(follow(backup.progress(), move |done| {
             bar.set_position(done.shards as u64);
             bar.set_message(format!(", {} records", HumanCount(done.records)));

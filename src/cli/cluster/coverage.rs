@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::api::record_view::time;
 use crate::cli::CliError;
+use crate::service::policy::BackupNamings;
 
 #[derive(Debug, Args)]
 pub(super) struct CoverageArgs {
@@ -47,8 +48,9 @@ impl CoverageArgs {
         let cluster_id = backup.cluster_id();
         let Some(source) = source else {
             let (coverage, policy) = (backup.coverage(), backup.policy_document().cloned());
-            let (filled, former_namings) = (Vec::new(), backup.former_namings());
-            return Ok(CoverageReport { cluster_id, coverage, filled, policy, former_namings });
+            let (former, sets) = (backup.former_namings(), backup.shard_sets().to_vec());
+            let (filled, namings) = (Vec::new(), BackupNamings { former, sets });
+            return Ok(CoverageReport { cluster_id, coverage, filled, policy, namings });
         };
         let fill = match self.assume_same_cluster {
             true => Fill::plan_assuming_same_cluster(backup, source),
@@ -56,8 +58,9 @@ impl CoverageArgs {
         };
         let fill = fill.map_err(fill_failed)?;
         let (filled, policy) = (fill.shards().to_vec(), fill.policy().cloned());
-        let (coverage, former_namings) = (fill.coverage(), fill.former_namings());
-        let report = CoverageReport { cluster_id, coverage, filled, policy, former_namings };
+        let (former, sets) = (fill.former_namings(), fill.shard_sets().to_vec());
+        let (coverage, namings) = (fill.coverage(), BackupNamings { former, sets });
+        let report = CoverageReport { cluster_id, coverage, filled, policy, namings };
         if !dry_run {
             fill.apply(&SystemClock).map_err(fill_failed)?;
         }
@@ -95,7 +98,7 @@ pub(super) struct CoverageReport {
     coverage: Coverage,
     filled: Vec<ShardId>,
     pub(super) policy: Option<PolicyDocument>,
-    pub(super) former_namings: bytes::Bytes,
+    pub(super) namings: BackupNamings,
 }
 
 impl CoverageReport {

@@ -173,7 +173,7 @@ fn failed(path: &Path, error: &io::Error) -> CliError {
     CliError::Message(format!("{}: {error}", path.display()))
 }
 
-fn shard_count() -> RangedI64ValueParser<u16> {
+pub(super) fn shard_count() -> RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=i64::from(SLOTS))
 }
 

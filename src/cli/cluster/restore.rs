@@ -82,8 +82,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let mut keys = KeyCheck::new(keyring(&options)?);
-    let stored = (&document, &coverage.former_namings[..]);
-    let choice = choose_policy(args, stored, process.cluster.shards, &mut keys)?;
+    let stored = (&document, &coverage.namings.former[..]);
+    let choice = choose_policy(args, stored, &mut keys)?;
     progress::spin("checking keys", || {
         coverage.for_each_record(&backup, source.as_ref(), |name, record| keys.add(name, record))
     })?;
@@ -122,12 +122,10 @@ fn keyring(options: &ProcessOptions) -> Result<Option<Keyring>, CliError> {
 fn choose_policy(
     args: &RestoreArgs,
     (backup, former_namings): (&PolicyDocument, &[u8]),
-    shards: u16,
     keys: &mut KeyCheck,
 ) -> Result<PolicyChoice, CliError> {
     let place = policy::place(&folder(&args.config));
     let (stored, _) = Policy::parse_accepted(&place, &backup.text)?;
-    stored.fits(&place, shards, [])?;
     let mut active = stored.with_former_namings(former_namings, &place);
     // These name the records, whichever policy becomes active.
     let former = active.former.digest_keys(None).into_iter().filter_map(|(id, _)| id);
@@ -197,7 +195,7 @@ async fn plan(
     report: &mut Report,
 ) -> Result<RestorePolicy, CliError> {
     let backend = ClusterBackend::from(client.clone());
-    let stored = (backup, report.coverage.former_namings.clone());
+    let stored = (backup, report.coverage.namings.clone());
     let plan = RestorePolicy::plan(&backend, stored, choice, &folder(&args.config)).await;
     match &plan {
         Ok(plan) => report.difference = Some(plan.difference.clone()),

@@ -46,6 +46,7 @@ pub(super) fn table(status: &Value) -> String {
         }
         lines.push('\n');
     }
+    lines += &super::reshard::lines(status);
     let clock = &status["clock"];
     let trusted = if clock["trusted"] == true { "trusted" } else { "NOT trusted" };
     lines += &format!("clock {trusted}, {} ms off the median\n", text(&clock["offset_ms"]));

@@ -16,7 +16,7 @@ use crate::config::syntax::section::Section;
 pub struct HomeSettings {
     /// Its name.
     pub name: String,
-    /// How many shards it has; fixed when the cluster is created.
+    /// How many shards it gets when it is added, or when this number changes.
     pub shards: u16,
     /// The preferred region for shard leaders.
     pub prefer: String,
@@ -83,6 +83,7 @@ impl Policy {
     }
 
     /// Validates the homes against a new cluster's shard count and regions, and returns warnings.
+    /// Homes that are added later bring their own shards.
     ///
     /// # Errors
     ///
@@ -99,7 +100,7 @@ impl Policy {
         }
     }
 
-    /// Validates the homes against those of an existing cluster.
+    /// Validates the homes against those of a backend that cannot add shards.
     ///
     /// # Errors
     ///
@@ -119,8 +120,8 @@ impl Policy {
         };
         let (fixed, wanted) = (listed(fixed), listed(wanted));
         let message = format!(
-            "\"homes\" are fixed when a cluster is formed, by the policy that its nodes start \
-             with: this cluster has {fixed}, and the policy {wanted}; only \"prefer\" may change"
+            "this backend cannot change \"homes\": it has {fixed}, and the policy {wanted}; \
+             only \"prefer\" may change"
         );
         Err(Diagnostic::of_file(file, "homes-are-fixed", message).into())
     }

@@ -67,6 +67,7 @@ impl Policy {
             auth: &self.auth_options,
             service: settings.service.as_deref(),
             at_home: &self.at_home,
+            sets: &self.sets,
         }
     }
 
@@ -79,6 +80,7 @@ impl Policy {
             auth: &self.auth_options,
             service: None,
             at_home: &self.at_home,
+            sets: &self.sets,
         }
     }
 

@@ -31,9 +31,9 @@ impl ResourceSettings {
         }
     }
 
-    /// By default half the cores, and at most one thread per shard.
-    pub(crate) fn engine_threads(&self, shards: u16) -> NonZeroUsize {
-        let default = NonZeroUsize::new((cores() / 2).min(shards.into()));
+    /// By default half the cores, however few shards there are at first.
+    pub(crate) fn engine_threads(&self) -> NonZeroUsize {
+        let default = NonZeroUsize::new(cores() / 2);
         self.engine_threads.or(default).unwrap_or(NonZeroUsize::MIN)
     }
 

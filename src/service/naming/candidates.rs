@@ -16,6 +16,7 @@ use crate::service::backend::ClaimStore;
 
 /// A record that a former naming gives a request.
 pub(super) struct Candidate {
+    /// It has the current set name of its home, whichever of the home's sets stores it.
     pub(super) record: NamedRecord,
     /// The policy that named it, which determines its stored name.
     pub(super) policy: Arc<Policy>,
@@ -30,6 +31,17 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
+    /// The current name, for the draining sets of its home. Nothing starts in those, so they need
+    /// no boundary.
+    pub(super) fn current(record: NamedRecord, active: &Arc<Policy>) -> Self {
+        let (policy, ends) = (Arc::clone(active), [NamingEnd::OPEN; 3]);
+        Self { record, policy, service: None, ends, predates_owner: false, is_revoked: false }
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.ends[0] == NamingEnd::OPEN
+    }
+
     /// Only a generation up to this fence was started under this name.
     pub(super) fn boundary(&self) -> Fence {
         self.ends[0].boundary
@@ -78,7 +90,7 @@ pub(super) async fn candidates(
             }
             for key in keys((active, index), position, subject).await {
                 candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
-                    record: key.record(route, &identity.caller, *home),
+                    record: key.record(route, &identity.caller, active.sets.of_home(*home)),
                     policy: Arc::clone(policy),
                     service: route.service.map(str::to_owned),
                     ends: *ends,

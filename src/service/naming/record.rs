@@ -134,7 +134,7 @@ impl RequestKey {
         Ok(Self { key, sub_account, raw: Some(raw) })
     }
 
-    /// Names the record of `caller`, whose tenant has the given `home`.
+    /// Names the record of `caller`, in the shard set `home`.
     pub(super) fn record(
         &self,
         route: &RouteMatch<'_>,
@@ -177,6 +177,15 @@ impl NamedRecord {
             identity: caller.identity.clone(),
             upstream_key: None,
         }
+    }
+
+    /// The same request's record in another shard set.
+    pub(super) fn in_set(&self, set: Option<&str>) -> Self {
+        let mut record = Self { name: self.name.with_home(set), ..self.clone() };
+        if let Some(ForwardedKey::Derived { name, .. }) = &mut record.upstream_key {
+            name.clone_from(&record.name);
+        }
+        record
     }
 
     /// The credential that the fingerprint is bound to.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cluster::failpoint::is_armed;
 use futures_util::future::try_join_all;
 use protocol::Fence;
 use protocol::naming::{NameStatus, Qualifier};
@@ -17,6 +18,9 @@ use crate::service::backend::ClaimStore;
 /// because there is no former record.
 type Found<B> = Result<Result<Located<B>, Problem>, Problem>;
 
+/// A candidate that has a record, and the shard set that stores it.
+type Hit<'a> = (&'a Candidate, Option<String>);
+
 impl<B: ClaimStore> Search<'_, B> {
     pub(super) async fn search(
         &self,
@@ -30,16 +34,17 @@ impl<B: ClaimStore> Search<'_, B> {
         }
         let subject = Arc::new(subject);
         let all = candidates(self.policy, self.caller, &subject, self.mode, self.store).await?;
-        let (same, others): (Vec<_>, Vec<_>) =
+        let (same, mut others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok()));
         let subject = Arc::unwrap_or_clone(subject);
-        let (mut found, floor) = self.look_up(others).await?;
-        if !found.is_empty() {
+        others.extend(current.iter().map(|it| Candidate::current(it.clone(), self.policy)));
+        let (mut found, floor) = self.look_up(&others).await?;
+        if found.iter().any(|(it, _)| !it.is_current()) {
             // After a revert, the current name may hold an even older record.
-            found.extend(self.look_up(same).await?.0);
+            found.extend(self.look_up(&same).await?.0);
         }
         // The oldest naming wins: a later one may have merged this caller's keys with another's.
-        let rank = |it: &Candidate| (it.predates_owner, it.ends, it.is_revoked);
+        let rank = |(it, _): &Hit<'_>| (it.is_current(), it.predates_owner, it.ends, it.is_revoked);
         if let Some(oldest) = found.into_iter().min_by_key(rank) {
             return self.former((oldest, floor), current.ok(), subject).await.map(Ok);
         }
@@ -55,24 +60,37 @@ impl<B: ClaimStore> Search<'_, B> {
             && candidate.policy.encryption.digest_key == self.policy.encryption.digest_key
     }
 
-    /// The candidates that have a record, and the highest fence of all their shards.
-    async fn look_up(
+    /// The hits among the candidates, and the highest fence of all their shards.
+    async fn look_up<'a>(
         &self,
-        candidates: Vec<Candidate>,
-    ) -> Result<(Vec<Candidate>, Option<Fence>), Problem> {
-        let statuses = try_join_all(candidates.iter().map(|it| self.status(it))).await?;
+        candidates: &'a [Candidate],
+    ) -> Result<(Vec<Hit<'a>>, Option<Fence>), Problem> {
+        let mut places = Vec::new();
+        for candidate in candidates {
+            let (sets, name) = (&self.policy.sets, candidate.record.name.home());
+            let sets = match candidate.is_current() {
+                true if is_armed("DrainingSetSkipped") => Vec::new(),
+                true => sets.draining(name).to_vec(),
+                false => sets.all(name),
+            };
+            places.extend(sets.into_iter().map(|set| (candidate, set)));
+        }
+        let statuses = places.iter().map(|(it, set)| self.status(it, set.as_deref()));
+        let statuses = try_join_all(statuses.collect::<Vec<_>>()).await?;
         let floor = statuses.iter().map(|status| status.last_fence).max();
-        let found = statuses.into_iter().zip(candidates).filter_map(|(status, candidate)| {
-            status.generation_before(candidate.boundary()).and(Some(candidate))
+        let found = statuses.into_iter().zip(places).filter_map(|(status, place)| {
+            status.generation_before(place.0.boundary()).and(Some(place))
         });
         Ok((found.collect(), floor))
     }
 
-    async fn status(&self, candidate: &Candidate) -> Result<NameStatus, Problem> {
-        let name = match self.mode {
-            Mode::Enforce => candidate.record.name.clone(),
-            Mode::Shadow => candidate.record.name.clone().observed(),
-        };
+    async fn status(
+        &self,
+        candidate: &Candidate,
+        set: Option<&str>,
+    ) -> Result<NameStatus, Problem> {
+        let name = candidate.record.name.with_home(set);
+        let name = if self.mode == Mode::Shadow { name.observed() } else { name };
         if name.is_too_long() {
             return Ok(NameStatus::new(None, Fence::new(0, 0)));
         }
@@ -91,7 +109,7 @@ impl<B: ClaimStore> Search<'_, B> {
     /// Hands the request to a former record.
     async fn former(
         &self,
-        (found, floor): (Candidate, Option<Fence>),
+        ((found, set), floor): (Hit<'_>, Option<Fence>),
         current: Option<NamedRecord>,
         subject: Subject,
     ) -> Result<Located<B>, Problem> {
@@ -106,11 +124,12 @@ impl<B: ClaimStore> Search<'_, B> {
                           retry with a valid credential";
             return Err(unauthenticated(detail).may_have_executed());
         }
-        let takeover = self.may_take_over(&found, current.as_ref(), &subject).await?;
+        let takeover =
+            found.is_current() || self.may_take_over(found, current.as_ref(), &subject).await?;
         let floor = floor.unwrap_or(Fence::new(0, 0));
         let qualifier = Qualifier::FormerName { boundary: found.boundary(), takeover, floor };
         let store = qualified(&self.store.under_policy(&found.policy), qualifier)?;
-        Ok(Located { record: found.record, store, subject, is_former: true })
+        Ok(Located { record: found.record.in_set(set.as_deref()), store, subject, is_former: true })
     }
 
     /// Whether another attempt would reach the downstream that holds the key, and could be

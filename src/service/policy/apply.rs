@@ -5,27 +5,27 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::features::{FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES};
+use cluster::features::{FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES, SHARD_SETS};
 use cluster::meta::{
     Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, Meta, PolicyDocument,
-    PolicyTerms, Refusal,
+    PolicyTerms, Refusal, SetError, SetPlan, ShardSet,
 };
 use cluster::{CensusGroup, Client, SubmitError};
 use protocol::Millis;
 use thiserror::Error;
 use tokio::time::timeout;
 
-use super::barrier::{self, STEP, commit};
+use super::barrier::{self, Namings, STEP, commit};
 use super::census::{Census, Raise};
 use super::document::{pin_meaning, place};
-use super::drain;
 use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
+use super::{drain, sets};
 use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, Policy, Severity};
 use crate::net::offload;
-use crate::service::backend::{ClusterAdmin, latest_metadata, metadata_at_least};
+use crate::service::backend::{ClusterAdmin, latest_metadata};
 
 /// How long a change waits for its records to be counted, which then continues in the background.
 /// Changes of tenants and API keys can be frequent, so they wait less.
@@ -57,8 +57,15 @@ pub(crate) struct PolicyUpdate {
     /// The stored terms, if a cluster has accepted this policy before. It then keeps its meaning,
     /// and newer rules only warn.
     pub(crate) from_backup: Option<PolicyTerms>,
-    /// With `from_backup`: the former namings, which replace the cluster's.
-    pub(crate) former_namings: Bytes,
+    /// With `from_backup`: what replaces the cluster's own.
+    pub(crate) backup_namings: BackupNamings,
+}
+
+/// What names a backup's records, besides its policy.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BackupNamings {
+    pub(crate) former: Bytes,
+    pub(crate) sets: Vec<ShardSet>,
 }
 
 /// The result of a policy update.
@@ -140,6 +147,18 @@ pub(crate) enum ApplyError {
          apply the policy without it"
     )]
     SettingPending(String, u16),
+    /// Some members could not follow a change of the shard sets.
+    #[error(
+        "changing homes or shard counts requires cluster feature version {SHARD_SETS}; upgrade \
+         every node and gateway, and see `oncegate cluster status`"
+    )]
+    SetsPending,
+    /// The shard sets cannot be changed.
+    #[error("{0}; nothing was changed")]
+    Sets(#[from] SetError),
+    /// The active policy has no such home.
+    #[error("the active policy has no home {0:?}")]
+    UnknownHome(String),
     /// A shard cannot list the operations that have live keys.
     #[error(
         "a shard has too many distinct tenants and operations to check for renamed keys, or is \
@@ -174,17 +193,29 @@ pub(crate) async fn apply<B: ClusterAdmin>(
     let (active, document) = (metadata.clone(), stored.document.clone());
     let size = bytes + document.len() + active.policy.as_ref().map_or(0, |it| it.text.len());
     let (folder, is_restore) = (update.folder.clone(), update.from_backup.is_some());
+    let restored = is_restore.then(|| update.backup_namings.sets.clone());
     let work = move || Plan::new(update, (policy, warnings), (&active, &document));
     let mut plan = offload::run_unqueued(size, work).await?;
     if let Some(next) = &mut plan.next {
         keep_compatible(backend, (next, &plan.policy), &mut plan.report.warnings).await?;
     }
+    let sets = match backend.client() {
+        Some(_) if plan.next.is_none() => SetPlan::default(),
+        Some(client) => {
+            sets::plan((backend, client), &mut plan, restored.as_deref(), &place(&folder)).await?
+        }
+        None => plan
+            .policy
+            .keeps_homes(&place(&folder), &metadata.homes)
+            .map(|()| SetPlan::default())?,
+    };
     let keeps_any = plan.history.0.iter().any(|naming| !naming.is_empty());
     let is_supported = backend.features().active >= FORMER_NAMINGS
         || (keeps_any && plan.needs_barrier && has_feature(backend, FORMER_NAMINGS).await);
     match backend.client().filter(|_| is_supported) {
         Some(client) => {
-            let steps = Steps { backend, client, metadata: &metadata, stored, folder: &folder };
+            let steps =
+                Steps { backend, client, metadata: &metadata, stored, sets, folder: &folder };
             Box::pin(steps.run(plan, check)).await
         }
         None if is_restore && keeps_any => Err(ApplyError::NamingsPending("the backup".to_owned())),
@@ -198,6 +229,7 @@ struct Steps<'a, B> {
     client: &'a Client,
     metadata: &'a Meta,
     stored: FormerNamings,
+    sets: SetPlan,
     folder: &'a Path,
 }
 
@@ -260,21 +292,19 @@ impl<B: ClusterAdmin> Steps<'_, B> {
 
     async fn activate(&self, next: PolicyDocument, plan: &mut Plan) -> Result<(), ApplyError> {
         let (backend, base) = (self.backend, self.metadata.version);
-        if !plan.needs_barrier {
-            let namings = Some(namings(plan)).filter(|it| it.document != self.stored.document);
-            return commit(backend, base, Change::Policy(next), namings).await.map(drop);
+        if plan.needs_barrier {
+            let seal = |boundary| {
+                plan.history.seal(boundary);
+                namings(plan)
+            };
+            return sets::switch((backend, self.client), self.metadata, (next, &self.sets), seal)
+                .await;
         }
-        // Claims on all shards wait for the barrier, so it must not wait for an unavailable shard.
-        let ready = self.client.align_fences(Instant::now() + STEP).await;
-        ready.map_err(ApplyError::ShardUnavailable)?;
-        let seal = async {
-            plan.history.seal(self.client.align_fences(Instant::now() + STEP).await?);
-            Ok(Some(namings(plan)))
-        };
-        barrier::activate(backend, self.metadata, next, seal).await?;
-        // The policy is active even if this process is slow to learn of it.
-        drop(metadata_at_least(backend, base + 2, Instant::now() + STEP).await);
-        Ok(())
+        let sets = self.client.start_sets(&self.sets, Instant::now() + STEP).await?;
+        let (former, sets) = (namings(plan), self.sets.is_change().then_some(sets));
+        let is_change = sets.is_some() || former.document != self.stored.document;
+        let namings = is_change.then_some(Namings { former, sets });
+        commit(backend, base, Change::Policy(next), namings).await.map(drop)
     }
 
     /// Stores the former namings of a policy that is active already.

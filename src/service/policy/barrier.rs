@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use cluster::meta::{Change, FormerNamings, Meta, PolicyDocument, Refusal};
-use cluster::{Certainty, ShardId};
+use cluster::{Certainty, StartedSets};
 use futures_util::future::try_join_all;
 use protocol::command::ShardCommand;
 
@@ -20,14 +20,23 @@ pub(super) const STEP: Duration = Duration::from_secs(5);
 /// The delay before retrying after a lost response.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// Activates `next` behind a barrier. `behind_barrier` runs while no record can start, and returns
-/// the former namings if they change. If it fails, the active policy stays.
+/// What is stored together with a policy.
+#[derive(Clone)]
+pub(super) struct Namings {
+    pub(super) former: FormerNamings,
+    /// `None` if the shard sets do not change.
+    pub(super) sets: Option<StartedSets>,
+}
+
+/// Activates `next` behind a barrier, and returns the new metadata version. `behind_barrier` runs
+/// while no record can start, and returns the namings if they change. If it fails, the active
+/// policy stays.
 pub(super) async fn activate<B: ClusterAdmin>(
     backend: &B,
     metadata: &Meta,
     next: PolicyDocument,
-    behind_barrier: impl Future<Output = Result<Option<FormerNamings>, ApplyError>>,
-) -> Result<(), ApplyError> {
+    behind_barrier: impl Future<Output = Result<Option<Namings>, ApplyError>>,
+) -> Result<u64, ApplyError> {
     let naming = metadata.naming() + 1;
     let steps = async {
         let staged = commit(backend, metadata.version, Change::Rename(next), None).await?;
@@ -36,7 +45,7 @@ pub(super) async fn activate<B: ClusterAdmin>(
             behind_barrier.await
         };
         match namings.await {
-            Ok(namings) => commit(backend, staged, Change::Renamed, namings).await.map(drop),
+            Ok(namings) => commit(backend, staged, Change::Renamed, namings).await,
             Err(error) => {
                 commit(backend, staged, Change::KeepNames, None).await?;
                 require_naming(backend, naming + 1).await?;
@@ -53,7 +62,7 @@ pub(super) async fn activate<B: ClusterAdmin>(
 /// Makes every shard reject claims from other naming versions.
 async fn require_naming<B: ClusterAdmin>(backend: &B, naming: u64) -> Result<(), ApplyError> {
     let until = Instant::now() + STEP;
-    let shards = (0..backend.status().shards.len()).map(|shard| ShardId(shard as u16));
+    let shards = backend.status().shards.into_iter().map(|it| it.shard);
     try_join_all(shards.map(|shard| backend.order(shard, ShardCommand::Naming(naming), until)))
         .await?;
     Ok(())
@@ -65,14 +74,17 @@ pub(super) async fn commit<B: ClusterAdmin>(
     backend: &B,
     base: u64,
     change: Change,
-    namings: Option<FormerNamings>,
+    namings: Option<Namings>,
 ) -> Result<u64, ApplyError> {
     let until = Instant::now() + STEP + change.upload_time();
     let mut lost = false;
     loop {
         let result = match backend.client().zip(namings.clone()) {
-            Some((client, namings)) => {
-                client.change_namings(base, Some(change.clone()), namings, until).await
+            Some((client, Namings { former, sets: Some(sets) })) => {
+                client.use_sets(base, (change.clone(), former), &sets, until).await
+            }
+            Some((client, Namings { former, sets: None })) => {
+                client.change_namings(base, Some(change.clone()), former, until).await
             }
             None => backend.change(base, change.clone(), until).await,
         };

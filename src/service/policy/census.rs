@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use cluster::{CensusGroup, CensusRequest, Client, RecordCount, ShardId, SubmitError};
+use cluster::{CensusGroup, CensusRequest, Client, RecordCount, SubmitError};
 use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
@@ -63,7 +63,7 @@ impl<'a> Census<'a> {
         if let Raise::Before(time) = raise {
             request.raise_before = Some(time);
         }
-        for shard in (0..client.status().shards.len()).map(|shard| ShardId(shard as u16)) {
+        for shard in client.status().shards.into_iter().map(|it| it.shard) {
             loop {
                 let page = client.census(shard, &request, Instant::now() + PAGE_TIMEOUT).await?;
                 let groups = page.groups.keys().filter(|_| !matches!(raise, Raise::None));

@@ -32,7 +32,6 @@ impl Plan {
         (metadata, stored): (&Meta, &Bytes),
     ) -> Result<Self, ApplyError> {
         let file = place(&update.folder);
-        policy.keeps_homes(&file, &metadata.homes)?;
         let regions = metadata.nodes.values().map(|member| member.region.as_str());
         warnings.extend(policy.unknown_regions(&file, regions));
         let active = metadata.policy.as_ref();
@@ -45,7 +44,7 @@ impl Plan {
         let is_active = is_same && update.from_backup.is_none() && !active.is_some_and(is_staged);
         let report = ApplyReport { version, difference, warnings, ..ApplyReport::default() };
         let history = match (&update.from_backup, NamingHistory::decode(stored)) {
-            (Some(_), _) => NamingHistory::decode(&update.former_namings),
+            (Some(_), _) => NamingHistory::decode(&update.backup_namings.former),
             (None, decoded) if update.abandon_old_names && (is_active || decoded.is_err()) => {
                 Ok(NamingHistory::default())
             }

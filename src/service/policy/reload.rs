@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::document::{is_staged, pin_meaning};
 use super::{NamingProgress, place, read};
 use crate::config::Policy;
+use crate::config::naming::SetNames;
 use crate::net::offload;
 use crate::service::backend::ClusterAdmin;
 use crate::service::policy::retry;
@@ -34,17 +35,21 @@ pub(crate) async fn watch_policy<B: ClusterAdmin>(
     let mut loaded = None;
     loop {
         let metadata = updates.borrow_and_update().clone();
-        let (metadata, FormerNamings { document: namings, progress, .. }) =
-            backend.client().map_or((metadata, FormerNamings::default()), Client::former_namings);
+        let (metadata, FormerNamings { document: namings, progress, .. }, sets) = backend
+            .client()
+            .map_or((metadata, FormerNamings::default(), Arc::default()), Client::naming_state);
         NamingProgress::decode(&progress).set_gauges();
-        let active = metadata.policy.as_ref().map(|it| (it.version, it.naming, namings.clone()));
+        let sets = SetNames::new(&sets);
+        let active = metadata.policy.as_ref();
+        let active = active.map(|it| (it.version, it.naming, namings.clone(), sets.clone()));
         if active != loaded && !metadata.policy.as_ref().is_some_and(is_staged) {
             loaded = active;
             let folder = folder.clone();
             let bytes = namings.len() + metadata.policy.as_ref().map_or(0, |it| it.text.len());
             take = offload::run_unqueued(bytes, move || {
                 if let Some(document) = &metadata.policy {
-                    take(Arc::new(load(document, &namings, &folder)), document.version);
+                    let policy = load(document, &namings, &folder).with_sets(sets);
+                    take(Arc::new(policy), document.version);
                     metrics::gauge!(POLICY_VERSION).set(document.version as f64);
                     tracing::info!(version = document.version, "policy loaded");
                 }

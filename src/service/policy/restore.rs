@@ -10,13 +10,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use cluster::meta::PolicyDocument;
 use thiserror::Error;
 
 use super::diff::difference;
 use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, rejecting_unlisted};
-use super::{ApplyError, PolicyUpdate, apply};
+use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::service::backend::{ClusterAdmin, latest_metadata};
 
 /// The author of the policy that a restore activates.
@@ -74,7 +73,7 @@ impl RestorePolicy {
     /// Validates the choice against the cluster. Changes nothing.
     pub(crate) async fn plan<B: ClusterAdmin>(
         backend: &B,
-        (backup, former_namings): (&PolicyDocument, Bytes),
+        (backup, backup_namings): (&PolicyDocument, BackupNamings),
         choice: PolicyChoice,
         folder: &Path,
     ) -> Result<Self, RestoreError> {
@@ -90,7 +89,7 @@ impl RestorePolicy {
             abandon_old_names: true,
             check: false,
             from_backup: Some(backup.terms.clone()),
-            former_namings,
+            backup_namings,
         };
         let dry_run = |update: PolicyUpdate| apply(backend, PolicyUpdate { check: true, ..update });
         dry_run(install.clone()).await.map_err(RestoreError::Backup)?;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use cluster::SubmitError;
 use cluster::features::{BASELINE, FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES};
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
-use cluster::{ShardId, SubmitError};
 use futures_util::future::try_join_all;
 
 use super::apply::{ApplyError, listed};
@@ -93,13 +93,13 @@ pub(super) async fn refuse_live_keys<B: ClusterAdmin>(
     };
     let until = Instant::now() + SCAN_TIMEOUT;
     let scan = |shard| async move {
-        match backend.operations(ShardId(shard as u16), until).await {
+        match backend.operations(shard, until).await {
             Ok(live) => Ok(live),
             Err(SubmitError::Overloaded) => Err(ApplyError::ScanLimit),
             Err(error) => Err(error.into()),
         }
     };
-    let live = try_join_all((0..backend.status().shards.len()).map(scan)).await?;
+    let live = try_join_all(backend.status().shards.into_iter().map(|it| scan(it.shard))).await?;
     let found: BTreeSet<_> = live.into_iter().flatten().filter_map(concerned).collect();
     if found.is_empty() { Ok(()) } else { Err(ApplyError::NamingsPending(listed(&found))) }
 }

@@ -1,0 +1,112 @@
+//! Shows the shard sets, and changes a shard count.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use cluster::meta::{SetState, ShardSet};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Call;
+use super::policy::apply_problem;
+use crate::api::claims::outcome::rendered;
+use crate::api::{Api, extract};
+use crate::config::Role;
+use crate::problem::{Code, Problem};
+use crate::service::backend::Backend;
+use crate::service::policy;
+
+/// A fixed list of shards.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ShardSetView {
+    /// Its name in record names. The first set of tenants without a home has the empty name.
+    name: String,
+    /// Its home, or `null` for tenants without one.
+    home: Option<String>,
+    /// `starting`, `active`, `draining` or `retired`.
+    state: &'static str,
+    shards: Vec<u16>,
+    /// The region in which its leaders should be.
+    prefer: Option<String>,
+    /// The records that a draining set still has, or `null` until they are counted.
+    records: Option<u64>,
+    /// Those that are indeterminate or kept forever, and so need an operator.
+    permanent_records: u64,
+    /// When the last of the others expires, in Unix milliseconds.
+    expires_at_ms: Option<u64>,
+}
+
+impl ShardSetView {
+    /// The sets that have replicas, oldest first.
+    pub(super) fn all(backend: &impl Backend) -> Vec<Self> {
+        let sets = backend.client().map(|client| client.shard_sets()).unwrap_or_default();
+        sets.iter().filter_map(Self::of).collect()
+    }
+
+    fn of(set: &ShardSet) -> Option<Self> {
+        let expiring = set.remaining.filter(|count| count.records > count.permanent);
+        Some(Self {
+            state: match set.state {
+                SetState::Starting => "starting",
+                SetState::Active => "active",
+                SetState::Draining => "draining",
+                SetState::Retired => "retired",
+                _ => return None,
+            },
+            name: set.name.clone().unwrap_or_default(),
+            home: set.home.clone(),
+            shards: set.shards.iter().map(|shard| shard.0).collect(),
+            prefer: set.prefer.clone(),
+            records: set.remaining.map(|count| count.records),
+            permanent_records: set.remaining.map_or(0, |count| count.permanent),
+            expires_at_ms: expiring.map(|count| count.expires_at.as_millis()),
+        })
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ReshardBody {
+    /// The number of shards for new records.
+    #[schema(minimum = 1, maximum = 4096)]
+    shards: u16,
+    /// The home. The default is the shards of tenants without one.
+    home: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ReshardResponse {
+    /// The version of the active policy, which a change of shard count raises.
+    policy_version: u64,
+    shard_sets: Vec<ShardSetView>,
+}
+
+/// `POST /v1/admin/cluster/reshard`: puts new records on a new set of shards. The old set drains.
+#[utoipa::path(
+    post,
+    path = "/v1/admin/cluster/reshard",
+    operation_id = "reshard",
+    request_body = ReshardBody,
+    responses((status = 200, description = "New records use that many", body = ReshardResponse))
+)]
+pub(in crate::api) async fn reshard<B: Backend>(
+    State(api): State<Arc<Api<B>>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let call = Call::receive(&api, request, Role::Operator).await?;
+    let ReshardBody { shards, home } = extract::body(&call.body)?;
+    let (backend, admin) = (api.backend.clone(), call.admin.name.clone());
+    // Spawned, so that it finishes even if the client disconnects.
+    let resharded = tokio::spawn(async move {
+        let result = policy::reshard(&backend, (home.clone(), shards), admin.clone()).await;
+        tracing::info!(admin, home, shards, applied = result.is_ok(), "resharding requested");
+        result
+    });
+    let resharded = resharded.await.map_err(|_| Problem::new(Code::Internal, "internal error"))?;
+    let policy_version = resharded.map_err(apply_problem)?;
+    let shard_sets = ShardSetView::all(&api.backend);
+    let mut response = rendered(&ReshardResponse { policy_version, shard_sets });
+    response.extensions_mut().insert(policy::PolicyApplied(policy_version));
+    Ok(response)
+}

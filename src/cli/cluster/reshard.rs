@@ -1,0 +1,94 @@
+//! `oncegate cluster reshard`, and the text output about shard sets.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Map, Value};
+
+use super::init::shard_count;
+use super::{WaitArgs, conclude};
+use crate::cli::CliError;
+use crate::cli::admin_api::ApiArgs;
+use crate::cli::former_namings::remaining;
+use crate::telemetry::text::printable;
+
+/// The request timeout. It covers starting the shards, the barrier and its rollback.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Debug, Args)]
+pub(super) struct ReshardArgs {
+    #[command(flatten)]
+    api: ApiArgs,
+    /// Number of shards for new records
+    #[arg(long, value_name = "N", value_parser = shard_count())]
+    shards: u16,
+    /// Home to reshard [default: the shards of tenants without a home]
+    #[arg(long, value_name = "NAME")]
+    home: Option<String>,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub(super) fn run(args: &ReshardArgs) -> Result<(), CliError> {
+    let mut body = Map::from_iter([("shards".to_owned(), args.shards.into())]);
+    body.extend(args.home.iter().map(|home| ("home".to_owned(), home.as_str().into())));
+    args.api.post_within("/v1/admin/cluster/reshard", body, TIMEOUT)?;
+    let old_shards = |status: &Value| {
+        let is_old = |set: &&Value| {
+            set["home"].as_str() == args.home.as_deref()
+                && (set["state"] == "draining" || set["state"] == "retired")
+        };
+        sets(status).iter().filter(is_old).map(|set| shards(set).len() as u64).sum()
+    };
+    let subject = format!("new records go to {} shards;", args.shards);
+    let words =
+        ["the old ones are draining: see `oncegate cluster status`", "no old ones are left"];
+    conclude(&args.api, &args.wait, &subject, words, |status| old_shards(status) == 0, old_shards)
+}
+
+fn sets(status: &Value) -> &[Value] {
+    status["shard_sets"].as_array().map_or(&[], Vec::as_slice)
+}
+
+fn shards(set: &Value) -> &[Value] {
+    set["shards"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// One line per shard set; empty if the cluster has only one.
+pub(super) fn lines(status: &Value) -> String {
+    let line = |set: &Value| {
+        let owner = set["home"].as_str().map(|home| format!("home {}", printable(home)));
+        let ids = match shards(set) {
+            [first, .., last] => format!("shards {first}-{last}"),
+            only => format!("shard {}", only.first().unwrap_or(&Value::Null)),
+        };
+        let state = match set["state"].as_str().unwrap_or_default() {
+            "draining" if set["records"].is_null() => "draining".to_owned(),
+            "draining" => format!("draining, {}", remaining(set)),
+            state => printable(state).into_owned(),
+        };
+        format!("{ids} ({}): {state}\n", owner.as_deref().unwrap_or("no home"))
+    };
+    if sets(status).len() > 1 { sets(status).iter().map(line).collect() } else { String::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_set_has_one_line_unless_it_is_the_only_one() {
+        let active = json!({ "home": null, "state": "active", "shards": [4, 5, 6] });
+        let draining = json!({
+            "home": "e\nu", "state": "draining", "shards": [3], "records": 2, "permanent_records": 2
+        });
+        assert_eq!(lines(&json!({ "shard_sets": [active] })), "");
+        assert_eq!(
+            lines(&json!({ "shard_sets": [draining, active] })),
+            "shard 3 (home e\\nu): draining, 2 records; 2 indeterminate or kept forever\n\
+             shards 4-6 (no home): active\n"
+        );
+    }
+}
