@@ -36,12 +36,22 @@ interface FormerNaming {
   expires_at_ms: number | null;
 }
 
+interface ShardSet {
+  home: string | null;
+  state: "starting" | "active" | "draining" | "retired";
+  shards: number[];
+  records: number | null;
+  permanent_records: number;
+  expires_at_ms: number | null;
+}
+
 interface ClusterStatus {
   node: number | null;
   nodes: ClusterNode[];
   shards: Shard[];
   feature_version: { active: number; supported: number; waiting_for: string[] };
   quarantine?: { ended_at?: string };
+  shard_sets: ShardSet[];
   former_namings?: { count: number; records: number; namings: FormerNaming[] };
 }
 

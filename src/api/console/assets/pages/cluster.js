@@ -30,6 +30,7 @@ export const clusterPage = () => async () => {
     ),
     clusterNotices(cluster),
     clusterMap(cluster),
+    shardSetTable(cluster),
     formerNamingTable(cluster),
     h("div.columns", {}, shardTable(cluster), processTable(stats)),
   ];
@@ -160,6 +161,36 @@ function shardTable(cluster) {
   );
 }
 
+/**
+ * The remaining records, and when they will be gone.
+ * @param {FormerNaming | ShardSet} draining
+ */
+function drainCells({ records, permanent_records: permanent, expires_at_ms: expiry }) {
+  const until = [
+    expiry !== null && new Date(expiry).toLocaleString(),
+    permanent > 0 && badge("warn", `${integer(permanent)} indeterminate or kept forever`),
+  ];
+  return [records === null ? "Counting" : integer(records), h("div.row", {}, until)];
+}
+
+/** @param {Cluster} cluster */
+function shardSetTable({ shard_sets: sets }) {
+  if (sets.length < 2) return null;
+  const states = { starting: "Starting", active: "Active", draining: "Draining", retired: "Empty" };
+  const rows = sets.map((set) => {
+    const ids = [...new Set([set.shards[0], set.shards.at(-1)])].join("–");
+    const state = badge(set.state === "active" ? "good" : "accent", states[set.state]);
+    const remaining = set.state === "draining" ? drainCells(set) : ["–", "–"];
+    const home = set.home ?? h("span.muted", {}, "No home");
+    return h("tr", {}, cells([code(ids), home, state, ...remaining]));
+  });
+  return card(
+    "Shard sets",
+    h("small", {}, "New records go to the active sets"),
+    table("Shard sets", ["Shards", "Home", "State", "Records", "Drains by"], rows),
+  );
+}
+
 /** @param {Cluster} cluster */
 function formerNamingTable({ former_namings: draining }) {
   if (!draining) return null;
@@ -169,17 +200,7 @@ function formerNamingTable({ former_namings: draining }) {
       ...naming.tenants.map((name) => (name === "*" ? "All tenants" : `Tenant ${name}`)),
       ...(naming.raises_retention ? ["Raised retention"] : []),
     ];
-    const permanent = naming.permanent_records;
-    const until = [
-      naming.expires_at_ms !== null && new Date(naming.expires_at_ms).toLocaleString(),
-      permanent > 0 && badge("warn", `${integer(permanent)} indeterminate or kept forever`),
-    ];
-    const records = naming.records === null ? "Counting" : integer(naming.records);
-    return h(
-      "tr",
-      {},
-      cells([code(naming.id), subjects.join(", "), records, h("div.row", {}, until)]),
-    );
+    return h("tr", {}, cells([code(naming.id), subjects.join(", "), ...drainCells(naming)]));
   });
   return card(
     "Former namings",
