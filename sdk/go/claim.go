@@ -1,0 +1,140 @@
+package oncegate
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"maps"
+	"net/url"
+	"time"
+)
+
+// claim takes one key from its request until its work starts.
+type claim struct {
+	protocol
+	// name identifies the record, and content has the request's other members.
+	name, content object
+	query         url.Values
+	// tag distinguishes requests whose key is not part of name.
+	tag string
+}
+
+// attempt is one claim call. Its other fields are set once done is closed.
+type attempt struct {
+	body    []byte
+	done    chan struct{}
+	decided decision
+	err     error
+}
+
+func (c claim) key() string { return string(c.name.encode()) + c.tag }
+
+// acquire returns a lease, or else the decision that makes the work unnecessary. The caller must
+// start the work at once. A grant that cannot be used is released, however late it arrives.
+func (c claim) acquire(caller context.Context) (*lease, decision, error) {
+	deadline := time.Now().Add(c.timeout)
+	ctx, cancel := context.WithDeadline(caller, deadline)
+	defer cancel()
+	for ctx.Err() == nil {
+		if err := c.recovery.wait(ctx, c.key()); err != nil {
+			return nil, decision{}, orCancelled(caller, err)
+		}
+		sent, err := c.start(caller, time.Until(deadline))
+		if err != nil {
+			return nil, decision{}, err
+		}
+		select {
+		case <-caller.Done():
+			c.abandon(sent)
+			continue
+		case <-sent.done:
+		}
+		if details(sent.err).Kind == ErrUnavailable {
+			c.abandon(sent)
+			return nil, decision{}, orCancelled(caller, sent.err)
+		}
+		if !sent.decided.isGrant() {
+			return nil, sent.decided, sent.err
+		}
+		granted := newLease(caller, c, sent.decided)
+		if caller.Err() == nil && canStart(sent.decided) {
+			return granted, sent.decided, nil
+		}
+		granted.abandon()
+	}
+	late := errorf(ErrUnavailable, "every grant arrived too late to use; request a longer lease")
+	return nil, decision{}, orCancelled(caller, late)
+}
+
+func orCancelled(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return errorf(ErrUnavailable, "%w", ctx.Err())
+	}
+	return err
+}
+
+// start sends a new attempt.
+func (c claim) start(ctx context.Context, timeout time.Duration) (*attempt, error) {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		return nil, errorf(ErrUnavailable, "%w", err)
+	}
+	body := c.name.with(c.content).with(object{"attempt": hex.EncodeToString(id[:])})
+	sent := &attempt{body: body.encode(), done: make(chan struct{})}
+	go func() {
+		defer close(sent.done)
+		sent.decided, sent.err = c.decide(ctx, c.query, sent.body, timeout)
+	}()
+	return sent, nil
+}
+
+func (c claim) decide(
+	ctx context.Context, query url.Values, body []byte, timeout time.Duration,
+) (decision, error) {
+	path := ""
+	if len(query) > 0 {
+		path = "?" + query.Encode()
+	}
+	decided, err := c.call(ctx, path, body, timeout)
+	var own decision
+	if failure := details(err); failure.Kind == ErrIndeterminate &&
+		json.Unmarshal(failure.Problem, &own) == nil && own.Token != "" {
+		// This attempt's own grant has expired.
+		return decision{State: "claimed", Fence: own.Fence, Token: own.Token}, nil
+	}
+	return decided, err
+}
+
+// abandon releases whatever an attempt was or will be granted.
+func (c claim) abandon(sent *attempt) {
+	c.content = nil
+	query := url.Values{"recover": {"true"}}
+	maps.Copy(query, c.query)
+	c.recovery.add(c.key(), len(sent.body), func(ctx context.Context) error {
+		<-sent.done
+		decided, err := sent.decided, sent.err
+		if details(err).Kind == ErrUnavailable {
+			decided, err = c.decide(ctx, query, sent.body, c.requestTimeout)
+		} else if err != nil {
+			return nil
+		}
+		if !decided.isGrant() {
+			return err
+		}
+		return c.release(ctx, decided)
+	})
+}
+
+func (c claim) release(ctx context.Context, granted decision) error {
+	_, err := c.call(ctx, "/release", c.proof(granted).encode(), c.requestTimeout)
+	return err
+}
+
+// proof returns the members that identify a grant in later calls.
+func (c claim) proof(granted decision) object {
+	if granted.Handle != "" {
+		return object{"handle": granted.Handle}
+	}
+	return c.name.with(object{"fence": granted.Fence, "token": granted.Token})
+}

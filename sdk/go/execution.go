@@ -1,0 +1,147 @@
+package oncegate
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"sync/atomic"
+)
+
+// execution is the response writer of a protected request. It withholds the response until that is
+// durable, which is when the handler returns or the body exceeds bodyMax.
+type execution struct {
+	client      *Client
+	lease       *lease
+	writer      http.ResponseWriter
+	nothingSent atomic.Bool
+
+	// header is the handler's map, and written its state when the response began.
+	header, written http.Header
+	status          int
+	body            []byte
+	// rest is set once the outcome is reported, and takes the remainder of the body.
+	rest io.Writer
+}
+
+type executionKey struct{}
+
+func executionFrom(ctx context.Context) *execution {
+	running, _ := ctx.Value(executionKey{}).(*execution)
+	return running
+}
+
+func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
+	e := &execution{client: c, lease: held, writer: w, header: w.Header().Clone()}
+	held.granted.Headers.setOn(r.Header)
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	hasReturned := false
+	defer func() {
+		defer cancel()
+		defer held.close()
+		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
+			c.protocol.log.Error("oncegate: panic", "cause", cause, "stack", string(debug.Stack()))
+		}
+		switch {
+		case e.rest == nil:
+			e.finish(hasReturned)
+		case !hasReturned:
+			panic(http.ErrAbortHandler) // The client must see that its response is incomplete.
+		}
+	}()
+	next.ServeHTTP(e, r.WithContext(context.WithValue(ctx, executionKey{}, e)))
+	hasReturned = true
+}
+
+func (e *execution) Header() http.Header { return e.header }
+
+func (e *execution) WriteHeader(status int) {
+	if e.status == 0 && status >= http.StatusOK {
+		e.status, e.written = status, e.header.Clone()
+	}
+}
+
+func (e *execution) Write(data []byte) (int, error) {
+	if e.rest != nil {
+		return e.rest.Write(data)
+	}
+	e.WriteHeader(http.StatusOK)
+	if e.body = append(e.body, data...); len(e.body) > bodyMax {
+		e.report(e.response())
+	}
+	return len(data), nil
+}
+
+func (e *execution) Flush() {
+	if e.WriteHeader(http.StatusOK); e.rest != nil && e.rest != io.Discard {
+		_ = http.NewResponseController(e.writer).Flush() // A failure shows in the next Write.
+	}
+}
+
+// Hijack fails, because the response would bypass the cluster.
+func (e *execution) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return nil, nil, errors.ErrUnsupported
+}
+
+// Unwrap lets [http.ResponseController] set deadlines.
+func (e *execution) Unwrap() http.ResponseWriter { return e.writer }
+
+func (e *execution) finish(hasReturned bool) {
+	e.WriteHeader(http.StatusOK)
+	declared, _ := strconv.Atoi(e.written.Get("Content-Length")) // Absent means zero.
+	switch nothingSent := e.nothingSent.Load(); {
+	case hasReturned && nothingSent && e.written.Get("Idempotency-Outcome") == "retryable":
+		e.lease.release()
+		e.response().send(e.writer)
+	case !hasReturned || nothingSent || len(e.body) < declared:
+		e.report(nil)
+	default:
+		e.report(e.response())
+	}
+}
+
+// response returns what the handler wrote. Headers of outer middleware are not part of it.
+func (e *execution) response() *response {
+	own := http.Header{}
+	for name, values := range e.written {
+		if !slices.Equal(values, e.writer.Header()[name]) || name == "Content-Type" {
+			own[name] = values
+		}
+	}
+	_, hasType := own["Content-Type"]
+	if !hasType && len(e.body) > 0 && own["Content-Encoding"] == nil {
+		own.Set("Content-Type", http.DetectContentType(e.body)) // As net/http would.
+	}
+	return &response{e.status, linesOf(own), e.body}
+}
+
+// report completes the key with a response or none, and sends what the cluster decides.
+func (e *execution) report(own *response) {
+	outcome := object{}
+	if own != nil {
+		outcome["response"] = response{own.Status, own.Headers, storable(own.Body)}
+	}
+	decided, err := e.lease.report("/complete", outcome)
+	e.lease.stopRenewal()
+	e.rest, e.body = io.Discard, nil
+	switch {
+	case err != nil:
+		failure := e.client.failure(err, http.StatusGatewayTimeout, "outcome-unknown", "unknown")
+		failure.send(e.writer)
+	case decided.State == "pass" && own != nil:
+		for name := range e.writer.Header() {
+			if e.written[name] == nil {
+				delete(e.writer.Header(), name)
+			}
+		}
+		e.rest, own.Headers = e.writer, decided.Headers
+		own.send(e.writer)
+	default:
+		decided.Response.send(e.writer)
+	}
+}

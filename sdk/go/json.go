@@ -1,0 +1,138 @@
+package oncegate
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"unicode/utf8"
+)
+
+// object is the body of a call. Its members can always be encoded.
+type object map[string]any
+
+func (o object) with(members object) object {
+	merged := maps.Clone(o)
+	maps.Copy(merged, members)
+	return merged
+}
+
+func (o object) encode() []byte {
+	encoded, err := compact(o)
+	if err != nil {
+		panic(err)
+	}
+	return encoded
+}
+
+// compact does not escape HTML, which would make results up to six times as large.
+func compact(value any) ([]byte, error) {
+	var buffer bytes.Buffer
+	encoder := json.NewEncoder(&buffer)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return bytes.TrimSpace(buffer.Bytes()), err
+}
+
+// marshal encodes one of the application's values.
+func marshal(value any) (json.RawMessage, error) {
+	encoded, err := compact(value) // This also rejects cycles.
+	if err == nil {
+		err = checkContent(reflect.ValueOf(value))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return encoded, nil
+}
+
+// unmarshal decodes numbers of unknown type as [json.Number], which keeps large IDs exact.
+func unmarshal(encoded []byte, value any) error {
+	if !json.Valid(encoded) {
+		return errors.New("invalid JSON")
+	}
+	decoder := json.NewDecoder(bytes.NewReader(encoded))
+	decoder.UseNumber()
+	return decoder.Decode(value)
+}
+
+// checkContent rejects values that encoding/json encodes alike although they differ.
+func checkContent(value reflect.Value) error {
+	if !value.IsValid() || encodesItself(value) {
+		return nil
+	}
+	var err error
+	switch value.Kind() {
+	case reflect.String:
+		if !utf8.ValidString(value.String()) {
+			return errors.New("a string is not valid UTF-8; use []byte for binary data")
+		}
+	case reflect.Pointer, reflect.Interface:
+		return checkContent(value.Elem())
+	case reflect.Slice, reflect.Array:
+		if value.Type().Elem().Kind() == reflect.Uint8 {
+			return nil
+		}
+		for i := 0; err == nil && i < value.Len(); i++ {
+			err = checkContent(value.Index(i))
+		}
+	case reflect.Map:
+		for entry := value.MapRange(); err == nil && entry.Next(); {
+			err = errors.Join(checkContent(entry.Key()), checkContent(entry.Value()))
+		}
+	case reflect.Struct:
+		return checkFields(value)
+	}
+	return err
+}
+
+func checkFields(value reflect.Value) error {
+	fields, exported := reflect.VisibleFields(value.Type()), 0
+	for _, field := range fields {
+		if !field.IsExported() || isEmbeddedStruct(field) {
+			continue // The fields of an embedded struct are listed separately.
+		}
+		if exported++; isOmitted(value, field) {
+			continue
+		}
+		// A field behind a nil embedded pointer is the zero Value.
+		content, _ := value.FieldByIndexErr(field.Index)
+		if err := checkContent(content); err != nil {
+			return err
+		}
+	}
+	if exported == 0 && len(fields) > 0 {
+		return fmt.Errorf("%s has no exported fields, so JSON would omit its content", value.Type())
+	}
+	return nil
+}
+
+func isEmbeddedStruct(field reflect.StructField) bool {
+	kind := field.Type
+	if kind.Kind() == reflect.Pointer {
+		kind = kind.Elem()
+	}
+	return field.Anonymous && kind.Kind() == reflect.Struct
+}
+
+// isOmitted reports whether a field, or a struct that it is promoted from, has the tag `json:"-"`.
+func isOmitted(value reflect.Value, field reflect.StructField) bool {
+	for depth := range field.Index {
+		if value.Type().FieldByIndex(field.Index[:depth+1]).Tag.Get("json") == "-" {
+			return true
+		}
+	}
+	return false
+}
+
+func encodesItself(value reflect.Value) bool {
+	kind := value.Type()
+	if value.CanAddr() && kind.Kind() != reflect.Pointer {
+		kind = reflect.PointerTo(kind)
+	}
+	return kind.Implements(reflect.TypeFor[json.Marshaler]()) ||
+		kind.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}

@@ -1,0 +1,189 @@
+package oncegate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// bodyMax is the largest body that any operation stores.
+const bodyMax = 1 << 20
+
+// Middleware executes POST and PATCH requests once per caller and idempotency key. The server
+// applies the gateway's rules, and the middleware relays its decisions. Put it after
+// authentication, and before anything that reads the body.
+type Middleware struct {
+	Client *Client
+	// Caller returns the authenticated user's stable ID, or "" for an anonymous request. Replays
+	// do not reach the handler, so it must rely only on verified credentials.
+	Caller func(*http.Request) string
+	// IgnoreCase and IgnoreTrailingSlash describe a router that, unlike [http.ServeMux], gives
+	// /Orders or /orders/ to the handler of /orders.
+	IgnoreCase, IgnoreTrailingSlash bool
+}
+
+// Handler protects next. A protected request's context has its [Grant], and does not end when the
+// client disconnects.
+func (m Middleware) Handler(next http.Handler) http.Handler {
+	if m.Client == nil || m.Caller == nil {
+		panic("oncegate: Middleware needs a Client and a Caller")
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, original *http.Request) {
+		r := original.Clone(original.Context())
+		defer func() {
+			// The server deletes the temporary files of only the original request.
+			if r.MultipartForm != nil && original.MultipartForm == nil {
+				_ = r.MultipartForm.RemoveAll()
+			}
+		}()
+		r.Header.Del("Idempotency-Fence")
+		r.Header.Del("Idempotency-Attempt")
+		switch r.Method {
+		case http.MethodPost, http.MethodPatch:
+			m.protect(w, r, next)
+			return
+		case http.MethodPut, http.MethodDelete:
+			if r.Header["Idempotency-Key"] != nil {
+				w.Header().Set("Idempotency-Status", "ignored")
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+func (m Middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	body, err := peekBody(r)
+	if err != nil && !errors.Is(err, errBodyConsumed) {
+		status := http.StatusBadRequest
+		if errors.As(err, new(*http.MaxBytesError)) {
+			status = http.StatusRequestEntityTooLarge
+		}
+		http.Error(w, http.StatusText(status), status)
+		return
+	}
+	caller := m.Caller(r)
+	if !utf8.ValidString(caller) {
+		// JSON would give different callers the same name.
+		err = errors.New("the caller's ID is not valid UTF-8")
+	}
+	var held *lease
+	var decided decision
+	if err == nil {
+		held, decided, err = m.claim(r, caller, body).acquire(r.Context())
+	}
+	switch {
+	case details(err).Kind == ErrUnavailable:
+		m.Client.failure(err, http.StatusServiceUnavailable, "shard-unavailable", "no").send(w)
+	case err != nil:
+		m.Client.protocol.log.Error("oncegate: a request cannot be protected", "error", err)
+		http.Error(w, "Internal Server Error", http.StatusInternalServerError)
+	case held != nil:
+		execute(m.Client, held, w, r, next)
+	case decided.State == "pass":
+		decided.Headers.setOn(w.Header())
+		next.ServeHTTP(w, r)
+	default:
+		decided.Response.send(w)
+	}
+}
+
+func (m Middleware) claim(r *http.Request, caller string, body []byte) claim {
+	target := r.RequestURI
+	if !strings.HasPrefix(target, "/") {
+		target = r.URL.RequestURI()
+	}
+	headers := append(linesOf(r.Header), [2]string{"host", fromBytes(r.Host)})
+	c := claim{
+		protocol: m.Client.protocol,
+		name:     object{"caller": caller, "method": r.Method, "target": fromBytes(target)},
+		content:  object{"headers": headers, "body_base64": storable(body)},
+		query: url.Values{
+			"ignore_case":           {strconv.FormatBool(m.IgnoreCase)},
+			"ignore_trailing_slash": {strconv.FormatBool(m.IgnoreTrailingSlash)},
+		},
+		tag: cmp.Or(r.Header.Get("Idempotency-Key"), fmt.Sprintf("%x", sha256.Sum256(body))),
+	}
+	c.prefix = "/http"
+	sent, _, _ := strings.Cut(target, "?")
+	if path := routedPath(r.URL); path != sent {
+		c.query.Set("path", path)
+	}
+	return c
+}
+
+// escapedDelimiter matches the needless escapes of !$&'()*+,:;=@ in a path.
+var escapedDelimiter = regexp.MustCompile(`(?i)%(2[146-9ABC]|3[ABD]|40)`)
+
+// routedPath returns the path as routes are written. Routers match it after [http.StripPrefix] and
+// other rewrites, and after unescaping.
+func routedPath(u *url.URL) string {
+	path := escapedDelimiter.ReplaceAllStringFunc(u.EscapedPath(), func(escape string) string {
+		delimiter, _ := url.PathUnescape(escape) // The pattern has only valid escapes.
+		return delimiter
+	})
+	return "/" + strings.TrimPrefix(path, "/")
+}
+
+var errBodyConsumed = errors.New("the body was already read; put the middleware before its reader")
+
+// peekBody reads the body to just beyond bodyMax, and puts it back for the handler.
+func peekBody(r *http.Request) ([]byte, error) {
+	if r.Body == nil {
+		return nil, nil
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, bodyMax+1))
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(body), r.Body), r.Body}
+	isShort := int64(len(body)) < min(r.ContentLength, bodyMax+1)
+	switch {
+	case errors.Is(err, http.ErrBodyReadAfterClose):
+		return nil, errBodyConsumed
+	case err != nil:
+		return nil, err
+	case len(body) == 0 && r.MultipartForm == nil && len(r.PostForm) > 0:
+		return []byte(r.PostForm.Encode()), nil // As after a CSRF check.
+	case isShort || len(body) == 0 && r.MultipartForm != nil:
+		// Different requests would look alike.
+		return nil, errBodyConsumed
+	}
+	return body, nil
+}
+
+// storable returns a body for a call, in which nil means that it is too large.
+func storable(body []byte) []byte {
+	if len(body) > bodyMax {
+		return nil
+	}
+	return append([]byte{}, body...)
+}
+
+// GrantFrom returns the grant of a protected request, or nil if it is not protected.
+func GrantFrom(ctx context.Context) *Grant {
+	if running := executionFrom(ctx); running != nil {
+		return running.lease.grant
+	}
+	return nil
+}
+
+// WriteNothingSent responds that a request had no effect, with a 503 that invites a retry, and
+// releases its key. The handler must not have begun a response, and must then return.
+func WriteNothingSent(w http.ResponseWriter, r *http.Request) {
+	if running := executionFrom(r.Context()); running != nil {
+		running.nothingSent.Store(true)
+	}
+	w.Header().Set("Retry-After", "1")
+	w.Header().Set("Idempotency-Outcome", "retryable")
+	w.WriteHeader(http.StatusServiceUnavailable)
+}

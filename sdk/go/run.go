@@ -1,0 +1,204 @@
+package oncegate
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// An Option overrides one of the operation's settings, or sets the error policy.
+type Option func(*job)
+
+// WithLease overrides the operation's lease.
+func WithLease(lease time.Duration) Option {
+	return func(j *job) { j.content["lease"] = fmt.Sprintf("%dms", lease.Milliseconds()) }
+}
+
+// WithRetention shortens the operation's retention.
+func WithRetention(retention time.Duration) Option {
+	return func(j *job) { j.content["retention"] = fmt.Sprintf("%dms", retention.Milliseconds()) }
+}
+
+// WithFailClosed opts out of takeover.
+func WithFailClosed() Option {
+	return func(j *job) { j.content["on_unknown"] = "fail_closed" }
+}
+
+// WithSubAccount sets the values of the operation's scope_by fields.
+func WithSubAccount(values ...string) Option {
+	return func(j *job) { j.name["sub_account"] = values }
+}
+
+// WithErrorPolicy classifies the errors that the work did not mark itself. The policy returns
+// [NothingSent] to release the key, a [FinalError] to store, or else its argument. It never sees
+// the errors of nested runs.
+func WithErrorPolicy(policy func(error) error) Option {
+	return func(j *job) { j.policy = policy }
+}
+
+// Outcome is the result of a key.
+type Outcome[T any] struct {
+	Value T
+	// Replayed is true if an earlier call ran the work.
+	Replayed bool
+}
+
+// Run calls work at most once for key, and returns its result on the first run and on replays.
+// The payload describes the work: the same key with another payload fails with [ErrKeyReused].
+//
+// Payload and result are encoded with [encoding/json]. The first caller also gets the decoded
+// result, so it sees what a replay would. If the work succeeded but its result was not stored, Run
+// returns both the result and an error.
+//
+// An error or a panic of the work leaves the outcome unknown, unless the error is [NothingSent] or
+// a [FinalError]. If ctx ends before the work starts, the key is released. Once the work has
+// started, its outcome is reported regardless of ctx.
+func Run[K Key, T any](
+	ctx context.Context, client *Client, operation string, key K, payload any,
+	work func(context.Context, *Grant) (T, error), options ...Option,
+) (T, error) {
+	outcome, err := Execute(ctx, client, operation, key, payload, work, options...)
+	return outcome.Value, err
+}
+
+// Execute is like [Run], and also tells whether the result was replayed.
+func Execute[K Key, T any](
+	ctx context.Context, client *Client, operation string, key K, payload any,
+	work func(context.Context, *Grant) (T, error), options ...Option,
+) (Outcome[T], error) {
+	j := newJob(client.protocol, operation, options)
+	held, decided, err := j.begin(ctx, keyText(key), payload)
+	if err != nil {
+		return Outcome[T]{}, err
+	}
+	if held == nil {
+		value, err := replay[T](decided)
+		return Outcome[T]{value, true}, err
+	}
+	isClassified := false
+	defer func() {
+		if held.close(); !isClassified {
+			held.reportUnknown()
+		}
+	}()
+	value, err := work(ctx, held.grant)
+	if err != nil {
+		err = classify(err, j.policy)
+		isClassified = true
+		return Outcome[T]{}, fail(held, err)
+	}
+	value, err = store(held, value)
+	isClassified = true
+	return Outcome[T]{Value: value}, err
+}
+
+// job is a claim for a function call.
+type job struct {
+	claim
+	policy func(error) error
+}
+
+func newJob(p protocol, operation string, options []Option) *job {
+	j := &job{claim: claim{protocol: p, name: object{"operation": operation}, content: object{}}}
+	for _, option := range options {
+		option(j)
+	}
+	return j
+}
+
+func (j *job) begin(ctx context.Context, key string, payload any) (*lease, decision, error) {
+	if _, err := marshal(j.name); err != nil {
+		return nil, decision{}, errorf(ErrRejected, "invalid operation or sub-account: %w", err)
+	}
+	encoded, err := marshal(payload)
+	if err != nil {
+		return nil, decision{}, errorf(ErrRejected, "invalid payload: %w", err)
+	}
+	j.content["payload"] = encoded
+	forms, err := keyForms(key)
+	for _, form := range forms {
+		c := j.claim
+		c.name = c.name.with(object{"key": form})
+		held, decided, failure := c.acquire(ctx)
+		if err = failure; details(err).Code != "key-malformed" {
+			return held, decided, err
+		}
+	}
+	return nil, decision{}, err
+}
+
+func replay[T any](decided decision) (value T, err error) {
+	if decided.Response == nil {
+		return value, errorf(ErrNotReplayable, "the work already ran, but has no stored result")
+	}
+	body := decided.Response.Body
+	if err := storedError(body, true); err != nil || len(body) == 0 {
+		return value, err
+	}
+	var decoded T
+	if err := unmarshal(body, &decoded); err != nil {
+		return value, errorf(ErrNotReplayable, "the stored result cannot be decoded: %w", err)
+	}
+	return decoded, nil
+}
+
+// store completes the key, without the result if that cannot be stored.
+func store[T any](held *lease, value T) (T, error) {
+	var outcomes []object
+	var decoded T
+	// Marshalers with pointer receivers need an addressable value.
+	encoded, invalid := marshal(&value)
+	if invalid == nil {
+		outcomes = []object{{"json": encoded}}
+	}
+	if err := complete(held, outcomes...); err != nil {
+		return value, err
+	}
+	if invalid == nil {
+		invalid = unmarshal(encoded, &decoded)
+	}
+	if invalid != nil {
+		return value, errorf(ErrNotReplayable, "the work's result is not JSON: %w", invalid)
+	}
+	return decoded, nil
+}
+
+// fail reports an error of the work, and returns the error for the caller.
+func fail(held *lease, err error) error {
+	switch mark := marked(err).(type) {
+	case *unsent:
+		held.release()
+		return &Error{Kind: ErrNothingSent, cause: err}
+	case *FinalError:
+		outcome := func(body []byte) object {
+			headers := headerLines{{"content-type", finalErrorType}}
+			return object{"response": response{http.StatusOK, headers, body}}
+		}
+		full, short := mark.bodies()
+		if failure := complete(held, outcome(full), outcome(short)); failure != nil {
+			return failure
+		}
+		return storedError(full, false)
+	default:
+		held.reportUnknown()
+		return &Error{Kind: ErrWork, cause: err}
+	}
+}
+
+// complete stores the first outcome that is small enough, or else none.
+func complete(held *lease, outcomes ...object) (err error) {
+	omitted := object{"response": object{"status": http.StatusOK, "body_omitted": true}}
+	for _, outcome := range append(outcomes, omitted) {
+		if _, err = held.report("/complete", outcome); details(err).Code != "body-too-large" {
+			break
+		}
+	}
+	if err == nil || details(err).Kind == ErrLeaseLost {
+		return err
+	}
+	// A copy, so that it is not also an ErrUnavailable, which promises that the work did not run.
+	failure := *details(err)
+	failure.Kind = ErrNotRecorded
+	return &failure
+}
