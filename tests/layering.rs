@@ -366,6 +366,8 @@ fn packages_outside_the_workspace_have_its_version() {
     for (path, text) in [
         ("aliases/cluster/Cargo.toml", format!("\nversion = \"{version}\"")),
         ("aliases/protocol/Cargo.toml", format!("\nversion = \"{version}\"")),
+        ("sdk/java/pom.xml", format!("\n  <version>{version}</version>")),
+        ("sdk/java/README.md", format!("oncegate-client:{version}`")),
         ("sdk/python/pyproject.toml", format!("\nversion = \"{version}\"")),
         ("sdk/typescript/package.json", format!("\"version\": \"{version}\"")),
         ("deploy/helm/oncegate/Chart.yaml", format!("\nversion: {version}\n")),

@@ -1,0 +1,73 @@
+package oncegate;
+
+import java.lang.System.Logger;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.function.Supplier;
+
+/** The client's daemon threads. The common pool is not used, because the work may occupy it. */
+final class Background {
+  static final Logger LOG = System.getLogger("oncegate");
+
+  /** Has a thread per call in flight, so a renewal never waits behind new claims. */
+  static final ExecutorService CALLS = Executors.newCachedThreadPool(Background::daemon);
+
+  private Background() {}
+
+  static ScheduledThreadPoolExecutor scheduler(int threads) {
+    var scheduler = new ScheduledThreadPoolExecutor(threads, Background::daemon);
+    scheduler.setRemoveOnCancelPolicy(true);
+    scheduler.setKeepAliveTime(1, TimeUnit.MINUTES);
+    scheduler.allowCoreThreadTimeOut(true);
+    return scheduler;
+  }
+
+  static <V> CompletableFuture<V> submit(Supplier<V> call) {
+    return CompletableFuture.supplyAsync(call, CALLS);
+  }
+
+  /** Waits for a call that an interrupt of this thread must not abort. */
+  static void run(Runnable call) {
+    join(CompletableFuture.runAsync(call, CALLS));
+  }
+
+  /** Returns the result or throws the failure, regardless of interrupts. */
+  static <V> V join(CompletableFuture<V> future) {
+    try {
+      return future.join();
+    } catch (CompletionException error) {
+      throw error.getCause() instanceof RuntimeException cause ? cause : error;
+    }
+  }
+
+  /** Returns whether the future was done within the time, regardless of interrupts. */
+  static boolean await(CompletableFuture<?> future, long nanos) {
+    long deadline = System.nanoTime() + nanos;
+    boolean isInterrupted = false;
+    while (!future.isDone() && deadline - System.nanoTime() > 0) {
+      try {
+        future.get(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
+      } catch (InterruptedException interrupt) {
+        isInterrupted = true;
+      } catch (ExecutionException | TimeoutException ended) {
+        break;
+      }
+    }
+    if (isInterrupted) {
+      Thread.currentThread().interrupt();
+    }
+    return future.isDone();
+  }
+
+  private static Thread daemon(Runnable task) {
+    Thread thread = new Thread(null, task, "oncegate", 0, false);
+    thread.setDaemon(true);
+    return thread;
+  }
+}

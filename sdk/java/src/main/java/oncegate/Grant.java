@@ -1,0 +1,48 @@
+package oncegate;
+
+/** The right to execute one key. Its lease is renewed in the background. */
+public final class Grant {
+  private final long fence;
+  private final int attemptNo;
+  private long validUntil;
+  private boolean hasEnded;
+
+  Grant(long fence, int attemptNo, long validUntil) {
+    this.fence = fence;
+    this.attemptNo = attemptNo;
+    this.validUntil = validUntil;
+  }
+
+  /** Exceeds every earlier fence of this key. Have your database reject lower ones. */
+  public long fence() {
+    return fence;
+  }
+
+  /** Returns 1 for the first execution, and more after a takeover. */
+  public int attemptNo() {
+    return attemptNo;
+  }
+
+  /** Returns whether the lease has ended or is about to. If so, start no further side effect. */
+  public synchronized boolean isLeaseLost() {
+    return hasEnded || System.nanoTime() - validUntil >= 0;
+  }
+
+  /** Throws {@link OncegateException.LeaseLost} if the lease is lost. */
+  public void check() {
+    if (isLeaseLost()) {
+      throw new OncegateException.LeaseLost("the lease was lost while the work was running");
+    }
+  }
+
+  /** A lease that the work may have seen as lost stays lost. */
+  synchronized void extend(long until) {
+    if (!isLeaseLost()) {
+      validUntil = until;
+    }
+  }
+
+  synchronized void end() {
+    hasEnded = true;
+  }
+}

@@ -1,0 +1,158 @@
+package oncegate;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import jakarta.servlet.DispatcherType;
+import jakarta.servlet.Filter;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.net.URLEncoder;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.function.Function;
+import oncegate.Claim.Claimed;
+import oncegate.OncegateException.Unavailable;
+
+/**
+ * Executes POST and PATCH requests once per caller and idempotency key. The server applies the
+ * gateway's rules, and the filter relays its decisions. Register it after authentication, with
+ * async support, for the REQUEST and ASYNC dispatcher types.
+ */
+public final class IdempotencyFilter implements Filter {
+  private static final String EXECUTION = Execution.class.getName();
+  private static final String FILTERED = IdempotencyFilter.class.getName();
+
+  private final Protocol protocol;
+  private final Function<HttpServletRequest, ?> caller;
+  private final boolean ignoresCase;
+
+  /**
+   * The caller function returns the authenticated user's stable ID (a string, an integer or a
+   * UUID), or null for an anonymous request. Replays do not reach the application, so it must rely
+   * only on verified credentials.
+   */
+  public IdempotencyFilter(OncegateClient client, Function<HttpServletRequest, ?> caller) {
+    this(client.protocol().forMiddleware(), Objects.requireNonNull(caller, "caller"), false);
+  }
+
+  private IdempotencyFilter(
+      Protocol protocol, Function<HttpServletRequest, ?> caller, boolean ignoresCase) {
+    this.protocol = protocol;
+    this.caller = caller;
+    this.ignoresCase = ignoresCase;
+  }
+
+  /** Returns a filter for an application that gives /Orders to the handler of /orders. */
+  public IdempotencyFilter ignoringCase() {
+    return new IdempotencyFilter(protocol, caller, true);
+  }
+
+  /** Returns the grant of a protected request. */
+  public static Optional<Grant> grant(ServletRequest request) {
+    return Optional.ofNullable((Execution) request.getAttribute(EXECUTION)).map(Execution::grant);
+  }
+
+  @Override
+  public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+      throws IOException, ServletException {
+    Execution execution = (Execution) request.getAttribute(EXECUTION);
+    DispatcherType type = request.getDispatcherType();
+    if (execution != null && type == DispatcherType.ASYNC) {
+      execution.dispatch(chain, request, response);
+    } else if (request.getAttribute(FILTERED) == null && type != DispatcherType.ERROR) {
+      request.setAttribute(FILTERED, true);
+      filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
+    } else {
+      chain.doFilter(request, response);
+    }
+  }
+
+  private void filter(HttpServletRequest original, HttpServletResponse response, FilterChain chain)
+      throws IOException, ServletException {
+    String method = original.getMethod();
+    if (method.equals("POST") || method.equals("PATCH")) {
+      protect(new BufferedRequest(original, response), response, chain);
+      return;
+    }
+    if (Set.of("PUT", "DELETE").contains(method) && original.getHeader("Idempotency-Key") != null) {
+      response.setHeader("Idempotency-Status", "ignored");
+    }
+    chain.doFilter(new GrantHeadersRequest(original), response);
+  }
+
+  private void protect(BufferedRequest request, HttpServletResponse response, FilterChain chain)
+      throws IOException, ServletException {
+    Claimed claimed;
+    try {
+      claimed = claim(request).begin();
+    } catch (Unavailable error) {
+      Response.failure(error, 503, "shard-unavailable", "no").send(response);
+      return;
+    }
+    Headers added = Headers.of(claimed.body().path("headers"));
+    if (claimed.lease() != null) {
+      Execution execution = new Execution(claimed.lease(), response);
+      request.setAttribute(EXECUTION, execution);
+      request.setHeaders(added);
+      execution.start(chain, request);
+    } else if (claimed.body().has("response")) {
+      Response.of(claimed.body().get("response")).send(response);
+    } else {
+      added.setOn(response);
+      pass(request, response, chain);
+    }
+  }
+
+  private static void pass(BufferedRequest request, HttpServletResponse response, FilterChain chain)
+      throws IOException, ServletException {
+    Headers outer = Headers.of(response);
+    long started = System.nanoTime();
+    try {
+      chain.doFilter(request, response);
+    } catch (ServletException | RuntimeException error) {
+      if (response.isCommitted() || !Execution.isNothingSent(error, started)) {
+        throw error;
+      }
+      outer.replaceAll(response);
+      Response.NOTHING_SENT.send(response);
+    }
+  }
+
+  private Claim claim(BufferedRequest request) {
+    Object user = caller.apply(request);
+    String query = request.getQueryString();
+    Map<String, Object> name = Map.of(
+        "caller", user == null ? "" : Keys.text(user),
+        "method", request.getMethod(),
+        "target", request.getRequestURI() + (query == null ? "" : "?" + query));
+    // JAX-RS and mappings such as /orders/* always ignore a trailing slash.
+    String routing = "ignore_trailing_slash=true&ignore_case=" + ignoresCase;
+    String path = routedPath(request);
+    if (!path.equals(request.getRequestURI())) {
+      routing += "&path=" + URLEncoder.encode(path, UTF_8);
+    }
+    String key = request.getHeader("Idempotency-Key");
+    String tag = key == null ? Keys.digest(request.peeked()) : key;
+    Map<String, Object> content = Headers.of(request).describe(request.peeked());
+    return new Claim(protocol, List.of(name), content, routing, tag);
+  }
+
+  /** The container maps a path without its context path, path parameters and needless escapes. */
+  private static String routedPath(HttpServletRequest request) {
+    String decoded = request.getServletPath() + Objects.toString(request.getPathInfo(), "");
+    StringBuilder path = new StringBuilder(decoded.isEmpty() ? "/" : "");
+    for (byte it : decoded.getBytes(UTF_8)) {
+      boolean isPlain = Character.isLetterOrDigit(it) || "/-._~!$&'()*+,;=:@".indexOf(it) >= 0;
+      path.append(isPlain ? String.valueOf((char) it) : String.format("%%%02X", it));
+    }
+    return path.toString();
+  }
+}

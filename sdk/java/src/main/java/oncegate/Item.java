@@ -1,0 +1,4 @@
+package oncegate;
+
+/** One message of a batch. */
+public record Item<P>(Object key, P payload) {}

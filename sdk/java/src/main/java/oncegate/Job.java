@@ -1,0 +1,120 @@
+package oncegate;
+
+import com.fasterxml.jackson.databind.util.RawValue;
+import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.function.Supplier;
+import oncegate.Claim.Claimed;
+import oncegate.Operation.Work;
+
+/** A claim for a call of the work, and the storage of its outcome. */
+record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
+  private static final Map<String, Object> OMITTED =
+      Map.of("response", Map.of("status", 200, "body_omitted", true));
+
+  <E extends Exception> Outcome<T> run(Work<T, E> work) throws E {
+    return Background.join(start(work));
+  }
+
+  /** Runs the work on this thread. Its result is stored in the background. */
+  <E extends Exception> CompletableFuture<Outcome<T>> start(Work<T, E> work) throws E {
+    Claimed claimed = claim.begin();
+    Lease lease = claimed.lease();
+    if (lease == null) {
+      return CompletableFuture.completedFuture(replay(Json.body(claimed.body().path("response"))));
+    }
+    long started = System.nanoTime();
+    try {
+      return store(lease, work.run(lease.grant()));
+    } catch (Throwable error) {
+      fail(lease, error, policy.classify(error, started));
+      ErrorPolicy.escape(error);
+      throw error;
+    }
+  }
+
+  private Outcome<T> replay(byte[] body) {
+    FinalException failure = FinalException.parse(body, true);
+    if (failure != null) {
+      throw ErrorPolicy.escape(failure);
+    }
+    try {
+      return new Outcome<>(values.decode(body, resultType), true);
+    } catch (IllegalArgumentException error) {
+      throw unconvertible(error);
+    }
+  }
+
+  /** Converts on this thread, where the result's lazy properties can still be read. */
+  private CompletableFuture<Outcome<T>> store(Lease lease, T result) {
+    List<Map<String, Object>> outcomes = new ArrayList<>();
+    Supplier<Outcome<T>> stored;
+    try {
+      if (result instanceof Future<?> || result instanceof CompletionStage<?>) {
+        throw new OncegateException("the work returned a future; it must wait for its result");
+      }
+      RawValue json = values.encode(result);
+      outcomes.add(Map.of("json", json));
+      T decoded = values.decode(Json.bytes(json), resultType);
+      stored = () -> new Outcome<>(decoded, false);
+    } catch (IllegalArgumentException error) {
+      stored = () -> {
+        throw unconvertible(error).withResult(result);
+      };
+    }
+    Supplier<Outcome<T>> outcome = stored;
+    return Background.submit(() -> {
+      complete(lease, outcomes, result);
+      return outcome.get();
+    });
+  }
+
+  /** Reports an exception of the work, and throws instead if it is final. */
+  private void fail(Lease lease, Throwable error, RuntimeException classified) {
+    if (classified instanceof FinalException failure) {
+      List<byte[]> bodies = failure.bodies(values);
+      List<Map<String, Object>> outcomes = bodies.stream().map(FinalException::outcome).toList();
+      Background.run(() -> complete(lease, outcomes, null));
+      throw ErrorPolicy.escape(FinalException.parse(bodies.get(0), false).causedBy(error));
+    }
+    Background.run(classified == null ? lease::reportUnknown : lease::release);
+  }
+
+  /** Stores the first outcome that is small enough, or else none. */
+  private static void complete(Lease lease, List<Map<String, Object>> outcomes, Object result) {
+    try {
+      if (outcomes.stream().noneMatch(outcome -> tryComplete(lease, outcome))) {
+        lease.complete(OMITTED);
+      }
+    } catch (OncegateException.LeaseLost error) {
+      throw new OncegateException.LeaseLost(error.getMessage()).causedBy(error).withResult(result);
+    } catch (OncegateException error) {
+      String message = "the work ran, but may not be recorded: " + error.getMessage();
+      throw new OncegateException.NotRecorded(message).causedBy(error).withResult(result);
+    } finally {
+      lease.close();
+    }
+  }
+
+  private static boolean tryComplete(Lease lease, Map<String, Object> outcome) {
+    try {
+      lease.complete(outcome);
+      return true;
+    } catch (OncegateException error) {
+      if (!error.code().equals("body-too-large")) {
+        throw error;
+      }
+      return false;
+    }
+  }
+
+  private static OncegateException unconvertible(IllegalArgumentException error) {
+    String message = "the work ran, but its result cannot be converted: " + error.getMessage();
+    return new OncegateException.NotReplayable(message).causedBy(error);
+  }
+}

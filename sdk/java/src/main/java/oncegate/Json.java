@@ -1,0 +1,54 @@
+package oncegate;
+
+import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import com.fasterxml.jackson.databind.node.MissingNode;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.Base64;
+import java.util.Map;
+import java.util.TreeMap;
+
+/** The JSON of the claims API, which the application's mapper must not affect. */
+final class Json {
+  private static final ObjectMapper MAPPER = new ObjectMapper()
+      .setNodeFactory(JsonNodeFactory.withExactBigDecimals(true))
+      .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+      .enable(DeserializationFeature.FAIL_ON_TRAILING_TOKENS);
+
+  private Json() {}
+
+  static byte[] bytes(Object value) {
+    try {
+      return MAPPER.writeValueAsBytes(value);
+    } catch (IOException error) {
+      throw new UncheckedIOException(error);
+    }
+  }
+
+  /** Returns a missing node if the text is not JSON. */
+  static JsonNode parse(byte[] text) {
+    try {
+      return MAPPER.readTree(text);
+    } catch (IOException error) {
+      return MissingNode.getInstance();
+    }
+  }
+
+  static Object plain(JsonNode node) {
+    return MAPPER.convertValue(node, Object.class);
+  }
+
+  /** Returns the body of a response object. */
+  static byte[] body(JsonNode response) {
+    return Base64.getDecoder().decode(response.path("body_base64").asText(""));
+  }
+
+  static Map<String, Object> with(Map<String, ?> object, Map<String, ?> members) {
+    Map<String, Object> merged = new TreeMap<>(object);
+    merged.putAll(members);
+    return merged;
+  }
+}

@@ -1,0 +1,130 @@
+package oncegate;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.lang.System.Logger.Level;
+import java.util.Map;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
+import oncegate.OncegateException.Unavailable;
+import oncegate.Protocol.Decision;
+
+/** Renews a grant until it is closed, and makes its holder's calls. */
+final class Lease {
+  /** The end of a lease is not used: twice the cluster's clock skew limit, plus a short pause. */
+  private static final long MARGIN_MILLIS = 1250;
+  private static final ScheduledExecutorService TIMER = Background.scheduler(1);
+
+  private final Protocol protocol;
+  private final String key;
+  private final Map<String, Object> proof;
+  private final JsonNode granted;
+  private final Grant grant;
+  private volatile Decision latest;
+  private Future<?> renewal;
+  private boolean isClosed;
+
+  Lease(Protocol protocol, String key, Map<String, Object> name, Decision decision) {
+    this.protocol = protocol;
+    this.key = key;
+    latest = decision;
+    granted = decision.body();
+    proof = proof(name, granted);
+    int attemptNo = granted.path("attempt_no").asInt();
+    grant = new Grant(granted.path("fence").asLong(), attemptNo, validUntil());
+    scheduleRenewal();
+  }
+
+  /** Returns the members that identify a grant in later calls. */
+  static Map<String, Object> proof(Map<String, Object> name, JsonNode granted) {
+    if (granted.has("handle")) {
+      return Map.of("handle", granted.get("handle"));
+    }
+    return Json.with(name, Map.of("fence", granted.path("fence"), "token", granted.path("token")));
+  }
+
+  Grant grant() {
+    return grant;
+  }
+
+  /**
+   * Also reads the wall clock, because the monotonic one stops while the machine is suspended.
+   * Only starting depends on it, so a clock step never interrupts work.
+   */
+  boolean canStart() {
+    Decision last = latest;
+    return !grant.isLeaseLost() && System.currentTimeMillis() < last.sentMillis() + usable(last);
+  }
+
+  JsonNode complete(Map<String, ?> outcome) {
+    return protocol.call("/complete", Json.with(proof, outcome), protocol.timeout()).body();
+  }
+
+  void reportUnknown() {
+    close();
+    try {
+      protocol.call("/unknown", proof, protocol.timeout());
+    } catch (OncegateException error) {
+      if (!(error instanceof OncegateException.LeaseLost)) {
+        Background.LOG.log(Level.WARNING, "an unknown outcome was not reported", error);
+      }
+    }
+  }
+
+  /** Starts to release a grant that has had no effect. */
+  void abandon() {
+    close();
+    protocol.recovery()
+        .add(key, 0, () -> protocol.call("/release", proof, protocol.requestTimeout()));
+  }
+
+  /** Abandons the grant and waits until the key is free. */
+  void release() {
+    abandon();
+    try {
+      protocol.recovery().await(key, protocol.timeout());
+    } catch (Unavailable error) {
+      Background.LOG.log(Level.WARNING, "the release continues in the background", error);
+    }
+  }
+
+  synchronized void close() {
+    isClosed = true;
+    renewal.cancel(false);
+    grant.end();
+  }
+
+  private synchronized void scheduleRenewal() {
+    if (!isClosed) {
+      long interval = Math.max((validUntil() - System.nanoTime()) / 3, Protocol.SECOND / 10);
+      Runnable start = () -> Background.CALLS.execute(() -> renew(interval));
+      renewal = TIMER.schedule(start, interval, TimeUnit.NANOSECONDS);
+    }
+  }
+
+  private void renew(long interval) {
+    // Older servers report only the remaining lease.
+    long fallback = Math.max(granted.path("lease_expires_in_ms").asLong(), 2000);
+    Map<String, String> length = Map.of("lease", granted.path("lease_ms").asLong(fallback) + "ms");
+    try {
+      // The short limit leaves time to try another endpoint.
+      long limit = Math.max(interval, Protocol.SECOND);
+      latest = protocol.call("/renew", Json.with(proof, length), limit);
+      grant.extend(validUntil());
+    } catch (OncegateException error) {
+      if (!(error instanceof Unavailable)) {
+        close();
+      }
+    }
+    scheduleRenewal();
+  }
+
+  private long validUntil() {
+    Decision last = latest;
+    return last.sent() + TimeUnit.MILLISECONDS.toNanos(usable(last));
+  }
+
+  private static long usable(Decision decision) {
+    return decision.body().path("lease_expires_in_ms").asLong() - MARGIN_MILLIS;
+  }
+}

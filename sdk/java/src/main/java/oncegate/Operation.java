@@ -1,0 +1,129 @@
+package oncegate;
+
+import java.lang.reflect.Type;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * Runs work at most once per key. Instances are immutable: each setting returns a copy.
+ *
+ * <p>A key is a string, an integer or a {@link java.util.UUID}; 42 and "42" are one key. The
+ * payload describes the work, and the same key with another payload is rejected. An invalid key
+ * type or payload causes an {@link IllegalArgumentException} before the claim.
+ *
+ * @param <T> the type of the results
+ */
+public final class Operation<T> {
+  private final Protocol protocol;
+  private final Values values;
+  private final Type resultType;
+  private final Map<String, Object> name;
+  private final Map<String, Object> terms;
+  private final ErrorPolicy policy;
+
+  Operation(Protocol protocol, Values values, String name, Type resultType) {
+    this(protocol, values, resultType, Map.of("operation", name), Map.of(), ErrorPolicy.NONE);
+  }
+
+  private Operation(
+      Protocol protocol,
+      Values values,
+      Type resultType,
+      Map<String, Object> name,
+      Map<String, Object> terms,
+      ErrorPolicy policy) {
+    this.protocol = protocol;
+    this.values = values;
+    this.resultType = resultType;
+    this.name = name;
+    this.terms = terms;
+    this.policy = policy;
+  }
+
+  /** Overrides the operation's lease. */
+  public Operation<T> lease(Duration lease) {
+    return withTerm("lease", lease.toMillis() + "ms");
+  }
+
+  /** Shortens the operation's retention. */
+  public Operation<T> retention(Duration retention) {
+    return withTerm("retention", retention.toMillis() + "ms");
+  }
+
+  /** Opts out of takeover. */
+  public Operation<T> failClosed() {
+    return withTerm("on_unknown", "fail_closed");
+  }
+
+  /** Sets the values of the operation's {@code scope_by} fields. */
+  public Operation<T> subAccount(String... fields) {
+    return copy(Json.with(name, Map.of("sub_account", List.of(fields))), terms, policy);
+  }
+
+  /** Treats an exception class like {@link NothingSentException}. The closest class decides. */
+  public Operation<T> releaseOn(Class<? extends Exception> type) {
+    return copy(name, terms, policy.with(type, NothingSentException::new));
+  }
+
+  /** Stores an exception class as a {@link FinalException} with its simple name and message. */
+  public Operation<T> finalOn(Class<? extends Exception> type) {
+    return copy(name, terms, policy.with(type, FinalException::of));
+  }
+
+  /**
+   * Calls the work on this thread unless the key has run, and returns the result. The first caller
+   * also gets the decoded result, so it sees what a replay would.
+   *
+   * @throws E from the work, which leaves the outcome unknown unless the policy says otherwise
+   * @throws FinalException if the work failed with one, now or earlier
+   * @throws OncegateException if the key cannot run or its result cannot be stored
+   */
+  public <E extends Exception> T run(Object key, Object payload, Work<T, E> work) throws E {
+    return execute(key, payload, work).value();
+  }
+
+  /** Like {@link #run}, and also tells whether the result was replayed. */
+  public <E extends Exception> Outcome<T> execute(Object key, Object payload, Work<T, E> work)
+      throws E {
+    return job(protocol, key, payload).run(work);
+  }
+
+  /**
+   * Runs each item like {@link #execute}, one at a time on this thread, and returns the results in
+   * order. Up to 256 items are claimed together. If the thread is interrupted or the JVM shuts
+   * down, those that have not started are released and fail as unavailable.
+   */
+  public <P> List<ItemResult<T>> runBatch(List<Item<P>> items, ItemWork<P, T> work) {
+    Protocol batching = protocol.batching();
+    return Batch.run(batching, items, item -> job(batching, item.key(), item.payload()), work);
+  }
+
+  private Job<T> job(Protocol calls, Object key, Object payload) {
+    List<Map<String, Object>> names =
+        Keys.forms(key).stream().map(form -> Json.with(name, Map.of("key", form))).toList();
+    Map<String, Object> content = Json.with(terms, Map.of("payload", values.payload(payload)));
+    return new Job<>(new Claim(calls, names, content, "", ""), values, resultType, policy);
+  }
+
+  private Operation<T> withTerm(String term, String value) {
+    return copy(name, Json.with(terms, Map.of(term, value)), policy);
+  }
+
+  private Operation<T> copy(
+      Map<String, Object> newName, Map<String, Object> newTerms, ErrorPolicy newPolicy) {
+    return new Operation<>(protocol, values, resultType, newName, newTerms, newPolicy);
+  }
+
+  /** The work of a key. */
+  @FunctionalInterface
+  public interface Work<T, E extends Exception> {
+    T run(Grant grant) throws E;
+  }
+
+  /** The work of each item of a batch. */
+  @FunctionalInterface
+  public interface ItemWork<P, T> {
+    T run(Grant grant, P payload) throws Exception;
+  }
+}
