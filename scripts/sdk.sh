@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
 # sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis and a
-# built server.
+# built server; also Go 1.22, Java 17, Maven and the Debian packages for Java that .ci/run lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
@@ -52,11 +52,44 @@ rust_package() (
     cargo install --quiet --locked --debug --path "$work/crate" --example driver --root "$work"
 )
 
+# Most of the time goes to compiling the standard library, so nothing is optimised.
+go_package() (
+    export PATH=${tools%/*}/go/bin:$PATH GOCACHE=$tools-go-cache GOTOOLCHAIN=local CGO_ENABLED=0
+    export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -trimpath"
+    cd "$work/sdk/go"
+    gofmt -d . ../tests/go | diff /dev/null -
+    go vet .
+    go test -vet=off .
+    cd ../tests/go
+    go mod vendor
+    go vet .
+    go build -o "$work/go-driver"
+)
+
+# Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
+java_package() (
+    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api tomcat10-embed-core)
+    local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path
+    cd "$work/sdk/java"
+    cp -rs /usr/share/maven-repo "$work/maven"
+    MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --offline -Dmaven.repo.local="$work/maven" \
+        -Dsurefire.version=2.22.3 -DargLine="${quick[*]}" -Dmaven.compiler.failOnWarning package
+    checkstyle -c checkstyle.xml src ../tests/java
+    mkdir "$work/java"
+    cp target/*.jar "$work/java/oncegate.jar"
+    path=$(printf '/usr/share/java/%s.jar:' "${libraries[@]}")$work/java/oncegate.jar
+    javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$path" -d "$work/java" ../tests/java/*.java
+    echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
+)
+
 rust_package &
 python_package
 typescript_package
+go_package
+java_package
 wait $!
 
 cd "$work/sdk/tests"
+export GO_DRIVER=$work/go-driver JAVA_DRIVER=$work/java/arguments
 ONCEGATE_BINARY=$binary TYPESCRIPT_DRIVER=$work/app/driver.js RUST_DRIVER=$work/bin/driver \
     "$tools/bin/pytest" --quiet --numprocesses 3 --basetemp "$work/data" "${@:2}"

@@ -31,6 +31,8 @@ DRIVERS = {
     "asyncio": [sys.executable, HERE / "driver.py", "--async"],
     "typescript": ["node", os.environ["TYPESCRIPT_DRIVER"]],
     "rust": [os.environ["RUST_DRIVER"]],
+    "go": [os.environ["GO_DRIVER"]],
+    "java": ["java", f"@{os.environ['JAVA_DRIVER']}"],
 }
 
 limits = httpx.Limits(max_keepalive_connections=0)

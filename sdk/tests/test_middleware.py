@@ -66,7 +66,7 @@ CASES = {
 }
 
 
-@pytest.fixture(scope="module", params=["asyncio", "typescript", "rust"])
+@pytest.fixture(scope="module", params=["asyncio", "typescript", "rust", "go", "java"])
 def language(request):
     return request.param
 
@@ -163,6 +163,8 @@ ROUTED = {
     "asyncio": ["/natural"],
     "typescript": ["/natural/", "/Natural", "/natural"],
     "rust": ["/nested/order"],
+    "go": ["/api/natural", "/natural"],
+    "java": ["/api/natural", "/api/natural/", "/api//natural;jsessionid=1"],
 }
 
 

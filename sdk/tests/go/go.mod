@@ -1,0 +1,7 @@
+module driver
+
+go 1.22
+
+require oncegate v0.0.0
+
+replace oncegate => ../../go
