@@ -1,20 +1,22 @@
 //! Runs work under a claim.
 
-use std::sync::Arc;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::batcher::{Batcher, ITEMS_MAX};
+use crate::key::spellings;
 use crate::lease::Lease;
+use crate::outcome::{replayed, store_error, store_result};
 use crate::pacer::Pacer;
 use crate::protocol::{Claimed, Protocol, Request, merged};
 use crate::transport::Transport;
-use crate::{BoxError, Error, Grant, NothingSent, Problem};
+use crate::{BoxError, Error, FinalError, Grant, NothingSent, Outcome};
 
 /// A client for the claims API. Clones share connections, so clone it to vary an option.
 #[derive(Clone, Debug)]
@@ -35,7 +37,7 @@ impl Client {
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         api_key: &str,
     ) -> Result<Self, Error> {
-        Transport::new(endpoints, api_key, None).map(Self::over).map_err(Error::invalid)
+        Transport::http(endpoints, api_key, None).map(Self::over).map_err(Error::invalid)
     }
 
     /// Like [`Self::new`], with a private CA or a client certificate.
@@ -44,7 +46,15 @@ impl Client {
         api_key: &str,
         tls: rustls::ClientConfig,
     ) -> Result<Self, Error> {
-        Transport::new(endpoints, api_key, Some(tls)).map(Self::over).map_err(Error::invalid)
+        Transport::http(endpoints, api_key, Some(tls)).map(Self::over).map_err(Error::invalid)
+    }
+
+    /// Creates a client for unit tests, with its own, empty set of records. It needs no cluster.
+    ///
+    /// Every operation has the default settings, except that leases and records never expire. It
+    /// cannot serve the middleware, whose rules are the server's.
+    pub fn in_memory() -> Self {
+        Self::over(Transport::Memory(Mutex::default()))
     }
 
     fn over(transport: Transport) -> Self {
@@ -100,9 +110,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// An error from `work` leaves the outcome unknown, unless it is [`NothingSent`]. So does a
-    /// panic, or dropping this future during the work, once the lease expires. Dropping it earlier
-    /// releases the key. See [`Error`] for the rest.
+    /// An error from `work` leaves the outcome unknown, unless it is [`NothingSent`] or
+    /// [`FinalError`]. So does a panic, or dropping this future during the work, once the lease
+    /// expires. Dropping it earlier releases the key. See [`Error`] for the rest.
     pub async fn run<T, F>(
         &self,
         operation: &str,
@@ -114,30 +124,55 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
+        Ok(self.execute(operation, key, payload, work).await?.value)
+    }
+
+    /// Like [`Self::run`], and also tells whether the result was replayed. The key is the text of
+    /// any value, such as an integer or a UUID.
+    pub async fn execute<T, F>(
+        &self,
+        operation: &str,
+        key: impl Display,
+        payload: impl Serialize,
+        work: impl FnOnce(Grant) -> F,
+    ) -> Result<Outcome<T>, Error>
+    where
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, BoxError>>,
+    {
+        let key = key.to_string();
         let payload = serde_json::to_value(payload).map_err(Error::invalid)?;
-        let name = json!({ "operation": operation, "key": key, "sub_account": self.sub_account });
-        let content = merged(&self.terms, json!({ "payload": payload }));
-        let lease = match self.protocol.claim(Request::new(name, 0), content).await? {
+        let lease = match self.claim(operation, key, payload).await? {
             Claimed::Granted(lease, _) => lease,
-            Claimed::Answered(body) => return replayed(&body).map_err(not_replayable),
+            Claimed::Answered(body) => return replayed(&body),
         };
         let error = match work(lease.grant.clone()).await {
-            Ok(result) => {
-                let json = serde_json::to_value(&result);
-                return store(&lease, json).await.map(|()| result);
+            Ok(value) => {
+                let json = serde_json::to_value(&value);
+                store_result(&lease, json).await?;
+                return Ok(Outcome { value, replayed: false });
             }
-            Err(error) => error.downcast::<NothingSent>(),
+            Err(error) => error,
         };
-        match error {
-            Ok(unsent) => {
-                lease.release().await;
-                Err(Error::NothingSent(unsent.0))
-            }
-            Err(error) => {
-                lease.report_unknown().await;
-                Err(Error::Work(error))
-            }
-        }
+        Err(report(lease, error).await)
+    }
+
+    async fn claim(&self, operation: &str, key: String, payload: Value) -> Result<Claimed, Error> {
+        let claim = |key: String, content: Value| {
+            let name =
+                json!({ "operation": operation, "key": key, "sub_account": self.sub_account });
+            self.protocol.claim(Request::new(name, 0), content)
+        };
+        let content = merged(&self.terms, json!({ "payload": payload }));
+        let (key, fallback) = spellings(key);
+        let Some(fallback) = fallback else { return claim(key, content).await };
+        let is_malformed = |error: &Error| error.is_rejected_as("key-malformed");
+        let first = match claim(key, content.clone()).await {
+            Err(error) if is_malformed(&error) => error,
+            decided => return decided,
+        };
+        // If a natural key was expected, the first error says what is wrong with it.
+        claim(fallback, content).await.map_err(|it| if is_malformed(&it) { first } else { it })
     }
 
     /// Runs each `(key, payload)` like [`Self::run`], up to 256 at a time, with batched requests.
@@ -153,17 +188,48 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
+        let outcomes = self.batch(operation, items, Into::into, work).await;
+        outcomes.into_iter().map(|outcome| outcome.map(|it| it.value)).collect()
+    }
+
+    /// Like [`Self::run_batch`], with the keys and outcomes of [`Self::execute`].
+    pub async fn execute_batch<P, T, F>(
+        &self,
+        operation: &str,
+        items: impl IntoIterator<Item = (impl Display, P)>,
+        work: impl Fn(Grant, P) -> F,
+    ) -> Vec<Result<Outcome<T>, Error>>
+    where
+        P: Serialize,
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, BoxError>>,
+    {
+        self.batch(operation, items, |key| key.to_string(), work).await
+    }
+
+    async fn batch<K, P, T, F>(
+        &self,
+        operation: &str,
+        items: impl IntoIterator<Item = (K, P)>,
+        key_text: fn(K) -> String,
+        work: impl Fn(Grant, P) -> F,
+    ) -> Vec<Result<Outcome<T>, Error>>
+    where
+        P: Serialize,
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, BoxError>>,
+    {
         let (mut client, pacer) = (self.clone(), Arc::new(Pacer::new()));
         client.protocol.pacer = Some(Arc::clone(&pacer));
         client.protocol.batcher = Some(Batcher::default());
         let (client, work, pacer) = (&client, &work, &pacer);
         let (mut results, mut running) = (Vec::new(), Vec::new());
         for (key, payload) in items {
-            let key: String = key.into();
+            let key = key_text(key);
             running.push(async move {
                 let json = serde_json::to_value(&payload).map_err(Error::invalid)?;
                 let item = |grant| pacer.measure(async move { work(grant, payload).await });
-                client.run(operation, &key, json, item).await
+                client.execute(operation, key, json, item).await
             });
             if running.len() == ITEMS_MAX {
                 results.extend(join_all(std::mem::take(&mut running)).await);
@@ -182,32 +248,20 @@ impl Client {
     }
 }
 
-/// Completes the key, without the result if that cannot be stored.
-async fn store(lease: &Lease, result: serde_json::Result<Value>) -> Result<(), Error> {
-    let omitted = || json!({ "response": { "status": 200, "body_omitted": true } });
-    let outcome = result.as_ref().map_or_else(|_| omitted(), |json| json!({ "json": json }));
-    let completed = match lease.complete(outcome).await {
-        Err(Error::Rejected(problem)) if problem.document["code"] == "body-too-large" => {
-            lease.complete(omitted()).await
-        }
-        other => other,
+/// Tells the cluster what an error from the work means for its key.
+async fn report(lease: Box<Lease>, error: BoxError) -> Error {
+    let error = match error.downcast::<FinalError>() {
+        Ok(error) => return store_error(&lease, error).await,
+        Err(error) => error,
     };
-    match completed {
-        Ok(_) => result.map(drop).map_err(not_replayable),
-        Err(lost @ Error::LeaseLost(_)) => Err(lost),
+    match error.downcast::<NothingSent>() {
+        Ok(unsent) => {
+            lease.release().await;
+            Error::NothingSent(unsent.0)
+        }
         Err(error) => {
-            Err(Error::NotRecorded { result: result.unwrap_or_default(), source: error.into() })
+            lease.report_unknown().await;
+            Error::Work(error)
         }
     }
-}
-
-fn replayed<T: DeserializeOwned>(body: &Value) -> Result<T, BoxError> {
-    let bytes =
-        BASE64_STANDARD.decode(body["response"]["body_base64"].as_str().ok_or("no body")?)?;
-    Ok(serde_json::from_slice(if bytes.is_empty() { b"null" } else { &bytes })?)
-}
-
-fn not_replayable(error: impl std::fmt::Display) -> Error {
-    let detail = format!("the work ran, but its result cannot be converted: {error}");
-    Error::NotReplayable(Problem::local(detail))
 }

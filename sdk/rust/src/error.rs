@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::FinalError;
+
 /// The error type of the work.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Return this from the work if it had no effect. The key is released and can run again.
+///
+/// Behind the middleware, it can be an axum handler's response or a service's error.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct NothingSent(pub BoxError);
@@ -40,7 +44,7 @@ pub enum Error {
     /// The work ran, but the cluster did not confirm that its result is stored.
     #[error("the work ran, but may not be recorded")]
     NotRecorded {
-        /// The result of the work.
+        /// The result of the work, or its final error.
         result: Value,
         /// Why it could not be stored.
         source: BoxError,
@@ -51,6 +55,9 @@ pub enum Error {
     /// The work returned [`NothingSent`].
     #[error("the work failed without any effect")]
     NothingSent(#[source] BoxError),
+    /// The work returned [`FinalError`], in this call or an earlier one.
+    #[error(transparent)]
+    Final(Box<FinalError>),
 }
 
 /// The details of an error.
@@ -75,6 +82,10 @@ impl Problem {
 impl Error {
     pub(crate) fn invalid(detail: impl ToString) -> Self {
         Self::Rejected(Problem::local(detail))
+    }
+
+    pub(crate) fn is_rejected_as(&self, code: &str) -> bool {
+        matches!(self, Self::Rejected(problem) if problem.document["code"] == code)
     }
 
     pub(crate) fn from_document(document: Value, retry_after: Option<u64>) -> Self {

@@ -18,7 +18,7 @@ use tracing::Instrument;
 use crate::lease::Lease;
 use crate::message::{self, Body};
 use crate::protocol::{self, Claimed, Protocol};
-use crate::{BoxError, Client, Error};
+use crate::{BoxError, Client, Error, unsent};
 
 type Caller = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 type ResponseFuture<E> = BoxFuture<'static, Result<Response<Body>, E>>;
@@ -27,9 +27,9 @@ type Next<E> = Box<dyn FnOnce(Request<Body>) -> ResponseFuture<E> + Send>;
 
 /// Executes `POST` and `PATCH` requests once per caller and idempotency key.
 ///
-/// Handlers find the [`Grant`](crate::Grant) in the request's extensions. In axum, prefer the
-/// outermost router: inside nested ones, routes that the policy does not list share their keys if
-/// their paths end alike.
+/// Handlers find the [`Grant`](crate::Grant) in the request's extensions, and release the key with
+/// [`NothingSent`](crate::NothingSent). In axum, prefer the outermost router: inside nested ones,
+/// routes that the policy does not list share their keys if their paths end alike.
 #[derive(Clone)]
 pub struct IdempotencyLayer {
     protocol: Protocol,
@@ -74,7 +74,7 @@ impl IdempotencyLayer {
             Ok(Claimed::Granted(lease, granted)) => {
                 head.headers.extend(message::headers(&granted));
                 head.extensions.insert(lease.grant.clone());
-                execute(&lease, Request::from_parts(head, body), next).await
+                execute(lease, Request::from_parts(head, body), next).await
             }
             Ok(Claimed::Answered(decision)) if decision["state"] == "pass" => {
                 pass(next(Request::from_parts(head, body)), message::headers(&decision)).await
@@ -104,6 +104,8 @@ fn detached<E: Send + 'static>(
     request: Request<Body>,
     next: Next<E>,
 ) -> ResponseFuture<E> {
+    let next: Next<E> =
+        Box::new(move |request| next(request).map(|it| it.or_else(unsent::recover)).boxed());
     let execution = layer.protect(request, next).boxed();
     Box::pin(async move {
         let result = tokio::spawn(execution.in_current_span()).await;
@@ -119,13 +121,17 @@ async fn pass<E>(response: ResponseFuture<E>, added: HeaderMap) -> Result<Respon
 
 /// Calls the inner service and withholds its response until that is durable.
 async fn execute<E>(
-    lease: &Lease,
+    lease: Box<Lease>,
     request: Request<Body>,
     next: Next<E>,
 ) -> Result<Response<Body>, E> {
     let mut description = Value::Null;
     let buffered = async {
-        let (head, body) = next(request).await?.into_parts();
+        let response = next(request).await?;
+        if unsent::is_marked(&response) {
+            return Ok(Some(response));
+        }
+        let (head, body) = response.into_parts();
         let Ok((content, body)) = message::describe(&head.headers, body).await else {
             return Ok(None);
         };
@@ -133,7 +139,13 @@ async fn execute<E>(
         description["status"] = head.status.as_u16().into();
         Ok::<_, E>(Some(Response::from_parts(head, body)))
     };
-    let own = AssertUnwindSafe(buffered).catch_unwind().await.unwrap_or(Ok(None));
+    let own = match AssertUnwindSafe(buffered).catch_unwind().await.unwrap_or(Ok(None)) {
+        Ok(Some(response)) if unsent::is_marked(&response) => {
+            lease.release().await;
+            return Ok(response);
+        }
+        own => own,
+    };
     let decision = lease.complete(json!({ "response": description })).await;
     Ok(match (own?, decision) {
         (Some(mut own), Ok(decision)) if decision["state"] == "pass" => {

@@ -5,16 +5,22 @@
 mod batcher;
 mod client;
 mod error;
+mod key;
 mod layer;
 mod lease;
+mod memory;
 mod message;
+mod outcome;
 mod pacer;
 mod protocol;
 mod recovery;
 mod transport;
+mod unsent;
 
 pub use client::Client;
 pub use error::{BoxError, Error, NothingSent, Problem};
+pub use key::encode_key;
 pub use layer::{Idempotency, IdempotencyLayer};
 pub use lease::Grant;
 pub use message::Body;
+pub use outcome::{FinalError, Outcome};

@@ -15,6 +15,8 @@ use crate::transport::Transport;
 use crate::{Error, Problem};
 
 const REQUEST_MAX: usize = 2 << 20;
+/// A try that fails this close to the deadline was probably cut short by it.
+const DEADLINE_SLACK: Duration = Duration::from_millis(50);
 
 /// A response and the time at which its request was sent.
 pub(crate) type Timed = (Value, Time);
@@ -80,7 +82,7 @@ impl Protocol {
             return Err(Error::from_document(problem, None));
         }
         let (started, mut backoff, mut explained) =
-            (Instant::now(), Duration::from_millis(50), None);
+            (Instant::now(), Duration::from_millis(50), None::<Problem>);
         loop {
             let (sent, left) = (Time::now(), timeout.saturating_sub(started.elapsed()));
             let problem = match self.send(path, body.clone(), self.request_timeout.min(left)).await
@@ -92,12 +94,15 @@ impl Protocol {
             let wait = backoff
                 .mul_f64(rand::random_range(0.5..1.0))
                 .saturating_add(required.unwrap_or_default());
-            if !problem.document.is_null() {
-                explained = Some(problem.clone());
+            let left = timeout.saturating_sub(started.elapsed());
+            let says_more = |earlier: &Problem| {
+                problem.document.is_null() && (!earlier.document.is_null() || left < DEADLINE_SLACK)
+            };
+            let problem = explained.filter(says_more).unwrap_or(problem);
+            if wait >= left {
+                return Err(Error::Unavailable(problem));
             }
-            if wait >= timeout.saturating_sub(started.elapsed()) {
-                return Err(Error::Unavailable(explained.unwrap_or(problem)));
-            }
+            explained = Some(problem);
             sleep(wait).await;
             backoff = Duration::from_secs(1).min(2 * backoff);
         }

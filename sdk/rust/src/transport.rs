@@ -1,5 +1,6 @@
 //! Sends single HTTP requests, and moves to the next endpoint when one fails.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,15 +13,17 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::{ClientConfig, RootCertStore};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::memory::Records;
+use crate::recovery::lock;
 use crate::{BoxError, Problem};
 
 /// Twice the largest batch response.
 const RESPONSE_MAX: usize = 16 << 20;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) body: Value,
@@ -28,7 +31,13 @@ pub(crate) struct Reply {
 }
 
 #[derive(Debug)]
-pub(crate) struct Transport {
+pub(crate) enum Transport {
+    Http(Box<HttpTransport>),
+    Memory(Mutex<Records>),
+}
+
+#[derive(Debug)]
+pub(crate) struct HttpTransport {
     http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     endpoints: Vec<String>,
     current: AtomicUsize,
@@ -36,7 +45,32 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn new(
+    pub(crate) fn http(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        api_key: &str,
+        tls: Option<ClientConfig>,
+    ) -> Result<Self, BoxError> {
+        Ok(Self::Http(Box::new(HttpTransport::new(endpoints, api_key, tls)?)))
+    }
+
+    pub(crate) async fn send(
+        &self,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, Problem> {
+        match self {
+            Self::Http(http) => http.send(path, body, timeout).await,
+            Self::Memory(records) => {
+                let call = serde_json::from_slice(&body).map_err(Problem::local)?;
+                Ok(lock(records).serve(path, &call))
+            }
+        }
+    }
+}
+
+impl HttpTransport {
+    fn new(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         api_key: &str,
         tls: Option<ClientConfig>,
@@ -62,12 +96,7 @@ impl Transport {
         Ok(Self { http, endpoints, current: AtomicUsize::new(0), authorization })
     }
 
-    pub(crate) async fn send(
-        &self,
-        path: &str,
-        body: Bytes,
-        timeout: Duration,
-    ) -> Result<Reply, Problem> {
+    async fn send(&self, path: &str, body: Bytes, timeout: Duration) -> Result<Reply, Problem> {
         let index = self.current.load(Ordering::Relaxed);
         let url = format!("{}/v1/claims{path}", self.endpoints[index]);
         let reply = tokio::time::timeout(timeout, self.exchange(&url, body)).await;
