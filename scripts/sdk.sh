@@ -92,4 +92,4 @@ wait $!
 cd "$work/sdk/tests"
 export GO_DRIVER=$work/go-driver JAVA_DRIVER=$work/java/arguments
 ONCEGATE_BINARY=$binary TYPESCRIPT_DRIVER=$work/app/driver.js RUST_DRIVER=$work/bin/driver \
-    "$tools/bin/pytest" --quiet --numprocesses 3 --basetemp "$work/data" "${@:2}"
+    "$tools/bin/pytest" --basetemp "$work/data" "${@:2}"

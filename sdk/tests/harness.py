@@ -40,12 +40,12 @@ http = httpx.Client(timeout=TIMEOUT, trust_env=False, limits=limits)
 
 
 def wait_for(condition):
-    deadline = time.monotonic() + TIMEOUT
+    deadline, pause = time.monotonic() + TIMEOUT, 0.02
     while time.monotonic() < deadline:
         with contextlib.suppress(httpx.TransportError):
             if value := condition():
                 return value
-        time.sleep(0.05)
+        time.sleep(pause := min(1.5 * pause, 0.3))
     raise TimeoutError
 
 

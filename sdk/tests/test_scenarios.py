@@ -3,7 +3,7 @@
 import json
 import socket
 from base64 import b64decode, b64encode
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime, timedelta
 from signal import SIGCONT, SIGSTOP, SIGTERM
 
@@ -78,7 +78,11 @@ def test_frozen_majority_strands_no_job(cluster, spawn, key):
         # Only the cluster is left to release the keys.
         worker.close()
     successor = spawn()
-    wait_for(lambda: run_batch(successor, items, "short")[1] == [PAID] * 40)
+    with suppress(TimeoutError):
+        wait_for(lambda: run_batch(successor, items, "short")[1] == [PAID] * 40)
+    records = [cluster.record("short", key) for key, _ in items]
+    assert not [it for it in records if it.get("state") in ("indeterminate", "claimed")]
+    assert run_batch(successor, items, "short") == (0, [PAID] * 40)
 
 
 def test_node_killed(cluster, spawn, key):
