@@ -82,11 +82,9 @@ java_package() (
     echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
 )
 
-rust_package &
+{ rust_package; go_package; java_package; } &
 python_package
 typescript_package
-go_package
-java_package
 wait $!
 
 cd "$work/sdk/tests"

@@ -4,6 +4,7 @@ import { DelayedError, type Job, UnrecoverableError, Worker } from "bullmq";
 import {
   Client,
   FinalError,
+  type Grant,
   IndeterminateError,
   InProgressError,
   KeyReusedError,
@@ -37,9 +38,8 @@ function isRefused(error: unknown): boolean {
 async function handle(job: Job<Transfer>, token?: string): Promise<string | null> {
   const { id, amount } = job.data;
   try {
-    return await client.run("transfers", id, { amount }, (grant) => transfer(amount, grant.signal), {
-      releaseOn: isRefused,
-    });
+    const work = (grant: Grant): Promise<string> => transfer(amount, grant.signal);
+    return await client.run("transfers", id, { amount }, work, { releaseOn: isRefused });
   } catch (error) {
     if (error instanceof NotReplayableError) return null;
     if (error instanceof InProgressError || error instanceof UnavailableError) {

@@ -54,7 +54,8 @@ export function classify(error: unknown, policy: Policy): "release" | "final" | 
   }
   try {
     // A promise from an async test is not a match.
-    const passes = (rule?: ErrorRule): boolean => typeof rule === "function" && rule(error) === true;
+    const passes = (rule?: ErrorRule): boolean =>
+      typeof rule === "function" && rule(error) === true;
     return passes(policy.finalOn) ? "final" : passes(policy.releaseOn) ? "release" : "unknown";
   } catch {
     return "unknown";
@@ -119,7 +120,8 @@ function isPlain(value: unknown, parents: unknown[] = []): boolean {
   }
   const isData = Array.isArray(value) || value instanceof Date || !classesOf(value).length;
   const isShallow = parents.length < 16 && !parents.includes(value);
-  return isData && isShallow && Object.values(value).every((it) => isPlain(it, [...parents, value]));
+  const path = [...parents, value];
+  return isData && isShallow && Object.values(value).every((it) => isPlain(it, path));
 }
 
 function orNull(value: unknown): unknown {

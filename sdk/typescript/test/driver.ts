@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createInterface } from "node:readline";
-import { Readable } from "node:stream";
+import { PassThrough, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { runInThisContext } from "node:vm";
 
@@ -97,6 +97,9 @@ async function serve(): Promise<void> {
   app.use(idempotency(client, { caller: (req) => id(req.get("authorization")) }));
   app.use(express.text({ type: () => true, limit: "8mb" }), async (req, res) => {
     const received: unknown = typeof req.body === "object" ? JSON.stringify(req.body) : req.body;
+    // This pipe is open when the client leaves, and the pipeline below starts afterwards.
+    const source = new PassThrough();
+    if (req.path === "/pipe") source.pipe(res);
     emit({ body: received ?? "", fenced: "idempotency-fence" in req.headers });
     const action = await read<"fail" | "nothing sent" | [number, string[][], string]>();
     if (action === "fail") return void res.destroy();
@@ -105,7 +108,7 @@ async function serve(): Promise<void> {
     for (const [name, value] of headers) res.appendHeader(name, value);
     res.writeHead(status);
     const chunks = body.match(/[^]{1,65536}/g) ?? [];
-    if (req.path === "/pipe") return void Readable.from(chunks).pipe(res);
+    if (req.path === "/pipe") return void source.end(body);
     if (req.path === "/pipeline") return pipeline(Readable.from(chunks), res);
     for (const chunk of chunks) if (!res.write(chunk)) await once(res, "drain");
     res.end();

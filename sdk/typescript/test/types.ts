@@ -16,6 +16,12 @@ declare class Money {
   format(): string;
 }
 
+interface Tree<T> {
+  value: T;
+  children: Tree<T>[];
+}
+
+check<Equal<Jsonified<Tree<Date>>, Tree<string>>>();
 check<Equal<Jsonified<Receipt>, Receipt>>();
 check<Equal<Jsonified<{ at?: Date; all: Date[] }>, { at?: string; all: string[] }>>();
 check<Equal<Jsonified<[Date, undefined]>, [string, null]>>();

@@ -28,7 +28,7 @@ test("require loads every entry point", () => {
 
 test("a serializer converts the first result and replays", async () => {
   const serializer = { encode: String, decode: BigInt };
-  expect([await run(() => 5n, { serializer }), await run(() => 6n, { serializer })]).toEqual([5n, 5n]);
+  for (const amount of [5n, 6n]) expect(await run(() => amount, { serializer })).toBe(5n);
 });
 
 test("a result without a JSON form is carried by the error", async () => {
@@ -78,7 +78,7 @@ test("a malformed key inside the work does not run the work again", async () => 
 
 test("NothingSent that has left run does not release a request's key", async () => {
   const [error, next] = [await thrown(new NothingSent()), jest.fn()];
-  expect([error.status, error.statusCode, error.headers]).toEqual([undefined, undefined, undefined]);
+  expect(error.status ?? error.statusCode ?? error.headers).toBeUndefined();
   releaseUnsent(error, {}, {}, next);
   expect(next).toHaveBeenCalledWith(error);
 });

@@ -136,16 +136,17 @@ class _Execution:
         extensions = (scope.get("extensions") or {}).items()
         scope["extensions"] = {k: v for k, v in extensions if not k.startswith("http.response.")}
         try:
-            await _call(app, scope, _starting_with(request, self._receive), self._send, self._free)
+            await _call(app, scope, _starting_with(request, self._receive), self._send, self)
         finally:
             if not self._reported.is_set():
                 await self._report(None)
 
-    async def _free(self) -> Send:
-        """Release the key, and return where to send the response that says so."""
-        self._reported.set()
-        await asyncio.wrap_future(self._claim.release())
-        return self._client_send
+    async def release(self) -> None:
+        """Release the key and say so, unless the response is already reported."""
+        if not self._reported.is_set():
+            self._reported.set()
+            await asyncio.wrap_future(self._claim.release())
+            await _respond(self._client_send, _NOTHING_SENT)
 
     async def _receive(self) -> Message:
         # A client that disconnects must not cancel the execution.
@@ -183,7 +184,7 @@ async def _call(
     scope: Scope,
     receive: Receive,
     send: Send,
-    release: Callable[[], Awaitable[Send]] | None = None,
+    execution: _Execution | None = None,
 ) -> None:
     """Call the application, and respond with a 503 if it raises `NothingSent` instead."""
     has_begun, error_page = False, list[Message]()
@@ -200,9 +201,12 @@ async def _call(
     try:
         await app(scope, receive, watch)
     except NothingSent as error:
-        if _is_unsent(error) and not has_begun:
+        if _is_unsent(error):
             error_page.clear()
-            await _respond(await release() if release else send, _NOTHING_SENT)
+            if execution:
+                await execution.release()
+            elif not has_begun:
+                await _respond(send, _NOTHING_SENT)
         raise
     finally:
         for message in error_page:
