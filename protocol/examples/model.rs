@@ -19,10 +19,11 @@ use std::time::Duration;
 
 use model::config::Config;
 use model::runs::{
-    CALM, CRASH, DUPLICATE, FORGET, LOSS, NAP, OPERATOR, OTHER_BODY, PATIENT, RECLAIM,
-    RECLAIM_LOSS, RECONCILE, RECONCILE_RACE, REFUSAL, RENEWAL, RENEWAL_LOSS, REPLICA, RESTORE,
-    RESTORE_END, RESTORE_TAKEOVER, RETENTION, SKEW, SKEW_LOSS, SLOW, TAKEOVER, TAKEOVER_CRASH,
-    TAKEOVER_LOSS, THREE, injected,
+    CALM, CRASH, DUPLICATE, EARLY, EARLY_OPERATOR, EARLY_RECONCILE, EARLY_RENEWAL, EARLY_RESTORE,
+    EARLY_TAKEOVER, FORGET, LOSS, NAP, OPERATOR, OTHER_BODY, PATIENT, RECLAIM, RECLAIM_LOSS,
+    RECONCILE, RECONCILE_RACE, REFUSAL, RENEWAL, RENEWAL_LOSS, REPLICA, RESTORE, RESTORE_END,
+    RESTORE_TAKEOVER, RETENTION, SKEW, SKEW_LOSS, SLOW, TAKEOVER, TAKEOVER_CRASH, TAKEOVER_LOSS,
+    THREE, injected,
 };
 use model::variant::Variant;
 use naming_model::config as naming;
@@ -74,6 +75,12 @@ const LARGE: &[Config] = &[
     Config { name: "restore, three", requests: &[0, 0, 0], losses: 1, ..RESTORE },
     Config { name: "restore, end of quarantine", losses: 1, ..RESTORE_END },
     Config { name: "restore, takeover", losses: 1, crashes: 1, ..RESTORE_TAKEOVER },
+    Config { losses: 1, ..EARLY },
+    Config { delays: 1, ..EARLY_OPERATOR },
+    Config { delays: 1, ..EARLY_RECONCILE },
+    Config { delays: 2, naps: 1, verdicts: 1, ..EARLY_RENEWAL },
+    Config { delays: 1, ends_quarantine: true, ..EARLY_RESTORE },
+    Config { delays: 1, ..EARLY_TAKEOVER },
     Config { name: "everything", losses: 1, duplicates: 1, crashes: 1, verdicts: 1, ..CALM },
     Config {
         name: "everything, takeover",

@@ -28,6 +28,7 @@
 mod action;
 mod claiming;
 mod deciding;
+mod early;
 mod event;
 mod retry;
 mod running;
@@ -44,6 +45,7 @@ use crate::lease::Fence;
 use crate::time::{Millis, Timestamp};
 
 use deciding::{Deciding, OpenUpstream};
+use early::Early;
 use retry::RetryLoop;
 use running::Running;
 
@@ -52,8 +54,9 @@ pub use crate::compat::execution::*;
 
 /// One execution of a protected request by this process.
 ///
-/// The outcome is made durable before it is returned to the client. Each fence gets one terminal
-/// decision, which is retried until the shard gives a definite reply.
+/// The outcome is made durable before it is returned to the client, unless an
+/// [early response](Self::allow_early_response) is allowed. Each fence gets one terminal decision,
+/// which is retried until the shard gives a definite reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Execution {
     /// The newest copy of the claim.
@@ -68,6 +71,7 @@ pub struct Execution {
     deadline: Millis,
     /// Whether the client has been sent a response.
     responded: bool,
+    early: Early,
     /// The number of the next submission or read.
     next_number: u32,
     /// Copies of the claim made so far, over all rounds.
@@ -137,6 +141,7 @@ impl Execution {
             seen_position: claim.seen,
             deadline: now.plus(answer_within),
             responded: false,
+            early: Early::Off,
             next_number: 0,
             copies: 0,
             rounds: 0,

@@ -100,6 +100,10 @@ impl Fingerprint {
     /// The current version of the fingerprint algorithm.
     pub const VERSION: u8 = 1;
 
+    /// The version of fingerprints that apply [`Self::VERSION`] to a normalized GraphQL request.
+    /// They are written only from feature version 7.
+    pub const GRAPHQL_VERSION: u8 = 0x81;
+
     /// A placeholder for a missing fingerprint. It matches every request.
     pub const UNKNOWN: Self = Self { version: 0, digest: [0; 32] };
 

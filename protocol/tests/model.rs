@@ -102,6 +102,12 @@ every_rule_holds_in! {
     a_world_that_is_restored: RESTORE,
     a_world_whose_quarantine_ends: RESTORE_END,
     a_world_with_takeover_that_is_restored: RESTORE_TAKEOVER,
+    early_responses_with_crashes: EARLY,
+    early_responses_with_an_operator: EARLY_OPERATOR,
+    early_responses_with_a_reconciler: EARLY_RECONCILE,
+    early_responses_with_renewals: EARLY_RENEWAL,
+    early_responses_with_a_restore: EARLY_RESTORE,
+    early_responses_with_takeover: EARLY_TAKEOVER,
 }
 
 the_model_finds! {
@@ -135,4 +141,5 @@ the_model_finds! {
     a_quarantine_that_ends_without_a_watermark: QuarantineEndsUnseen,
     a_lookup_before_the_drain: LooksUpEarly,
     a_failed_lookup_taken_for_not_found: LookupErrorIsNotFound,
+    an_early_response_with_takeover: EarlyWithTakeover,
 }

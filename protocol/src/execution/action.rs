@@ -50,7 +50,8 @@ pub enum Action {
 /// The response to send to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientResponse {
-    /// The upstream response held by the driver, which this execution has made durable.
+    /// The upstream response held by the driver, which this execution has made durable, or is
+    /// committing if the response is [early](super::Execution::allow_early_response).
     Own,
     /// The retryable upstream response held by the driver. It is not stored.
     PassThrough,

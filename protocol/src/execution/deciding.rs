@@ -152,7 +152,9 @@ impl Execution {
                 if deciding.open.take().is_some() {
                     actions.push(Action::CloseUpstream);
                 }
-                deciding.response_when_stale(record.as_deref(), time)
+                let response = deciding.response_when_stale(record.as_deref(), time);
+                self.note_stale_decision();
+                response
             }
             (Decision::Complete(_), Ok((Outcome::Completed, _))) => ClientResponse::Own,
             (Decision::Release(release), Ok((Outcome::Released, _))) => release.response(),

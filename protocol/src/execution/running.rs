@@ -43,6 +43,18 @@ impl Running {
         let renewal = self.renewal.and_then(|renewal| renewal.retry.due_at());
         renewal.map_or(ends, |at| at.min(ends))
     }
+
+    pub(super) fn is_first_attempt(&self) -> bool {
+        self.held.attempt_no == 1
+    }
+
+    /// Whether the lease lasts for at least `margin`. After `max_execution`, a renewal may have
+    /// been capped.
+    pub(super) fn is_leased(&self, now: Millis, margin: Millis, max_execution: Millis) -> bool {
+        self.renewal.is_some()
+            && now.plus(margin) < self.lease_ends
+            && now < self.sent_at.plus(max_execution)
+    }
 }
 
 impl Execution {
@@ -79,11 +91,11 @@ impl Execution {
                 }
             }
             Phase::Running(running) => {
-                let held = running.held;
+                let (running, held) = (*running, running.held);
                 match news {
                     Upstream::Unsent { pooled } => self.unsent(held, pooled, actions),
                     Upstream::Answered { status, disposition } => {
-                        self.on_response(held, status, disposition, actions);
+                        self.on_response(now, &running, status, disposition, actions);
                     }
                     Upstream::Broken => {
                         let decision = Decision::Unknown(UnknownCause::Reset);
@@ -195,11 +207,13 @@ impl Execution {
 
     fn on_response(
         &mut self,
-        held: ActiveGrant,
+        now: Millis,
+        running: &Running,
         status: u16,
         disposition: Disposition,
         actions: &mut Vec<Action>,
     ) {
+        let held = running.held;
         let decision = match disposition {
             _ if means_in_use(held.attempt_no, status) => {
                 Decision::Unknown(UnknownCause::Ambiguous)
@@ -208,7 +222,11 @@ impl Execution {
             Disposition::Retryable => Decision::Release(Release::PassThrough),
             Disposition::Unknown => Decision::Unknown(UnknownCause::Ambiguous),
         };
+        let completes = matches!(decision, Decision::Complete(_));
         self.decide(held.grant, decision, None, actions);
+        if completes {
+            self.respond_early(now, running, status, actions);
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod claiming;
 mod deciding;
+mod early;
 mod life;
 mod running;
 mod storm;

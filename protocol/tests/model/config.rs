@@ -23,6 +23,8 @@ pub(crate) struct Config {
     pub(crate) retention: Option<u64>,
     /// The downstream's key retention in milliseconds, if takeover is allowed.
     pub(crate) takeover: Option<u64>,
+    /// Whether gateways allow early responses.
+    pub(crate) early: bool,
     /// Whether a gateway may start with the current shard position.
     pub(crate) warm: bool,
     /// How many requests to the shard may time out.
@@ -74,6 +76,7 @@ impl Config {
         answer_within: 600,
         retention: None,
         takeover: None,
+        early: false,
         warm: true,
         losses: 0,
         refusals: 0,

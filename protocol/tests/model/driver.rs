@@ -21,8 +21,11 @@ impl World {
     /// Delivers a client request to a gateway.
     pub(crate) fn begin(&mut self, config: &Config, gateway: usize, knowing: Knowing) {
         let claim = self.claim(config, gateway, knowing);
-        let (execution, actions) =
+        let (mut execution, actions) =
             Execution::begin(claim, Millis::new(config.answer_within), Millis::new(self.now));
+        if config.early {
+            execution.allow_early_response();
+        }
         self.gateways[gateway].stage = Stage::Live(Arc::new(execution));
         self.carry_out(config, gateway, actions);
     }
@@ -131,6 +134,11 @@ impl World {
             match action {
                 Action::Submit { number, command } => {
                     self.gateways[gateway].note_copies(&command, self.now);
+                    if let Command::Complete { grant, response, .. } = &command
+                        && config.breaks(Variant::EarlyWithTakeover)
+                    {
+                        self.witness.observe_early_response(grant.fence, response);
+                    }
                     self.submit_request(gateway, number, ShardRequest::Command(command));
                 }
                 Action::Read { number, .. } => {
@@ -196,7 +204,10 @@ impl World {
         let result = match response {
             ClientResponse::Own => {
                 if let Some((fence, own)) = &self.gateways[gateway].kept {
-                    self.witness.observe_own_response(*fence, own);
+                    match config.early && self.is_leased(config, *fence) {
+                        true => self.witness.observe_early_response(*fence, own),
+                        false => self.witness.observe_own_response(*fence, own),
+                    }
                 }
                 ClientResult::Outcome
             }

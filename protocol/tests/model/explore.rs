@@ -54,6 +54,7 @@ fn rules() -> Vec<Property<Config>> {
         OneResponse,
         RealOutcome,
         StoredFirst,
+        EarlyResponseHolds,
         NotRunIsTrue,
         FencesGrow,
         StaleChangesNothing,
@@ -94,7 +95,8 @@ impl Goal {
             Absent,
             Renewed,
             StaysShut,
-            LeftOpen
+            LeftOpen,
+            EarlyResponseLost
         ]
     }
 }

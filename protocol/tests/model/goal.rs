@@ -42,6 +42,8 @@ pub(crate) enum Goal {
     StaysShut,
     /// A crash leaves an outcome unknown.
     LeftOpen,
+    /// A client has an early response, and the key is indeterminate.
+    EarlyResponseLost,
 }
 
 impl Goal {
@@ -66,6 +68,7 @@ impl Goal {
             Self::Renewed => "reach: a lease that is prolonged",
             Self::StaysShut => "reach: a key that ran and is refused after a restore",
             Self::LeftOpen => "reach: an outcome that is left open by a crash",
+            Self::EarlyResponseLost => "reach: an indeterminate key after an early response",
         }
     }
 
@@ -113,6 +116,10 @@ impl Goal {
                 let lost = world.shard.quarantine.is_some() && world.shard.record.is_none();
                 lost && world.witness.generations_executed() > 0
                     && result(ClientResult::Refused) > 0
+            }
+            Self::EarlyResponseLost => {
+                world.witness.has_unstored_response()
+                    && record.is_some_and(|it| matches!(it.state, State::Indeterminate { .. }))
             }
             Self::LeftOpen => {
                 any(|gateway| gateway.stage == Stage::Crashed)

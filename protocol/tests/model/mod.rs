@@ -52,6 +52,7 @@
 //! | `QuarantineEndsUnseen` | the end of the quarantine leaves no watermark | P4 ghost |
 //! | `LooksUpEarly` | the reconciler's clock always shows the due time | P5 reconciler |
 //! | `LookupErrorIsNotFound` | a failed lookup is reported as not found | P5 reconciler |
+//! | `EarlyWithTakeover` | every completion counts as an early response | P2 early response |
 //!
 //! Some rules are masked by others or need too many gateways, so only the table test and the
 //! scenarios cover them:

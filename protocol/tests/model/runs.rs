@@ -167,6 +167,35 @@ pub(crate) const RESTORE_END: Config =
 pub(crate) const RESTORE_TAKEOVER: Config =
     Config { name: "restore, takeover", takeover: Some(12_000), goals: &[], ..RESTORE };
 
+/// Early responses, with a crash before the completion commits.
+pub(crate) const EARLY: Config =
+    Config { name: "early", early: true, goals: &[Goal::Replay, Goal::EarlyResponseLost], ..CRASH };
+
+/// An operator resolves a key whose early response is delayed or lost.
+pub(crate) const EARLY_OPERATOR: Config =
+    Config { name: "early, operator", early: true, ..OPERATOR };
+
+/// The reconciler resolves a key whose early response is lost.
+pub(crate) const EARLY_RECONCILE: Config =
+    Config { name: "early, reconcile", early: true, ..RECONCILE };
+
+/// Early responses of long executions, with shard timeouts and clock skew.
+pub(crate) const EARLY_RENEWAL: Config = Config {
+    name: "early, renewal",
+    early: true,
+    answer_within: 9_000,
+    leaders: &[-500, 500],
+    goals: &[Goal::Renewed, Goal::EarlyResponseLost],
+    ..RENEWAL_LOSS
+};
+
+/// The shard is restored while a response is early.
+pub(crate) const EARLY_RESTORE: Config = Config { name: "early, restore", early: true, ..RESTORE };
+
+/// With takeover, allowing early responses has no effect.
+pub(crate) const EARLY_TAKEOVER: Config =
+    Config { name: "early, takeover", early: true, ..TAKEOVER_CRASH };
+
 /// One execution alone, for runs that are large for other reasons.
 const CALM_ALONE: Config = Config { requests: &[0], goals: &[], ..CALM };
 
@@ -212,6 +241,7 @@ pub(crate) fn injected(variant: Variant) -> (Rule, Config) {
             (Rule::ReconcilerIsRight, Config { requests: &[0], lookups: 2, ..calm })
         }
         Variant::InUseIsFinal => (Rule::RealOutcome, takeover),
+        Variant::EarlyWithTakeover => (Rule::EarlyResponseHolds, takeover),
         Variant::FencePerRecord => (Rule::FencesGrow, calm),
         Variant::ForgetsFirstRun => (Rule::GivenBackNeverRan, takeover),
         Variant::UnheldCounts => {

@@ -63,11 +63,13 @@ pub(crate) enum Variant {
     LooksUpEarly,
     /// The reconciler treats a failed lookup as "not found".
     LookupErrorIsNotFound,
+    /// The gateway responds early although the record allows takeover.
+    EarlyWithTakeover,
 }
 
 impl Variant {
     /// Every variant.
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::NoMemory,
         Self::GrantedAttemptsOnly,
         Self::TimeToLiveOnly,
@@ -98,5 +100,6 @@ impl Variant {
         Self::QuarantineEndsUnseen,
         Self::LooksUpEarly,
         Self::LookupErrorIsNotFound,
+        Self::EarlyWithTakeover,
     ];
 }

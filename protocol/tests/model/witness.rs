@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::StoredResponse;
 use protocol::lease::Fence;
 
+use super::upstream::OPERATOR_STATUS;
+
 /// The properties of the protocol. Each is checked in every state of every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Rule {
@@ -22,8 +24,11 @@ pub(crate) enum Rule {
     OneResponse,
     /// A stored outcome comes from an execution or an operator.
     RealOutcome,
-    /// An outcome is stored before a client receives it.
+    /// An outcome is stored before a client receives it, unless it is sent early under a lease.
     StoredFirst,
+    /// Until an early response is stored, its key executes again only if an operator allows it, and
+    /// only a resolution gives it another outcome.
+    EarlyResponseHolds,
     /// A request reported as not executed never executes.
     NotRunIsTrue,
     /// Every fence is larger than those before.
@@ -54,6 +59,7 @@ impl Rule {
             Self::OneResponse => "P2 one outcome per generation",
             Self::RealOutcome => "P2 an outcome is that of an execution",
             Self::StoredFirst => "P2 an outcome is stored before it is returned",
+            Self::EarlyResponseHolds => "P2 an early response holds until it is resolved",
             Self::NotRunIsTrue => "P2 a not-executed response is accurate",
             Self::FencesGrow => "P3 fences grow",
             Self::StaleChangesNothing => "P3 a stale command changes nothing",
@@ -89,6 +95,8 @@ pub(crate) struct Witness {
     answered_for: bool,
     /// The first outcome observed for each generation.
     outcomes: BTreeMap<Fence, StoredResponse>,
+    /// The early responses that are not stored yet, by generation.
+    early: BTreeMap<Fence, StoredResponse>,
 }
 
 impl Witness {
@@ -138,6 +146,9 @@ impl Witness {
         if self.released.contains(&generation) {
             self.breaks(Rule::ReleasedIsDrained);
         }
+        if !self.answered_for && self.early.keys().any(|it| !self.released.contains(it)) {
+            self.breaks(Rule::EarlyResponseHolds);
+        }
         let other_epoch = |it: &Fence| it.epoch() != fence.epoch();
         if !downstream_idempotent && !self.answered_for && self.executed.keys().any(other_epoch) {
             self.breaks(Rule::OneExecutionOverRestores);
@@ -174,6 +185,10 @@ impl Witness {
 
     /// Records an outcome that was stored or returned to a client.
     pub(crate) fn outcome(&mut self, generation: Fence, response: &StoredResponse) {
+        let early = self.early.remove(&generation);
+        if early.is_some_and(|early| early != *response) && response.status != OPERATOR_STATUS {
+            self.breaks(Rule::EarlyResponseHolds);
+        }
         let first = self.outcomes.entry(generation).or_insert_with(|| response.clone());
         if first != response {
             self.breaks(Rule::OneResponse);
@@ -187,6 +202,19 @@ impl Witness {
             self.breaks(Rule::StoredFirst);
         }
         self.outcome(generation, response);
+    }
+
+    /// Records that a client received a response that may not be stored yet.
+    pub(crate) fn observe_early_response(&mut self, fence: Fence, response: &StoredResponse) {
+        let generation = self.generation_of(fence);
+        if !self.outcomes.contains_key(&generation) {
+            self.early.insert(generation, response.clone());
+        }
+    }
+
+    /// Whether a client has a response that is not stored.
+    pub(crate) fn has_unstored_response(&self) -> bool {
+        !self.early.is_empty()
     }
 
     /// The generation that a fence was granted in.
