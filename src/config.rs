@@ -37,6 +37,7 @@ pub use operation::scope_by::Field;
 pub(crate) use operation::scope_by::Source;
 pub(crate) use operation::settings::OperationSettings;
 pub(crate) use operation::stored::is_always_stored;
+pub(crate) use operation::timing::ResponseTiming;
 pub use policy::cors::Cors;
 pub use policy::homes::HomeSettings;
 pub(crate) use policy::tenant_blocks::TenantBlocks;

@@ -26,6 +26,7 @@ mod store_policy;
 mod streaming_body;
 mod upstream;
 mod upstream_cors;
+mod waiting;
 mod websocket;
 
 #[cfg(test)]
@@ -36,7 +37,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Extension, Request, State};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use http::HeaderMap;
 use tokio::sync::Semaphore;
 
 use upstream::Upstream;
@@ -49,7 +51,7 @@ use crate::config::{GatewaySettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::fair_share::FairShares;
 use crate::net::listener::{Client, HeaderProbe};
-use crate::problem::Problem;
+use crate::problem::{Audience, Problem};
 use crate::service::backend::{ClaimStore, boot_clock};
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::rate_limit::RateLimits;
@@ -73,6 +75,7 @@ struct Resources {
     execution_shares: FairShares,
     memory: BodyMemory,
     shadow: Arc<shadow::Shadow>,
+    waiters: waiting::Waiters,
 }
 
 /// The gateway of one process. Clones share it.
@@ -122,6 +125,7 @@ impl<B: ClaimStore> Gateway<B> {
             execution_shares: FairShares::default(),
             memory,
             shadow: Arc::default(),
+            waiters: waiting::Waiters::default(),
         };
         Self::over(backend, policy, tenants, settings, resources)
     }
@@ -176,7 +180,9 @@ impl<B: ClaimStore> Gateway<B> {
 
 /// Rejects all requests. Used until the cluster's policy, which authentication needs, is loaded.
 pub(crate) fn without_policy() -> Router {
-    Router::new().fallback(|| async { Problem::policy_missing() })
+    Router::new().fallback(|headers: HeaderMap| async move {
+        Audience::of(&headers).adapt(Problem::policy_missing().into_response())
+    })
 }
 
 async fn serve<B: ClaimStore>(
@@ -186,6 +192,9 @@ async fn serve<B: ClaimStore>(
 ) -> Response {
     match HeaderProbe::reply(&request) {
         Some(reply) => reply,
-        None => gateway.handle_with_cors(request, &client).await,
+        None => {
+            let audience = Audience::of(request.headers());
+            audience.adapt(gateway.handle_with_cors(request, &client).await)
+        }
     }
 }

@@ -12,12 +12,14 @@ use protocol::key::{KeyError, NaturalKeyError};
 use protocol::{Millis, Outcome, Timestamp};
 use serde_json::Value;
 
+pub(crate) use browser::Audience;
 pub use code::{Code, Executed};
 pub use page::{PAGES, page};
 pub use style::{ErrorBody, PROBLEM, Style};
 pub(crate) use style::{SHOULD_RETRY, TRANSIENT_ERROR, read_problem_header};
 
 mod body;
+mod browser;
 mod code;
 mod page;
 mod style;

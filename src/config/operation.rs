@@ -9,6 +9,7 @@ pub(crate) mod references;
 pub(super) mod scope_by;
 pub(super) mod settings;
 pub(super) mod stored;
+pub(super) mod timing;
 
 use std::ops::RangeInclusive;
 

@@ -99,6 +99,12 @@ struct OperationTerms {
     /// Whether a response is sent before it is stored.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     stream: bool,
+    /// `"early"` if a successful response may precede its commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    respond: Option<&'static str>,
+    /// How long a duplicate waits before it gets the `concurrency` error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_ms: Option<u64>,
     answer_within_ms: u64,
     max_execution_ms: u64,
     error_body: &'static str,
@@ -289,6 +295,8 @@ impl OperationTerms {
             mismatch: Mismatch::of(operation),
             unknown: Unknown::of(operation),
             stream: operation.stream,
+            respond: operation.timing.early.then_some("early"),
+            wait_ms: Some(operation.timing.wait.get()).filter(|wait| *wait > 0),
             answer_within_ms: answer_within.get(),
             max_execution_ms: max_execution.get(),
             error_body: style.errors.name(),

@@ -14,6 +14,7 @@ mod homes;
 mod natural_keys;
 mod profiles;
 mod sharing;
+mod timing;
 mod upstreams;
 
 const DIGEST: &str = "ef260e9aa3c673af240d17a2660480361a8e081d1ffeca2a5ed0e3219fc18567";

@@ -36,13 +36,14 @@ use super::refresh::Refresh;
 use super::response::{self, ResponseOptions};
 use super::store_policy::StorePolicy;
 use super::upstream::{Connection, Upstream};
-use crate::config::ReplayMode;
+use super::waiting;
+use crate::config::{ReplayMode, ResponseTiming};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::ClaimStore;
 use crate::service::claim_input::ClaimInput;
-use crate::service::{latency, submit};
+use crate::service::submit;
 use crate::telemetry::trace;
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
@@ -70,6 +71,8 @@ pub(crate) struct Job<B> {
     pub(crate) input: Arc<ClaimInput>,
     /// How long the client waits.
     pub(crate) answer_within: Millis,
+    /// When to respond.
+    pub(crate) timing: ResponseTiming,
     /// The request.
     pub(crate) outgoing: UpstreamRequest,
     /// What to store from the response.
@@ -122,7 +125,11 @@ impl<B: ClaimStore> Job<B> {
     /// Runs the job to completion while holding `in_flight`. Sends one response to `client`.
     pub(crate) async fn run(self, client: oneshot::Sender<Response>, in_flight: InFlight) {
         let begun = now(&self.backend);
-        let (execution, actions) = Execution::begin(self.claim.clone(), self.answer_within, begun);
+        let claim = self.claim.clone();
+        let (mut execution, actions) = Execution::begin(claim, self.answer_within, begun);
+        if self.timing.early {
+            execution.allow_early_response();
+        }
         let driver = Driver {
             job: self,
             execution,
@@ -174,6 +181,11 @@ impl<B: ClaimStore> Driver<B> {
             Action::CloseUpstream => self.exchange = Exchange::Idle,
             Action::Answer(_) if self.stream().is_some() => {}
             Action::Answer(response) => self.respond(response),
+            Action::Finish if self.execution.has_lost_early_response() => {
+                let record = self.job.backend.log_id(&self.job.claim.name);
+                tracing::warn!(%record, "early response not stored: key resolved or restored");
+                return ControlFlow::Break(());
+            }
             Action::Finish => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
@@ -318,8 +330,7 @@ impl<B: ClaimStore> Driver<B> {
                 self.job.terms.style.render(Problem::from(refusal))
             }
             (ClientResponse::InProgress { lease_left }, _) => {
-                let latency = self.job.store_policy.latency.as_deref();
-                self.job.terms.style.render(latency::in_progress(latency, lease_left))
+                waiting::conflict(&self.job, lease_left)
             }
             (reply, _) => {
                 response::render(reply, upstream_reply, &self.job.terms, self.job.backend.time())

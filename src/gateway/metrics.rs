@@ -25,6 +25,11 @@ pub(crate) fn released() {
     counter!(RELEASED).increment(1);
 }
 
+/// Counts how the wait of a duplicate ended.
+pub(crate) fn waited(result: &'static str) {
+    counter!(WAITS, "result" => result).increment(1);
+}
+
 /// Counts a shadow mode verdict. Unlisted routes have an empty operation name.
 pub(crate) fn shadowed(operation: String, verdict: &'static str) -> metrics::Counter {
     counter!(SHADOW, "operation" => operation, "verdict" => verdict)

@@ -9,7 +9,7 @@
 //! | 5. Parse the idempotency key | `service::naming`, `key_search` |
 //! | 6. Buffer the body; reserve capacity for the response | `admission`, `net::body` |
 //! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
-//! | 8. Claim the key; a replay or a conflict skips to 11 | `driver` |
+//! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
 //! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
 //! | 10. Classify the response and commit the outcome | `config::storage`, `driver` |
 //! | 11. Render the response | `response`, `live_stream`, `compression`, `service::replay` |
@@ -20,6 +20,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use cluster::SubmitError;
+use futures_util::FutureExt;
 use http::request::Parts;
 use tokio::sync::oneshot;
 use tracing::Instrument;
@@ -32,6 +33,7 @@ use super::headers::{self, Caller};
 use super::metrics::InFlight;
 use super::response::ResponseOptions;
 use super::store_policy::StorePolicy;
+use super::waiting::{self, Resumed};
 use super::{Gateway, grant_proof, live_stream, passthrough, request, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, Operation, RouteMatch};
@@ -128,7 +130,7 @@ impl<B: ClaimStore> Gateway<B> {
         let ignored = request::ignores_key(&head.headers, matched.operation);
         let echoed = request::echoed_key(&head.headers, matched.operation);
         let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
-        let response = self.protect(head, body, (matched, is_protected), client).await;
+        let response = self.protect_or_wait(head, body, (matched, is_protected), client).await;
         let mut response = response.unwrap_or_else(|it| matched.operation.style.render(it));
         if let Some(encodings) = encodings {
             response = Box::pin(encodings.compress(response)).await;
@@ -142,16 +144,20 @@ impl<B: ClaimStore> Gateway<B> {
         response
     }
 
-    async fn protect(
+    pub(super) async fn protect(
         &self,
         head: Parts,
         body: Body,
         (matched, is_protected): (&RouteMatch<'_>, bool),
         client: &Client,
+        resumed: Option<Resumed>,
     ) -> Result<Response, Problem> {
         let (operation, origin) = (matched.operation, Origin::of(&head.headers));
         request_log::note_request_id(&origin.request_id.0);
-        let identity = self.admit(&head, matched).await?;
+        let (identity, answer_within) = match resumed {
+            Some(Resumed { identity, answer_within }) => (identity, answer_within),
+            None => (self.admit(&head, matched).await?, operation.answer_within),
+        };
         let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
         let (body, slot, reservation) =
             self.reserve(&identity.tenant, &memory, body, operation).await?;
@@ -185,14 +191,15 @@ impl<B: ClaimStore> Gateway<B> {
             upstream: self.upstream(matched).clone(),
             claim,
             input,
-            answer_within: operation.answer_within,
+            answer_within,
+            timing: matched.settings.timing,
             outgoing: UpstreamRequest { target, headers, method, key, body },
             store_policy,
             terms: response_options(operation),
             waiting,
             reservation: Some(reservation),
         };
-        Ok(buffered.attach_if_retryable(execute(job, matched, slot).await?))
+        Ok(waiting::keep_request::<B>(execute(job, matched, slot).await?, buffered, identity))
     }
 
     /// Stages 4 and 5: everything that can reject a request before its body is read.
@@ -238,10 +245,14 @@ async fn execute<B: ClaimStore>(
     in_flight: InFlight,
 ) -> Result<Response, Problem> {
     let stream = matched.settings.stream.then(|| live_stream::attach(&mut job)).transpose()?;
+    // An early response is delivered while the execution still holds a copy of it.
+    let mut copy = job.store_policy.memory.for_new_work();
+    copy.grow(if job.timing.early { job.store_policy.max_snapshot as usize } else { 0 })?;
     request_log::note_record(&job.backend, &job.claim.name);
     let (client, response) = oneshot::channel();
     let span = tracing::info_span!("execution", operation = %matched.name);
-    tokio::spawn(job.run(client, in_flight).instrument(trace::protect()).instrument(span));
+    let run = job.run(client, in_flight).map(|()| drop(copy));
+    tokio::spawn(run.instrument(trace::protect()).instrument(span));
     let response = live_stream::response(stream, response).await;
     response.ok_or_else(|| Problem::new(Code::Internal, "internal execution error"))
 }

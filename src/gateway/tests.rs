@@ -28,6 +28,7 @@ mod shadow;
 mod storage_rules;
 mod streams;
 mod sub_accounts;
+mod timing;
 mod tls;
 
 use std::path::Path;

@@ -56,6 +56,7 @@ mod reconciler_identity;
 mod record_details;
 mod released;
 mod resolution;
+mod response_timing;
 mod responses;
 mod retention;
 mod rollback;

@@ -21,7 +21,7 @@ use crate::config::RouteMatch;
 use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
 use crate::gateway::grant_proof;
 use crate::net::offload;
-use crate::problem::{Code, Problem};
+use crate::problem::{Audience, Code, Problem};
 use crate::service::backend::Backend;
 use crate::service::claim::PreparedClaim;
 use messages::{
@@ -88,7 +88,8 @@ async fn serve_claim<B: Backend>(
         Ok(response) => return Ok(response),
         Err(problem) => problem,
     };
-    let response = route.operation.style.render(problem.clone());
+    let audience = Audience::of(&incoming.head.headers);
+    let response = audience.adapt(route.operation.style.render(problem.clone()));
     if matches!(problem.code(), Code::ShardUnavailable | Code::ConfigMismatch) {
         // The middleware tries other processes, and sends this response if they all fail.
         let response = HttpResponse::of(response, added).await?;
@@ -127,7 +128,9 @@ async fn decide<B: Backend>(
         // The middleware releases a grant that has no time left, and claims again.
         Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new()),
         Outcome::Replay(replay) => {
-            return respond(api, embedded::replay(operation, *replay, now), added.clone()).await;
+            let response = embedded::replay(operation, *replay, now);
+            let response = Audience::of(&incoming.head.headers).adapt(response);
+            return respond(api, response, added.clone()).await;
         }
         Outcome::InProgress { lease_until } => {
             let sent = &incoming.head.headers;

@@ -258,6 +258,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         second_approval: _,
         webhook: _,
         stream: _,
+        timing: _,
         compress: _,
         references: _,
         reconcile: _,

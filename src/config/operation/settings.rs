@@ -8,6 +8,7 @@ use super::natural::KeyFields;
 use super::profile::WEBHOOK;
 use super::references::{self, Reference};
 use super::scope_by::{Source, scope_by};
+use super::timing::ResponseTiming;
 use crate::config::Operation;
 use crate::config::reconcile::{self, Reconcile};
 use crate::config::syntax::section::Section;
@@ -28,6 +29,8 @@ pub(crate) struct OperationSettings {
     pub(crate) webhook: bool,
     /// Whether a successful response reaches the client as it arrives.
     pub(crate) stream: bool,
+    /// `respond` and `wait`.
+    pub(crate) timing: ResponseTiming,
     /// Whether the gateway compresses protected responses.
     pub(crate) compress: bool,
     pub(crate) callers: Callers,
@@ -47,6 +50,7 @@ impl OperationSettings {
         let approval = section.effective("second_approval", section.flag("second_approval"), false);
         let compress = section.effective("compress", section.flag("compress"), false);
         let stream = section.effective("stream", section.flag("stream"), false);
+        let timing = ResponseTiming::read(section, view.as_ref());
         let references = references::read(section);
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
         Some(Self {
@@ -59,6 +63,7 @@ impl OperationSettings {
             scope_by: scope_by?,
             second_approval: approval?.value,
             stream: stream?.value,
+            timing: timing?,
             compress: compress?.value,
             money: section.flag("money").is_some_and(|money| money.value),
             webhook: section.is_text("profile", WEBHOOK),

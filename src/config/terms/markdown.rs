@@ -77,7 +77,7 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
         ("replay", format!("{}, up to {}", replay.mode, ByteSize::b(replay.max_snapshot_bytes))),
         ("replay marker", format!("{}, {} in seconds", code(replay.marker), code(replay.expires))),
         ("retention", operation.retention.phrase()),
-        ("concurrent retry", refusal(operation.concurrency)),
+        ("concurrent retry", concurrency_text(operation)),
         ("key reuse", refusal(mismatch.refusal)),
         ("compared", compared(operation)),
         (
@@ -97,6 +97,9 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
     if operation.stream {
         rows.push(("streaming", "sent as it is produced; durable once it ends normally".into()));
     }
+    if operation.respond.is_some() {
+        rows.push(("early response", "after a crash, a retry may get an unknown outcome".into()));
+    }
     if !replay.headers.is_empty() {
         rows.push(("additional replayed headers", codes(&replay.headers)));
     }
@@ -110,6 +113,12 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
         rows.extend((!rules.is_empty()).then_some((label, rules)));
     }
     rows
+}
+
+fn concurrency_text(operation: &OperationTerms) -> String {
+    let conflict = refusal(operation.concurrency);
+    let Some(wait) = operation.wait_ms else { return conflict };
+    format!("waits up to {} for the response, then {conflict}", duration_text(Millis::new(wait)))
 }
 
 fn scope_text(scope: &Scope) -> String {

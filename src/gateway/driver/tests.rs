@@ -97,6 +97,7 @@ impl Bench {
                 OutlineKey::new(&[7; 32], &name),
             )),
             answer_within: self.operation.answer_within,
+            timing: crate::gateway::tests::settings().timing,
             outgoing: UpstreamRequest {
                 method: Method::POST,
                 target: "/orders?a=1".parse().unwrap(),

@@ -52,6 +52,10 @@ impl BufferedRequest {
         Self { head, body }
     }
 
+    pub(crate) fn into_parts(self) -> (Parts, Body) {
+        (self.head, Body::from(self.body))
+    }
+
     /// Returns the request to [`serve`] along with a `config-mismatch` response, which is only
     /// given if nothing was executed. Other responses are unchanged.
     pub(crate) fn attach_if_retryable(self, mut response: Response) -> Response {

@@ -43,6 +43,9 @@ pub const ANSWERED_HERE: &str = "oncegate_gateway_answered_here_total";
 /// 1 if an upstream `replica` of a `service` is healthy, otherwise 0.
 pub(crate) const UPSTREAM_HEALTHY: &str = "oncegate_gateway_upstream_healthy";
 
+/// Duplicates under `wait`, by `result`: `finished`, `timeout`, or `refused` at a limit.
+pub(crate) const WAITS: &str = "oncegate_gateway_waits_total";
+
 /// Open WebSocket tunnels.
 pub(crate) const WEBSOCKETS: &str = "oncegate_gateway_websockets";
 
@@ -53,6 +56,7 @@ pub fn describe() {
     describe_counter!(RELEASED, "Protected requests that the upstream declared not executed");
     describe_counter!(PASSED, "Requests forwarded without protection");
     describe_counter!(ANSWERED_HERE, "Claims served from the local replica");
+    describe_counter!(WAITS, "Duplicates that waited for a request in progress, by result");
     describe_counter!(SHADOW, "Requests in shadow mode, by predicted verdict");
     describe_gauge!(EXECUTION_P99, "Recent p99 execution time, by operation");
     describe_gauge!(EXECUTION_MAX, "Configured max_execution, by operation");
@@ -73,6 +77,9 @@ pub fn describe() {
     // Export zeros so that alerts detect the first increment.
     for name in [EXECUTED, REPLAYED, RELEASED, PASSED, ANSWERED_HERE] {
         counter!(name).increment(0);
+    }
+    for result in ["finished", "timeout", "refused"] {
+        counter!(WAITS, "result" => result).increment(0);
     }
     gauge!(IN_FLIGHT).increment(0);
     for result in ["answered", "broken", "unsent"] {

@@ -12,8 +12,10 @@ const FLAGS = [
   "--disable-sync",
 ];
 
+exports.launch = () => chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
+
 exports.run = async (scenario) => {
-  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
+  const browser = await exports.launch();
   const faults = [];
   let page;
   async function signIn(address, token) {

@@ -22,9 +22,9 @@ impl Scenario {
         Some(Self(command))
     }
 
-    /// Runs the scenario against the consoles at `apis`, and asserts that it passes.
-    pub(crate) async fn run(mut self, apis: &[SocketAddr]) {
-        self.0.args(apis.iter().map(ToString::to_string));
+    /// Runs the scenario with these addresses as its arguments, and asserts that it passes.
+    pub(crate) async fn run(mut self, addresses: &[SocketAddr]) {
+        self.0.args(addresses.iter().map(ToString::to_string));
         let output = tokio::task::spawn_blocking(move || self.0.output().unwrap()).await.unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }

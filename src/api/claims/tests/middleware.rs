@@ -28,6 +28,17 @@ async fn callers_have_separate_keys_without_any_setting() {
 }
 
 #[tokio::test]
+async fn duplicate_from_a_browser_gets_a_page() {
+    let served = serve();
+    served.call("/http", request("alice", "1")).await;
+    let headers = json!([["Idempotency-Key", "k"], ["Sec-Fetch-Mode", "navigate"]]);
+    let duplicate = served.call("/http", with(request("alice", "2"), "headers", headers)).await;
+    let response = &duplicate.body["response"];
+    assert_eq!(response["status"], 409);
+    assert!(response["headers"].to_string().contains("text/html"), "{response}");
+}
+
+#[tokio::test]
 async fn a_handle_works_only_for_its_tenant() {
     let served = serve();
     let body = completion(&served.call("/http", request("alice", "1")).await, 201);
