@@ -24,6 +24,7 @@ mod response;
 mod shadow;
 mod store_policy;
 mod streaming_body;
+mod upload;
 mod upstream;
 mod upstream_cors;
 mod waiting;

@@ -7,6 +7,7 @@ pub(crate) mod claim_input;
 pub(crate) mod details;
 pub(crate) mod encryption;
 pub(crate) mod field_key;
+pub(crate) mod graphql;
 pub(crate) mod latency;
 pub(crate) mod naming;
 pub(crate) mod policy;

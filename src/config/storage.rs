@@ -12,6 +12,7 @@ use super::{CallerKind, OperationSettings, Profile, RouteMatch};
 use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 mod evidence;
+mod graphql;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +40,8 @@ pub(crate) struct StorageRules {
     statuses: StoreRules,
     source: ResponseSource,
     money: bool,
+    /// Whether bodies are GraphQL results.
+    graphql: bool,
     /// Whether clients obey a payment provider's retry headers.
     retry_headers: bool,
     /// Whether the upstream receives a derived key, which changes with each release.
@@ -79,6 +82,7 @@ impl StorageRules {
             statuses,
             source,
             money: operation.money,
+            graphql: operation.graphql,
             retry_headers: matches!(
                 operation.profile,
                 Profile::Stripe | Profile::Adyen | Profile::Paypal
@@ -101,6 +105,11 @@ impl StorageRules {
         }
     }
 
+    /// Whether the body of a successful response with these headers can still release the key.
+    pub(crate) fn depends_on_body(&self, headers: &HeaderMap) -> bool {
+        self.graphql && graphql::is_readable(headers)
+    }
+
     /// The effect of a first response that has nothing but a status.
     pub(super) fn effect_of_status(&self, status: u16) -> Effect {
         let headers = &HeaderMap::new();
@@ -119,7 +128,7 @@ impl StorageRules {
             declared.is_none_or(|effect| effect == Effect::Release)
                 && exact_rule(&self.statuses, status) != Some(Effect::Unknown)
         };
-        match evidence::of(response) {
+        match evidence::of(response).max(self.graphql_evidence(response, by_status)) {
             Some(Evidence::NotExecuted) if may_release() => Effect::Release,
             // The other record protects the key only if the retry brings the same one.
             Some(Evidence::KeyHeld) if may_release() && !self.derived_key => Effect::Release,
@@ -134,6 +143,21 @@ impl StorageRules {
             }
             None => by_status,
         }
+    }
+
+    fn graphql_evidence(
+        &self,
+        response: &ResponseParts<'_>,
+        by_status: Effect,
+    ) -> Option<Evidence> {
+        if !self.graphql {
+            return None;
+        }
+        if by_status == Effect::Release && graphql::has_executed(response) {
+            return Some(Evidence::MayHaveExecuted);
+        }
+        let may_release = declared_outcome(response.headers).is_none();
+        (may_release && graphql::is_rejected(response)).then_some(Evidence::NotExecuted)
     }
 
     fn by_status(&self, response: &ResponseParts<'_>, declared: Option<Effect>) -> Effect {

@@ -13,7 +13,6 @@ use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::config::operation::profile::WEBHOOK;
 use crate::config::{
     Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationSettings, Policy, Protect,
     Source,
@@ -272,7 +271,7 @@ impl OperationTerms {
             isolate: _,
             scope: _,
             scope_by: _,
-            profile,
+            profile: _,
             quoted_keys: _,
             echo_key: _,
             style,
@@ -283,7 +282,7 @@ impl OperationTerms {
             name: route.is_some().then(|| name.clone()),
             method: route.as_ref().map(|route| route.method().to_string()),
             path: route.as_ref().map(|route| route.path().to_owned()),
-            profile: if operation.webhook { WEBHOOK } else { profile.name() },
+            profile: operation.profile_name(),
             header: Header::of(operation),
             scope: Scope::of(operation),
             replay: Replay::of(operation, answers_from),

@@ -156,9 +156,10 @@ impl Incoming {
         if fields.is_empty() {
             return Ok(false);
         }
-        let needs_body = fields.iter().any(|field| may_be_in_body(field, &self.head.headers));
+        let needs_body =
+            fields.iter().any(|field| may_be_in_body(field, route.settings, &self.head.headers));
         let request = self.decode(if needs_body { self.body.as_ref() } else { Some(&empty) })?;
-        Ok(request.field_key(fields, route.operation.key_max)?.is_some())
+        Ok(request.field_key(route.settings, route.operation.key_max)?.is_some())
     }
 
     fn decode(&self, body: Option<&Bytes>) -> Result<HttpRequest, Problem> {

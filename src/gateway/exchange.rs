@@ -213,7 +213,8 @@ async fn receive(
     let stored = store_policy.effect(&head, None, attempt_no) == Effect::Store;
     let limit = if stored { store_policy.max_snapshot } else { UNSTORED_BYTES_MAX };
     // Without a body to abort, the head alone would acknowledge the outcome.
-    let is_live = stored && head.status.is_success() && !http_body::Body::is_end_stream(&body);
+    let is_live =
+        stored && store_policy.may_stream(&head) && !http_body::Body::is_end_stream(&body);
     let stream = store_policy.stream.as_ref().filter(|_| is_live).inspect(|it| it.start(&head));
     let body_deadline = stored.then(|| {
         let now = Instant::now();

@@ -1,17 +1,21 @@
 //! Decides whether a request without a key header has a key in its `key_from` fields.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
+use http_body::Body as _;
 
-use super::Gateway;
 use super::classify::RouteAction;
-use crate::config::RouteMatch;
+use super::{Gateway, upload};
+use crate::config::{Field, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::ClaimStore;
 use crate::service::field_key::may_be_in_body;
+use crate::service::graphql;
 
 impl<B: ClaimStore> Gateway<B> {
     /// Refines `action`, which was chosen from the headers, and returns the unchanged body.
@@ -35,16 +39,31 @@ impl<B: ClaimStore> Gateway<B> {
             Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
             None => self.shared.resources.memory.for_unidentified(),
         };
-        let mut content = Bytes::new();
-        if fields.iter().any(|field| may_be_in_body(field, &head.headers)) {
-            let limit = self.shared.settings.max_request_body.as_u64();
-            content = buffer::read(body, limit, memory.for_new_work()).await?;
-            body = Body::from(content.clone());
+        let limit = self.shared.settings.max_request_body.as_u64();
+        let in_body = |field: &Field| may_be_in_body(field, route.settings, &head.headers);
+        let mut content = (!fields.iter().any(in_body)).then(Bytes::new);
+        if route.settings.graphql
+            && content.is_none()
+            && graphql::is_upload(&head.headers)
+            && !fields.iter().any(|field| matches!(field, Field::Form(_)))
+            && body.size_hint().upper().is_none_or(|length| length > limit)
+        {
+            let reservation = memory.for_new_work();
+            (content, body) = upload::leading_operations(&head.headers, body, reservation).await?;
         }
+        let (content, body) = match content {
+            Some(content) => (content, body),
+            None => {
+                let content = buffer::read(body, limit, memory.for_new_work()).await?;
+                (content.clone(), Body::from(content))
+            }
+        };
         let request = self.decode(head, &content, &memory).await?;
-        let (fields, limit) = (fields.clone(), route.operation.key_max);
-        let bytes = request.content.body.len();
-        let key = offload::run(bytes, move || request.field_key(&fields, limit));
+        let policy = Arc::clone(&self.shared.policy);
+        let key = offload::run(request.content.body.len(), move || {
+            let settings = request.route(&policy).settings;
+            request.field_key(settings, settings.key_max)
+        });
         Ok((if key.await?.is_some() { RouteAction::Protect } else { action }, body))
     }
 }

@@ -72,12 +72,14 @@ pub(crate) struct Shadow {
 /// Reports the upstream outcome to the observer. Dropping it unused means the outcome is unknown.
 pub(crate) struct OutcomeReporter {
     memory: BodyMemory,
+    /// Whether the body of a successful response can release the key.
+    reads_success: bool,
     outcome: oneshot::Sender<UpstreamOutcome>,
 }
 
 /// The outcome of an observed request.
 enum UpstreamOutcome {
-    /// The upstream responded. Only the body of an error is captured.
+    /// The upstream responded. Its body is captured only if that can affect the key.
     Response { status: u16, headers: HeaderMap, body: Option<oneshot::Receiver<BodyCopy>> },
     /// Nothing was sent.
     Unsent,
@@ -132,7 +134,8 @@ pub(crate) fn observe<B: ClaimStore>(
     let (outcome, receiver) = oneshot::channel();
     tokio::spawn(Arc::new(observer).run(copied, receiver, permit));
     let limit = gateway.shared.settings.max_request_body.as_u64();
-    let watch = OutcomeReporter { memory: resources.memory.for_unidentified(), outcome };
+    let (memory, reads_success) = (resources.memory.for_unidentified(), matched.settings.graphql);
+    let watch = OutcomeReporter { memory, reads_success, outcome };
     (tee::tee(body, limit, resources.memory.for_unidentified().for_new_work(), copy), Some(watch))
 }
 
@@ -140,7 +143,7 @@ impl OutcomeReporter {
     /// Reports a response, and returns the body to forward.
     pub(crate) fn on_response(self, head: &response::Parts, mut body: Body) -> Body {
         let mut copied = None;
-        if !head.status.is_success() {
+        if self.reads_success || !head.status.is_success() {
             let (copy, receiver) = oneshot::channel();
             body = tee::tee(body, UNSTORED_BYTES_MAX, self.memory.for_new_work(), copy);
             copied = Some(receiver);

@@ -83,6 +83,11 @@ impl StorePolicy {
         self.rules.effect(&ResponseParts { status, headers, body, attempt_no })
     }
 
+    /// Whether a response that its head would store can reach the client before its body is known.
+    pub(crate) fn may_stream(&self, head: &response::Parts) -> bool {
+        head.status.is_success() && !self.rules.depends_on_body(&head.headers)
+    }
+
     /// Converts a response to its state machine representation.
     pub(crate) fn disposition(&self, upstream_reply: &UpstreamResponse) -> Disposition {
         match upstream_reply.effect {

@@ -15,6 +15,7 @@ mod expect;
 mod fairness;
 mod field_keys;
 mod fingerprint;
+mod graphql;
 mod http2;
 mod lifecycle;
 mod limits;

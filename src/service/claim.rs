@@ -98,7 +98,8 @@ impl<'a> ClaimBuilder<'a> {
             ForwardedKey::Raw(key) => UpstreamKey::Raw(key),
             ForwardedKey::Derived { .. } => UpstreamKey::Derived,
         });
-        NewDetails { origin, content, upstream_key, references, hides_key }.encode(name)
+        let is_graphql = self.route.settings.graphql;
+        NewDetails { origin, content, upstream_key, references, is_graphql, hides_key }.encode(name)
     }
 
     /// Like [`Self::build`], in the separate key space of shadow mode. There, a request without a
@@ -136,7 +137,7 @@ impl<'a> ClaimBuilder<'a> {
             .bound_to(record.binding())
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .requiring_match(requires_match(policy, route, tenant, credential));
-        let request_digest = input.request_digest(&self.route.operation.fingerprint);
+        let request_digest = input.request_digest(route.settings);
         let name = name(&request_digest.fingerprint);
         let caller = record.identity.qualified();
         let claim = Claim {

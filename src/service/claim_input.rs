@@ -11,9 +11,10 @@ use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestDigest, Reque
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
-use crate::config::{Policy, RouteMatch, Source};
+use crate::config::{Field, OperationSettings, Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
 use crate::problem::{Code, Problem};
+use crate::service::graphql;
 use crate::service::sub_account::{self, FieldSource};
 
 /// The length of the prefix that identifies the caller in a bound fingerprint.
@@ -122,9 +123,13 @@ impl ClaimInput {
         self.content.bytes()
     }
 
-    /// Computes the digest under `rules`.
-    pub(crate) fn request_digest(&self, rules: &Rules) -> RequestDigest {
-        let mut request_digest = self.unbound_digest(rules);
+    /// Computes the digest under an operation's settings.
+    pub(crate) fn request_digest(&self, settings: &OperationSettings) -> RequestDigest {
+        self.digest(&settings.fingerprint, settings.graphql)
+    }
+
+    fn digest(&self, rules: &Rules, as_graphql: bool) -> RequestDigest {
+        let mut request_digest = self.unbound_digest(rules, as_graphql);
         if let Some(caller) =
             self.caller.filter(|_| request_digest.fingerprint != Fingerprint::UNKNOWN)
         {
@@ -135,27 +140,34 @@ impl ClaimInput {
         request_digest
     }
 
-    fn unbound_digest(&self, rules: &Rules) -> RequestDigest {
+    fn unbound_digest(&self, rules: &Rules, as_graphql: bool) -> RequestDigest {
         match &self.content {
             ClaimContent::Opaque(fingerprint) => (*fingerprint).into(),
             ClaimContent::Payload(json) => {
                 RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, &self.key)
             }
-            ClaimContent::Request(request) => request.with_parts(rules, |parts| {
-                RequestDigest::of(&fingerprint::FingerprintInput::Request(parts), rules, &self.key)
+            ClaimContent::Request(request) => request.with_parts(rules, as_graphql, |parts| {
+                let input = fingerprint::FingerprintInput::Request(parts);
+                let mut digest = RequestDigest::of(&input, rules, &self.key);
+                if as_graphql {
+                    digest.fingerprint.version = Fingerprint::GRAPHQL_VERSION;
+                }
+                digest
             }),
         }
     }
 
-    /// Recomputes the digest if `stored` uses different rules from `own`. Returns it only if it
-    /// then matches `stored`.
+    /// Recomputes the digest if `stored` uses other rules or another version than `own`. Returns it
+    /// only if it then matches `stored`.
     pub(crate) fn redigest(
         &self,
         stored: &RequestDigest,
         own: &RequestDigest,
     ) -> Option<RequestDigest> {
+        let version = stored.fingerprint.version;
+        let differs = version != own.fingerprint.version || stored.rules() != own.rules();
         let mut request_digest =
-            stored.rules_differ(own).then(|| self.request_digest(stored.rules()))?;
+            differs.then(|| self.digest(stored.rules(), is_graphql(stored)))?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
         request_digest.set_provisional(own.is_provisional());
         (request_digest.fingerprint == stored.fingerprint).then_some(request_digest)
@@ -168,11 +180,17 @@ impl ClaimInput {
             ClaimContent::Payload(json) => {
                 stored.differences(&fingerprint::FingerprintInput::Payload(json), &self.key)
             }
-            ClaimContent::Request(request) => request.with_parts(stored.rules(), |parts| {
-                stored.differences(&fingerprint::FingerprintInput::Request(parts), &self.key)
-            }),
+            ClaimContent::Request(request) => {
+                request.with_parts(stored.rules(), is_graphql(stored), |parts| {
+                    stored.differences(&fingerprint::FingerprintInput::Request(parts), &self.key)
+                })
+            }
         }
     }
+}
+
+fn is_graphql(digest: &RequestDigest) -> bool {
+    digest.fingerprint.version == Fingerprint::GRAPHQL_VERSION
 }
 
 impl HttpRequest {
@@ -190,19 +208,42 @@ impl HttpRequest {
         route
     }
 
-    /// Extracts the sub-account from `fields`.
+    /// Extracts the sub-account from the `scope_by` fields.
     ///
     /// # Errors
     ///
     /// If a field is invalid.
-    pub(crate) fn sub_account(&self, fields: &[Source]) -> Result<Vec<String>, Problem> {
+    pub(crate) fn sub_account(&self, settings: &OperationSettings) -> Result<Vec<String>, Problem> {
+        let fields = &settings.scope_by;
         if fields.is_empty() {
             return Ok(Vec::new());
         }
         if let Some(encoding) = &self.content.encoding {
             sub_account::reject_compressed(fields, encoding)?;
         }
-        self.fields().values(fields)
+        let json = self.json(settings, fields.iter().filter_map(Source::field))?;
+        self.fields().values_in(json, fields)
+    }
+
+    /// The text that the JSON pointers among `fields` refer to, or `None` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// As for [`graphql::operation`].
+    pub(super) fn json<'a>(
+        &self,
+        settings: &OperationSettings,
+        fields: impl Iterator<Item = &'a Field>,
+    ) -> Result<Option<&[u8]>, Problem> {
+        let pointers = fields.filter_map(|field| match field {
+            Field::Json(pointer) => Some(pointer),
+            _ => None,
+        });
+        match &pointers.collect::<Vec<_>>()[..] {
+            [] => Ok(None),
+            pointers if settings.graphql => graphql::operation(&self.fields(), pointers).map(Some),
+            _ => Ok(Some(&self.content.body)),
+        }
     }
 
     /// The parts that fields are read from.
@@ -216,7 +257,14 @@ impl HttpRequest {
     }
 
     /// Calls `take` with the parts that are compared by these rules.
-    fn with_parts<T>(&self, rules: &Rules, take: impl FnOnce(RequestParts<'_>) -> T) -> T {
+    fn with_parts<T>(
+        &self,
+        rules: &Rules,
+        as_graphql: bool,
+        take: impl FnOnce(RequestParts<'_>) -> T,
+    ) -> T {
+        let FieldSource { content_type, body, .. } = self.fields();
+        let normalized = as_graphql.then(|| graphql::normalized(content_type, body)).flatten();
         let headers: Vec<_> = rules
             .headers()
             .map(|name| ListedHeader {
@@ -227,9 +275,9 @@ impl HttpRequest {
         take(RequestParts {
             method: self.method.as_str(),
             target: &self.target,
-            content_type: self.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
+            content_type,
             headers: &headers,
-            body: &self.content.body,
+            body: normalized.as_deref().unwrap_or(body),
             encoding: self.content.encoding.as_deref().map(str::as_bytes),
         })
     }

@@ -64,6 +64,8 @@ pub(crate) struct NewDetails<'a> {
     /// `None` for the claims API, whose callers contact the upstream themselves.
     pub(crate) upstream_key: Option<UpstreamKey<'a>>,
     pub(crate) references: &'a [Reference],
+    /// Whether the pointers of references refer to the request's GraphQL operation.
+    pub(crate) is_graphql: bool,
     /// Whether the record's name will hold only a digest of the key.
     pub(crate) hides_key: bool,
 }
@@ -127,13 +129,15 @@ impl NewDetails<'_> {
             ClaimContent::Payload(json) => (&json[..], None),
             ClaimContent::Opaque(_) => return,
         };
-        let document = raw_json::parse(body);
         let source = request.map(|request| FieldSource {
             headers: &request.headers,
             target: &request.target,
             content_type: request.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
             body,
         });
+        let operation = source.filter(|_| self.is_graphql);
+        let operation = operation.and_then(|source| super::graphql::operation(&source, &[]).ok());
+        let document = raw_json::parse(operation.unwrap_or(body));
         let value = |field: &Field| match field {
             Field::Json(pointer) => raw_json::scalar(raw_json::select(document?, pointer)?),
             other => source?.values(&[Source::Field(other.clone())]).ok()?.pop(),

@@ -5,40 +5,41 @@ use std::fmt::Display;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use protocol::IdempotencyKey;
-use protocol::fields::{JsonDocument, JsonPointer};
+use protocol::fields::JsonDocument;
 use protocol::fingerprint::{is_form, is_multipart_form};
 use protocol::key::{NaturalKey, NaturalKeyError};
 use serde_json::Value;
 
 use super::claim_input::HttpRequest;
-use crate::config::{Field, RouteMatch, Source};
+use super::raw_json::mentions;
+use crate::config::{Field, OperationSettings, RouteMatch, Source};
 use crate::problem::{Code, Problem};
 
 /// Whether the body of a request with these headers can contain `field`. Clients often mislabel
-/// JSON, so only a multipart form rules it out.
-pub(crate) fn may_be_in_body(field: &Field, headers: &HeaderMap) -> bool {
+/// JSON, so only a multipart form rules it out, unless it is a GraphQL upload.
+pub(crate) fn may_be_in_body(
+    field: &Field,
+    settings: &OperationSettings,
+    headers: &HeaderMap,
+) -> bool {
     let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
     match field {
-        Field::Json(_) => !is_multipart_form(media_type),
+        Field::Json(_) => settings.graphql || !is_multipart_form(media_type),
         Field::Form(_) => is_form(media_type) || is_multipart_form(media_type),
         Field::Header(_) | Field::Query(_) => false,
     }
 }
 
 impl HttpRequest {
-    /// Builds the natural key from `fields`, which `members` label. Values outside a JSON body
-    /// count as JSON strings.
+    /// Builds the natural key of an operation. Values outside a JSON body count as JSON strings.
     ///
     /// # Errors
     ///
     /// If a field is missing, empty, ambiguous or too long.
-    pub(crate) fn natural_key(
-        &self,
-        fields: &[Source],
-        members: &[JsonPointer],
-    ) -> Result<NaturalKey, Problem> {
-        let is_json = |field: &Source| matches!(field, Source::Field(Field::Json(_)));
-        let document = self.document(fields.iter().any(is_json));
+    pub(crate) fn natural_key(&self, settings: &OperationSettings) -> Result<NaturalKey, Problem> {
+        let (fields, members) = (&settings.keys.natural, &settings.natural_key);
+        let document = self.json(settings, fields.iter().filter_map(Source::field))?;
+        let document = document.and_then(JsonDocument::read);
         let mut values = Vec::with_capacity(fields.len());
         for source in fields {
             let text = match source {
@@ -52,7 +53,7 @@ impl HttpRequest {
                     values.push(value.to_owned());
                     continue;
                 }
-                Source::Field(field) => self.key_text(field, None)?,
+                Source::Field(field) => self.key_text(field, settings, None)?,
                 Source::Path(it) => {
                     self.fields().parameter(it).map_err(|why| malformed(source, why))?
                 }
@@ -63,20 +64,21 @@ impl HttpRequest {
         Ok(NaturalKey::from_text(&format!("[{}]", values.join(",")), members)?)
     }
 
-    /// The key that the client sent in any of `fields`.
+    /// The key that the client sent in any `key_from` field.
     ///
     /// # Errors
     ///
     /// If a key is invalid, ambiguous or longer than `limit`, or if two fields disagree.
     pub(crate) fn field_key(
         &self,
-        fields: &[Field],
+        settings: &OperationSettings,
         limit: usize,
     ) -> Result<Option<IdempotencyKey>, Problem> {
-        let document = self.document(fields.iter().any(|it| matches!(it, Field::Json(_))));
+        let fields = &settings.keys.client;
+        let document = self.json(settings, fields.iter())?.and_then(JsonDocument::read);
         let mut found = None;
         for field in fields {
-            let Some(text) = self.key_text(field, document.as_ref())? else { continue };
+            let Some(text) = self.key_text(field, settings, document.as_ref())? else { continue };
             let key = IdempotencyKey::from_text(&text, limit)?;
             if *found.get_or_insert_with(|| key.clone()) != key {
                 return Err(malformed(field, "differs from another key field; send only one key"));
@@ -87,19 +89,16 @@ impl HttpRequest {
 
     /// Whether a `key_from` field is present, valid or not.
     pub(crate) fn has_field_key(&self, route: &RouteMatch<'_>) -> bool {
-        !matches!(self.field_key(&route.settings.keys.client, route.operation.key_max), Ok(None))
-    }
-
-    fn document(&self, is_needed: bool) -> Option<JsonDocument> {
-        is_needed.then(|| JsonDocument::read(&self.content.body)).flatten()
+        !matches!(self.field_key(route.settings, route.operation.key_max), Ok(None))
     }
 
     fn key_text(
         &self,
         field: &Field,
+        settings: &OperationSettings,
         document: Option<&JsonDocument>,
     ) -> Result<Option<String>, Problem> {
-        let in_body = may_be_in_body(field, &self.headers);
+        let in_body = may_be_in_body(field, settings, &self.headers);
         if in_body && self.content.encoding.is_some() {
             return Err(malformed(field, "cannot be read with this Content-Encoding"));
         }
@@ -120,13 +119,6 @@ impl HttpRequest {
         }
         self.fields().text(field, document).map_err(|why| malformed(field, why))
     }
-}
-
-/// Whether `body` contains every member name of `pointer`, in quotes.
-fn mentions(body: &[u8], pointer: &JsonPointer) -> bool {
-    let (body, pointer) = (String::from_utf8_lossy(body), pointer.to_string());
-    let mut names = pointer.split('/').filter(|it| !it.bytes().all(|byte| byte.is_ascii_digit()));
-    names.all(|name| body.contains(&format!("\"{}\"", name.replace("~1", "/").replace("~0", "~"))))
 }
 
 fn malformed(field: &impl Display, why: &str) -> Problem {

@@ -32,3 +32,10 @@ pub(crate) fn scalar(value: &RawValue) -> Option<String> {
         _ => Some(value.get().to_owned()),
     }
 }
+
+/// Whether `body` contains every member name of `pointer`, in quotes.
+pub(crate) fn mentions(body: &[u8], pointer: &JsonPointer) -> bool {
+    let (body, pointer) = (String::from_utf8_lossy(body), pointer.to_string());
+    let mut names = pointer.split('/').filter(|it| !it.bytes().all(|byte| byte.is_ascii_digit()));
+    names.all(|name| body.contains(&format!("\"{}\"", name.replace("~1", "/").replace("~0", "~"))))
+}

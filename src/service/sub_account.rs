@@ -40,7 +40,16 @@ impl FieldSource<'_> {
     /// [`VALUE_BYTES_MAX`], or if a JSON body is invalid.
     pub(crate) fn values(&self, fields: &[Source]) -> Result<Vec<String>, Problem> {
         let needs_json = fields.iter().any(|field| matches!(field, Source::Field(Field::Json(_))));
-        let document = if needs_json { self.document()? } else { None };
+        self.values_in(needs_json.then_some(self.body), fields)
+    }
+
+    /// Like [`Self::values`], with JSON pointers that refer to `json`.
+    pub(super) fn values_in(
+        &self,
+        json: Option<&[u8]>,
+        fields: &[Source],
+    ) -> Result<Vec<String>, Problem> {
+        let document = json.map_or(Ok(None), |body| FieldSource { body, ..*self }.document())?;
         fields.iter().map(|field| self.value(field, document.as_ref())).collect()
     }
 

@@ -28,6 +28,7 @@ mod expect;
 mod files;
 mod fingerprint_rules;
 mod full_disk;
+mod graphql;
 mod homes;
 mod incident;
 mod keys;

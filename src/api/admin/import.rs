@@ -158,7 +158,7 @@ async fn build_import<B: Backend>(
     let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
     let terms = matched.operation.terms();
     let import = Import {
-        print: input.request_digest(&matched.operation.fingerprint),
+        print: input.request_digest(matched.settings),
         name: record.name,
         operation: record.operation,
         terms,

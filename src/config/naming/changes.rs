@@ -257,6 +257,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         money: _,
         second_approval: _,
         webhook: _,
+        graphql: _,
         stream: _,
         timing: _,
         compress: _,
@@ -264,6 +265,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         reconcile: _,
     } = old;
     keys.are_kept_by(&new.keys)
+        && old.names_by_graphql() == new.names_by_graphql()
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)
 }
 

@@ -91,6 +91,16 @@ fn changed_operation_is_kept_and_no_other() {
 }
 
 #[test]
+fn graphql_profile_changes_names_only_with_json_fields() {
+    for (fields, expected) in [("", 0), ("key_from = ['/k']", 1), ("scope_by = ['json:/k']", 1)] {
+        let plain = operation("POST /a", fields);
+        let graphql = format!("{plain}profile = 'graphql'");
+        assert_eq!(kept(&plain, &graphql, &["POST /a"]).len(), expected, "{fields}");
+        assert_eq!(kept(&graphql, &plain, &["POST /a"]).len(), expected, "{fields}");
+    }
+}
+
+#[test]
 fn new_route_keeps_only_the_unlisted_paths_that_it_takes() {
     let listed = operation("POST /a/{id}", "name = 'a'");
     let names = ["a", "POST /a/x", "POST /a/y", "POST /b", "PATCH /a/x"];

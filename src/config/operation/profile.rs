@@ -16,6 +16,9 @@ const DAY: Millis = Millis::from_secs(86_400);
 /// The name of the profile for incoming webhooks.
 pub(crate) const WEBHOOK: &str = "webhook";
 
+/// The name of the profile for GraphQL endpoints. It has the presets of [`Profile::Default`].
+pub(crate) const GRAPHQL: &str = "graphql";
+
 /// The response to a retry of a completed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayMode {
@@ -150,6 +153,7 @@ impl Profile {
 pub(super) fn preset(section: &Section<'_>) -> Option<Preset> {
     let default = Profile::Default.preset();
     let mut choices = Profile::WORDS.map(|(word, profile)| (word, profile.preset())).to_vec();
+    choices.push((GRAPHQL, default));
     // Senders redeliver for several days.
     choices.push((WEBHOOK, Preset { webhook: true, retention: Some(DAY.times(7)), ..default }));
     Some(section.effective("profile", section.choice("profile", &choices), default)?.value)
@@ -175,6 +179,17 @@ pub(super) fn lint_stripe(section: &Section<'_>, operation: &Operation) {
         let message = "the \"stripe\" profile follows Stripe's API v1 and replays failures; \
                        clients of API v2 expect a failed request to execute again";
         section.findings.warn(&section.place("match"), "stripe-v2", message);
+    }
+}
+
+/// Warns if keys are read from GraphQL operations without the profile that finds them all.
+pub(super) fn lint_graphql(section: &Section<'_>, key_from: &[Field]) {
+    let is_variable =
+        |it: &Field| matches!(it, Field::Json(it) if it.to_string().starts_with("/variables/"));
+    if key_from.iter().any(is_variable) && !section.is_text("profile", GRAPHQL) {
+        let message = "a key in a GraphQL batch or upload is ignored, and a persisted query's \
+                       first error is stored; set \"profile\" = \"graphql\"";
+        section.findings.warn(&section.place("key_from"), "graphql-profile", message);
     }
 }
 

@@ -62,6 +62,14 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// The field, unless this is a route parameter.
+    pub(crate) fn field(&self) -> Option<&Field> {
+        match self {
+            Self::Field(field) => Some(field),
+            Self::Path(_) => None,
+        }
+    }
+
     /// Parses `path:NAME`, if `text` has that form, for the operation in `section`.
     pub(super) fn parse_path(section: &Section<'_>, text: &str) -> Option<Result<Self, String>> {
         let name = text.strip_prefix("path:")?;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::callers::Callers;
 use super::natural::KeyFields;
-use super::profile::WEBHOOK;
+use super::profile::{self, GRAPHQL, WEBHOOK};
 use super::references::{self, Reference};
 use super::scope_by::{Source, scope_by};
 use super::timing::ResponseTiming;
-use crate::config::Operation;
 use crate::config::reconcile::{self, Reconcile};
 use crate::config::syntax::section::Section;
+use crate::config::{Field, Operation};
 
 /// The settings of one operation, or of `[defaults]`. New settings belong here.
 #[derive(Clone, Debug)]
@@ -27,6 +27,8 @@ pub(crate) struct OperationSettings {
     pub(crate) money: bool,
     /// Whether the profile is `webhook`.
     pub(crate) webhook: bool,
+    /// Whether the profile is `graphql`.
+    pub(crate) graphql: bool,
     /// Whether a successful response reaches the client as it arrives.
     pub(crate) stream: bool,
     /// `respond` and `wait`.
@@ -47,6 +49,7 @@ impl OperationSettings {
     pub(crate) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
         let callers = Callers::read(section);
         let (keys, scope_by) = (KeyFields::read(section), scope_by(section));
+        profile::lint_graphql(section, keys.as_ref().map_or(&[], |keys| &keys.client));
         let approval = section.effective("second_approval", section.flag("second_approval"), false);
         let compress = section.effective("compress", section.flag("compress"), false);
         let stream = section.effective("stream", section.flag("stream"), false);
@@ -67,7 +70,24 @@ impl OperationSettings {
             compress: compress?.value,
             money: section.flag("money").is_some_and(|money| money.value),
             webhook: section.is_text("profile", WEBHOOK),
+            graphql: section.is_text("profile", GRAPHQL),
         })
+    }
+
+    /// The value of `profile`.
+    pub(crate) fn profile_name(&self) -> &'static str {
+        match (self.webhook, self.graphql) {
+            (true, _) => WEBHOOK,
+            (_, true) => GRAPHQL,
+            _ => self.profile.name(),
+        }
+    }
+
+    /// Whether record names depend on a field of a GraphQL operation.
+    pub(crate) fn names_by_graphql(&self) -> bool {
+        let sources = self.scope_by.iter().chain(&self.keys.natural);
+        let mut fields = sources.filter_map(Source::field).chain(&self.keys.client);
+        self.graphql && fields.any(|field| matches!(field, Field::Json(_)))
     }
 }
 

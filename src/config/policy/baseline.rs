@@ -6,7 +6,7 @@
 
 use toml::de::{DeTable, DeValue};
 
-use crate::config::operation::profile::WEBHOOK;
+use crate::config::operation::profile::{GRAPHQL, WEBHOOK};
 use crate::config::route::parse_unlisted;
 use crate::config::{Policy, TenantBlocks};
 
@@ -74,6 +74,9 @@ fn find_after_0_2(path: &str, value: &DeValue<'_>) -> Option<String> {
     }
     if path == "auth.passthrough.credentials" && value.as_str() == Some("mixed") {
         return Some(format!("{path} = \"mixed\""));
+    }
+    if path.ends_with(".profile") && value.as_str() == Some(GRAPHQL) {
+        return Some(format!("{path} = {GRAPHQL:?}"));
     }
     let kind = if path == "defaults" { "operation" } else { path };
     let added = ADDED_IN_0_2.iter().find(|(table, _)| *table == kind)?.1;
@@ -163,6 +166,8 @@ mod tests {
             ("new = 1", "new"),
             ("auth.forward.new = 1", "auth.forward.new"),
             ("auth.passthrough.credentials = 'mixed'", "auth.passthrough.credentials = \"mixed\""),
+            ("[[operation]]\nprofile = 'graphql'", "operation.profile = \"graphql\""),
+            ("[defaults]\nrespond = 'early'", "defaults.respond"),
             ("[defaults]\nnew = 1", "defaults.new"),
             ("[[operation]]\n[[operation]]\nreconcile.new = 1", "operation.reconcile.new"),
         ] {

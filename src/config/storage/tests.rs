@@ -9,7 +9,7 @@ use crate::config::terms::{Limits, PublishedTerms};
 use crate::problem::{Code, ErrorBody, Executed, Problem, Style};
 
 /// A status, header lines and a body.
-type Reply<'a> = (u16, &'a str, &'a str);
+pub(super) type Reply<'a> = (u16, &'a str, &'a str);
 
 const MONEY: &str = "money = true";
 const WEBHOOK: &str = "profile = 'webhook'";
@@ -99,12 +99,12 @@ fn policy(settings: &str) -> Policy {
     Policy::parse_accepted(Path::new("policy.toml"), &text(settings)).unwrap().0
 }
 
-fn rules(settings: &str, source: ResponseSource) -> StorageRules {
+pub(super) fn rules(settings: &str, source: ResponseSource) -> StorageRules {
     let policy = policy(settings);
     policy.matching(&http::Method::POST, "/x").storage_rules(CallerKind::Verified, source)
 }
 
-fn effect(rules: &StorageRules, (status, lines, body): Reply<'_>) -> Effect {
+pub(super) fn effect(rules: &StorageRules, (status, lines, body): Reply<'_>) -> Effect {
     let lines = lines.lines().filter_map(|line| line.split_once(": "));
     let headers = &lines.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap())).collect();
     rules.effect(&ResponseParts { status, headers, body: Some(body.as_bytes()), attempt_no: 1 })

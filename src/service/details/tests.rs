@@ -34,8 +34,15 @@ fn encode(method: &str, text: &str, references: usize) -> Vec<u8> {
     let references = &vec![Reference { name: text.to_owned(), field }; references];
     let key = text.parse().unwrap();
     let upstream_key = Some(UpstreamKey::Raw(&key));
-    NewDetails { origin: &origin, content: &content, upstream_key, references, hides_key: true }
-        .encode(&RecordName::from_bytes(text.into()))
+    NewDetails {
+        origin: &origin,
+        content: &content,
+        upstream_key,
+        references,
+        is_graphql: false,
+        hides_key: true,
+    }
+    .encode(&RecordName::from_bytes(text.into()))
 }
 
 #[test]

@@ -103,10 +103,10 @@ impl Call {
         let is_json = keys.natural.iter().all(|it| matches!(it, Source::Field(Field::Json(_))));
         let derived = match &self.content {
             Some(ClaimContent::Request(request)) if members.is_empty() => {
-                request.field_key(&keys.client, limit)?.map(RecordKey::Sent)
+                request.field_key(route.settings, limit)?.map(RecordKey::Sent)
             }
             Some(ClaimContent::Request(request)) => {
-                Some(RecordKey::Natural(request.natural_key(&keys.natural, members)?))
+                Some(RecordKey::Natural(request.natural_key(route.settings)?))
             }
             Some(ClaimContent::Payload(payload)) if is_json && !members.is_empty() => {
                 Some(RecordKey::Natural(NaturalKey::of(payload, members)?))
@@ -125,7 +125,8 @@ impl Call {
     /// The explicit sub-account or the one in the request. If both exist, they must match.
     pub(super) fn sub_account(&self, route: &RouteMatch<'_>) -> Result<Vec<String>, Problem> {
         let fields = &route.settings.scope_by;
-        let derived = self.request().map(|request| request.sub_account(fields)).transpose()?;
+        let derived =
+            self.request().map(|request| request.sub_account(route.settings)).transpose()?;
         let given = match (&self.sub_account, &derived) {
             (None, Some(derived)) => derived.clone(),
             (given, _) => sub_account::given(fields, given.as_deref().unwrap_or_default())?,

@@ -81,7 +81,7 @@ pub(crate) fn client_key(
     route: &RouteMatch<'_>,
 ) -> Result<SentKey, Problem> {
     let (operation, fields) = (route.operation, &route.settings.keys.client);
-    match (header, request.field_key(fields, operation.key_max)?) {
+    match (header, request.field_key(route.settings, operation.key_max)?) {
         (Some(header), Some(key)) if header.key != key => {
             let detail = "the key header and the key field differ; send only one key";
             Err(Problem::new(Code::KeyMalformed, detail))

@@ -123,9 +123,9 @@ impl RequestKey {
     fn of_request(route: &RouteMatch<'_>, request: &HttpRequest) -> Result<Self, Problem> {
         let (operation, natural) = (route.operation, &route.settings.keys.natural);
         let sent = header_key(&request.headers, route)?;
-        let sub_account = request.sub_account(&route.settings.scope_by)?;
+        let sub_account = request.sub_account(route.settings)?;
         if !natural.is_empty() {
-            let key = RecordKey::Natural(request.natural_key(natural, &operation.natural_key)?);
+            let key = RecordKey::Natural(request.natural_key(route.settings)?);
             return Ok(Self { key, sub_account, raw: Some(None) });
         }
         let sent = client_key(sent, request, route)?;
@@ -165,7 +165,7 @@ impl NamedRecord {
         request: &HttpRequest,
     ) -> Result<(Self, Scope), Problem> {
         let caller = Identified { identity: identity.clone(), is_application_user: false };
-        let scope = caller.scope(route, request.sub_account(&route.settings.scope_by)?);
+        let scope = caller.scope(route, request.sub_account(route.settings)?);
         Ok((Self::new(RecordName::from_bytes(Vec::new()), route, &caller), scope))
     }
 

@@ -157,6 +157,7 @@ impl Stored {
             }),
             upstream_key: Some(self.forwarded),
             references: &operation.references,
+            is_graphql: false,
             hides_key: false,
         };
         let mut generation = Generation {

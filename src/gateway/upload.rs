@@ -1,0 +1,123 @@
+//! Reads the start of a GraphQL upload, so that one without a key need not fit in memory.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::Body;
+use bytes::{Bytes, BytesMut};
+use http::HeaderMap;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt;
+
+use crate::net::body::budget::Reservation;
+use crate::problem::Problem;
+use crate::service::graphql;
+
+/// How much of an upload is searched for the end of its first part.
+const SEARCHED_BYTES_MAX: usize = 64 << 10;
+
+/// The longest first line of a multipart form: two dashes, the boundary and a line break.
+const FIRST_LINE_MAX: usize = 74;
+
+/// Returns a form that has only the upload's `operations` part, if that comes first as the
+/// specification requires. Also returns the unchanged body.
+///
+/// # Errors
+///
+/// If the body fails, or the memory budget is exhausted.
+pub(super) async fn leading_operations(
+    headers: &HeaderMap,
+    mut rest: Body,
+    mut reservation: Reservation,
+) -> Result<(Option<Bytes>, Body), Problem> {
+    if headers.contains_key(CONTENT_ENCODING) {
+        return Ok((None, rest));
+    }
+    let (mut start, mut end) = (BytesMut::new(), None);
+    while end.is_none() && start.len() < SEARCHED_BYTES_MAX {
+        let Some(frame) = rest.frame().await else {
+            rest = Body::empty();
+            break;
+        };
+        let frame = frame.map_err(|_| Problem::invalid("the body is truncated or malformed"))?;
+        let Ok(data) = frame.into_data() else { continue };
+        reservation.grow(data.len())?;
+        let searched = start.len();
+        start.extend_from_slice(&data);
+        end = second_delimiter_end(&start[..start.len().min(SEARCHED_BYTES_MAX)], searched);
+    }
+    let content_type = headers.get(CONTENT_TYPE).map(|it| it.as_bytes());
+    let form = end.map(|end| Bytes::from([&start[..end], b"--"].concat()));
+    let form = form.filter(|form| graphql::operations(content_type, form).is_some());
+    Ok((form, Body::new(Rejoined { start: reservation.hold(start.freeze()), rest })))
+}
+
+/// Where the delimiter after the first part ends. It does not end in the first `searched` bytes.
+fn second_delimiter_end(form: &[u8], searched: usize) -> Option<usize> {
+    let line = form.windows(2).take(FIRST_LINE_MAX).position(|it| it == b"\r\n")?;
+    let delimiter = [b"\r\n", &form[..line]].concat();
+    let from = searched.saturating_sub(delimiter.len());
+    let at = form[from..].windows(delimiter.len()).position(|it| it == delimiter)?;
+    Some(from + at + delimiter.len())
+}
+
+/// A body whose start has already been read. It keeps its declared length.
+struct Rejoined {
+    start: Bytes,
+    rest: Body,
+}
+
+impl http_body::Body for Rejoined {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        match self.start.is_empty() {
+            true => Pin::new(&mut self.rest).poll_frame(context),
+            false => Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.start))))),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let (start, rest) = (self.start.len() as u64, self.rest.size_hint());
+        let mut hint = SizeHint::new();
+        hint.set_lower(rest.lower().saturating_add(start));
+        if let Some(upper) = rest.upper() {
+            hint.set_upper(upper.saturating_add(start));
+        }
+        hint
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+    use crate::net::body::budget::BodyMemory;
+
+    #[tokio::test]
+    async fn first_part_is_found_however_the_body_is_split() {
+        let part =
+            |name| format!("\r\ncontent-disposition: form-data; name={name}\r\n\r\n{{}}\r\n--b");
+        let media_type = "multipart/form-data; boundary=b".parse().unwrap();
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, media_type)]);
+        for (first, second) in [("operations", "map"), ("map", "operations")] {
+            let form = format!("--b{}{}--", part(first), part(second));
+            for size in 1..=form.len() {
+                let frames = form.as_bytes().chunks(size).map(Bytes::copy_from_slice);
+                let frames: Vec<_> = frames.map(Ok::<_, std::io::Error>).collect();
+                let body = Body::from_stream(stream::iter(frames));
+                let memory = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
+                let (found, body) = leading_operations(&headers, body, memory).await.unwrap();
+                let expected = (first == "operations").then(|| format!("--b{}--", part(first)));
+                assert_eq!(found, expected.map(Bytes::from), "{size}");
+                assert_eq!(body.collect().await.unwrap().to_bytes(), form);
+            }
+        }
+    }
+}
