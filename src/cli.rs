@@ -13,7 +13,7 @@ use nix::sys::stat::{Mode, umask};
 use thiserror::Error;
 
 use self::log_args::LogArgs;
-use crate::config::{ConfigError, Diagnostic, Policy, Process, ProcessOptions};
+use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, ProcessOptions};
 use crate::net::tls::PeerFiles;
 use crate::server::ServerError;
 use crate::service::policy::document;
@@ -148,13 +148,14 @@ fn folder(file: &Path) -> PathBuf {
 struct InitialPolicy {
     policy: PolicyDocument,
     homes: Vec<Home>,
+    placements: Vec<HomePlacement>,
 }
 
 impl InitialPolicy {
     /// Builds the initial state from a policy and its source text.
     fn of(policy: &Policy, text: String) -> Self {
         let document = document(policy, text, FIRST_AUTHOR.to_owned());
-        Self { policy: document, homes: policy.first_homes() }
+        Self { policy: document, homes: policy.first_homes(), placements: policy.home_placements() }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A file is parsed once into these types, or rejected with diagnostics that give file, line,
 //! column and rule. Unknown settings are errors.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -39,6 +39,7 @@ pub(crate) use operation::settings::OperationSettings;
 pub(crate) use operation::stored::is_always_stored;
 pub(crate) use operation::timing::ResponseTiming;
 pub use policy::cors::Cors;
+pub(crate) use policy::homes::HomePlacement;
 pub use policy::homes::HomeSettings;
 pub(crate) use policy::tenant_blocks::TenantBlocks;
 pub(crate) use process::address::{is_loopback, parse_peer_address};
@@ -158,6 +159,8 @@ pub struct Policy {
     pub(crate) auth_options: AuthOptions,
     /// The homes that tenants may have. Names are unique.
     pub homes: Vec<HomeSettings>,
+    /// The homes with `survive = "zone"`.
+    pub(crate) confined_homes: BTreeSet<String>,
     /// The tenants. Names and API keys are unique.
     pub tenants: Vec<TenantSettings>,
     /// The admins, who have access to all tenants' records. Names and tokens are unique.

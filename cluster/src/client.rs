@@ -10,6 +10,7 @@ pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod shard_sets;
 mod traffic;
+mod zones;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

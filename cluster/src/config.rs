@@ -1,5 +1,6 @@
 //! Startup configuration. The caller parses and validates it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -10,7 +11,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
-use crate::meta::{Home, PolicyDocument};
+use crate::meta::{Home, PolicyDocument, Zones};
 use crate::types::address::Addresses;
 
 #[doc(hidden)]
@@ -179,6 +180,10 @@ pub struct NodeOptions {
     pub engine_threads: Option<NonZeroUsize>,
     /// The size of the record store's block cache; 16 MiB by default.
     pub block_cache_bytes: Option<u64>,
+    /// The zones of [`NodeConfig::peers`]. A member that has a zone keeps it.
+    pub zones: Zones,
+    /// Those of [`NodeConfig::homes`] that [survive a zone](crate::meta::Survive::Zone).
+    pub confined_homes: BTreeSet<String>,
 }
 
 /// A standalone gateway's startup configuration.

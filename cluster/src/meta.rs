@@ -16,6 +16,7 @@ mod scheduler;
 mod state;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -37,6 +38,7 @@ pub(crate) use self::layout::{
 pub use self::requests::TopologyError;
 pub use self::scheduler::REPLICAS;
 pub(crate) use self::state::{MetaCommand, MetaState, Proposal, Summary};
+pub use self::zones::{PlacementError, Zones};
 use crate::types::{NodeId, Quota};
 
 #[doc(hidden)]

@@ -4,6 +4,7 @@ mod background;
 mod balance;
 mod bootstrap;
 mod feature_activation;
+mod formation;
 mod joining;
 mod membership;
 mod rename_recovery;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::bootstrap::Bootstrapper;
+pub(crate) use self::formation::ZoneSettings;
 pub(crate) use self::resources::Resources;
 use self::resources::{ReplicaFactory, Stores};
 #[cfg(feature = "testing")]
@@ -59,6 +61,7 @@ struct Inner {
     /// Dropped first, so that its tasks release the stores before the directory is unlocked.
     _threads: EngineThreads,
     config: NodeConfig,
+    zone_settings: ZoneSettings,
     guard: Arc<ClockGuard>,
     bootstrapper: Arc<Bootstrapper>,
     router: Arc<Router>,
@@ -122,7 +125,8 @@ impl Node {
         peers: TcpListener,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
-        let NodeOptions { addresses, engine_threads, block_cache_bytes } = options;
+        let NodeOptions { addresses, engine_threads, block_cache_bytes, zones, confined_homes } =
+            options;
         let threads = engine_threads.map(EngineThreads::start).transpose();
         let threads = threads
             .map_err(|error| StartError::Engine(format!("cannot start a thread: {error}")))?
@@ -138,7 +142,8 @@ impl Node {
         let (checkpoints, files, engines) =
             (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
-        Self::start_on(resources, config, addresses.clone(), |config, instance, guard, service| {
+        let settings = (addresses.clone(), ZoneSettings { zones, confined_homes });
+        Self::start_on(resources, config, settings, |config, instance, guard, service| {
             let transport =
                 TcpTransport::start(config, &addresses, instance, peers, guard, service, engines);
             Ok(Arc::new(
@@ -152,7 +157,7 @@ impl Node {
     pub(crate) async fn start_on(
         resources: Resources,
         config: NodeConfig,
-        addresses: Addresses,
+        (addresses, zone_settings): (Addresses, ZoneSettings),
         connect: impl FnOnce(
             &NodeConfig,
             [u8; 16],
@@ -190,6 +195,7 @@ impl Node {
         service.client.get_or_init(|| client.clone());
         let inner = Inner {
             config,
+            zone_settings,
             guard,
             bootstrapper,
             router,

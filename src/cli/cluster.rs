@@ -127,6 +127,9 @@ struct AddNodeArgs {
     /// Region of the new node
     #[arg(long, value_name = "REGION")]
     region: String,
+    /// Zone of the new node within its region
+    #[arg(long, value_name = "ZONE")]
+    zone: Option<String>,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -211,7 +214,9 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
 fn add_node(args: &AddNodeArgs) -> Result<(), CliError> {
     let (addr, region) = (args.addr.to_string(), args.region.as_str());
     let body = [("id", args.id.into()), ("addr", addr.into()), ("region", region.into())];
-    request_change(&args.api, "add-node", body)?;
+    // Earlier releases reject the field.
+    let zone = args.zone.as_deref().map(|zone| ("zone", zone.into()));
+    request_change(&args.api, "add-node", body.into_iter().chain(zone))?;
     let done = |status: &Value| node(status, args.id).is_some_and(|it| it["standing"] == "active");
     let left = |status: &Value| even_share(status).saturating_sub(replicas(status, args.id));
     let (begun, ended) = ("may join: start it now", "has joined and received its shards");
@@ -256,10 +261,10 @@ fn move_shard(args: &MoveShardArgs) -> Result<(), CliError> {
 }
 
 /// Requests a topology change.
-fn request_change<const N: usize>(
+fn request_change(
     api: &ApiArgs,
     call: &str,
-    body: [(&str, Value); N],
+    body: impl IntoIterator<Item = (&'static str, Value)>,
 ) -> Result<Value, CliError> {
     let body = body.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     api.post(&format!("/v1/admin/cluster/{call}"), body)

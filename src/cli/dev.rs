@@ -2,6 +2,7 @@
 
 pub(crate) mod sample_api;
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Args;
-use cluster::meta::PolicyDocument;
+use cluster::meta::Survive;
 use cluster::{Client, NodeConfig, NodeId, Peer, Readiness, Secret};
 use http::Uri;
 use http::uri::Scheme;
@@ -151,7 +152,7 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
         stop_nodes(nodes);
         return ready.unwrap_or(Ok(()));
     }
-    let applied = apply_changed(nodes[0].client(), first.policy, folder.clone(), &args.data_dir);
+    let applied = apply_changed(nodes[0].client(), first, folder.clone(), &args.data_dir);
     if let Err(error) = applied.await {
         edge.stop();
         stop_nodes(nodes);
@@ -183,7 +184,7 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
 /// works. An unchanged file does not overwrite a policy applied through the API.
 async fn apply_changed(
     client: &Client,
-    policy: PolicyDocument,
+    InitialPolicy { policy, mut placements, .. }: InitialPolicy,
     folder: PathBuf,
     data_dir: &Path,
 ) -> Result<(), CliError> {
@@ -201,6 +202,8 @@ async fn apply_changed(
     if previous == Some(released) && active != previous.as_ref() {
         return fs::write(&last, text).map_err(failed_to("save the policy"));
     }
+    // These nodes have no zones, and a production policy should still run here.
+    placements.iter_mut().for_each(|home| home.survive = Survive::Region);
     let update = PolicyUpdate {
         text: policy.text,
         folder,
@@ -210,6 +213,7 @@ async fn apply_changed(
         check: false,
         from_backup: None,
         backup_namings: Default::default(),
+        placements,
     };
     match policy::apply(&backend, update).await {
         Ok(_) => fs::write(&last, text).map_err(failed_to("save the policy")),
@@ -279,7 +283,12 @@ fn plans(
             first_policy: Some(first.policy.clone()),
             homes: first.homes.clone(),
         };
-        NodePlan { config, peers: ports.peers, api: ports.api.into() }
+        NodePlan {
+            config,
+            confined_homes: BTreeSet::new(),
+            peers: ports.peers,
+            api: ports.api.into(),
+        }
     };
     Ok(ports.into_iter().zip(&peers).map(plan).collect())
 }

@@ -167,6 +167,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         check: false,
         from_backup: None,
         backup_namings: Default::default(),
+        placements: Vec::new(),
     };
     // Diagnostics use the cluster's policy path; replace it with the local one.
     let of_file = |findings: Vec<Diagnostic>| -> Vec<Diagnostic> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use cluster::NodeConfig;
-use cluster::meta::{Meta, PolicyDocument};
+use cluster::meta::{Meta, PolicyDocument, Survive};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Level;
@@ -63,6 +63,9 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         None => None,
     };
     let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
+    let placements = first.iter().flat_map(|first| &first.placements);
+    let confined = placements.filter(|it| it.survive == Survive::Zone);
+    let confined_homes = confined.map(|it| it.home.clone()).collect();
     let (first_policy, homes) = first.map(|first| (first.policy, first.homes)).unzip();
     let config = NodeConfig {
         cluster: process.cluster.name,
@@ -81,7 +84,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         None => options.resources.engine_threads().get(),
     };
     http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
-        NodePlan { config, peers, api },
+        NodePlan { config, confined_homes, peers, api },
         gateway,
         folder(&args.files.config),
         BodyMemory::new(process.body_memory),

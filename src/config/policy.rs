@@ -9,7 +9,7 @@ pub(crate) mod reserved;
 pub(crate) mod services;
 pub(super) mod tenant_blocks;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::path::Path;
@@ -112,7 +112,8 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let protect =
         section.choice("protect", &[("keyed", Protect::Keyed), ("listed", Protect::Listed)]);
     let protect = section.effective("protect", protect, Protect::Keyed);
-    let homes = homes::read(section);
+    let mut confined_homes = BTreeSet::new();
+    let homes = homes::read(section, &mut confined_homes);
     let encryption = EncryptionPolicy::read(section);
     let cors = cors::read(section);
     let limited = rate_limit(section);
@@ -139,6 +140,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         auth: auth?,
         auth_options,
         homes: homes?,
+        confined_homes,
         at_home: at_home.collect(),
         tenant_index: tenants.iter().map(|it| it.name.clone()).zip(0..).collect(),
         disabled: Disabled::default(),

@@ -28,7 +28,7 @@ use self::upstream::GatewayOptions;
 use super::operation::lint;
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use super::syntax::file::document;
-use super::syntax::limits::{NODE_IDS, invalid_region, read_file};
+use super::syntax::limits::{NODE_IDS, invalid_region, invalid_zone, read_file};
 use super::syntax::section::{Located, Section};
 use super::{ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
@@ -241,6 +241,9 @@ fn peers_settings(section: &Section<'_>, tables: &[Section<'_>]) -> Option<Vec<P
         let region = table.effective("region", table.text("region"), "");
         if let Some(rule) = region.as_ref().and_then(|region| invalid_region(region.value)) {
             table.wrong_value("region", &rule);
+        }
+        if let Some(rule) = table.text("zone").and_then(|zone| invalid_zone(zone.value)) {
+            table.wrong_value("zone", &rule);
         }
         table.finish();
         if let Some(id) = &id

@@ -1,5 +1,6 @@
 //! Runs nodes and gateways on dedicated threads.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::TcpListener as StdListener;
 use std::os::fd::OwnedFd;
@@ -56,6 +57,8 @@ pub(crate) struct NodeExit {
 /// A node's configuration and listeners, which are bound before anything is written.
 pub(crate) struct NodePlan {
     pub(crate) config: NodeConfig,
+    /// The initial homes with `survive = "zone"`.
+    pub(crate) confined_homes: BTreeSet<String>,
     pub(crate) peers: StdListener,
     pub(crate) api: BoundPort,
 }
@@ -138,7 +141,8 @@ impl StartingNode {
         let name = format!("node-{}", plan.config.id);
         let cluster = plan.config.cluster.clone();
         let api = (port(plan.api, shared.limits.api)?, Handle::current());
-        let options = node_options(&shared.options);
+        let mut options = node_options(&shared.options);
+        options.confined_homes = plan.confined_homes;
         let life = async move {
             let clock = Arc::new(SystemClock);
             match Node::start_with_options(plan.config, options, plan.peers, clock).await {
@@ -175,6 +179,7 @@ fn node_options(process: &ProcessOptions) -> NodeOptions {
     let mut options = NodeOptions::default();
     options.addresses = process.network.peers.clone();
     options.engine_threads = Some(process.resources.engine_threads());
+    options.zones = process.network.zones.clone();
     options.block_cache_bytes = process.resources.block_cache.map(|size| size.as_u64());
     options
 }

@@ -109,6 +109,7 @@ impl Restoration<'_> {
         before_opening: impl Future<Output = Result<(), E>>,
     ) -> Result<Progress, E> {
         self.restore_constants().await?;
+        self.await_confinement().await?;
         let all = self.backup.manifest.shards.values().filter(|_| !self.is_filled);
         let shards = all.map(|shard| self.fill(shard));
         let filled = stream::iter(shards).buffer_unordered(FILES);
@@ -141,6 +142,21 @@ impl Restoration<'_> {
                 Err(error) => return Err(of(ShardId::META)(error)),
             }
         }
+    }
+
+    /// Waits until no shard that the installed policy confines has a replica in another region.
+    async fn await_confinement(&self) -> Result<(), BackupError> {
+        // A linearizable read, so that the local metadata has that policy.
+        self.client.constants(soon()).await.map_err(of(ShardId::META))?;
+        let mut metadata = self.client.meta();
+        while !self.client.router().meta_state().is_confinement_complete() {
+            if !matches!(tokio::time::timeout(STEP, metadata.changed()).await, Ok(Ok(()))) {
+                let why = "the replicas of a home with survive = \"zone\" are not moving into its \
+                           region; see `oncegate cluster status`, then restore again";
+                return Err(unusable(&self.backup.dir, why));
+            }
+        }
+        Ok(())
     }
 
     /// Restores one shard file and returns its record count.

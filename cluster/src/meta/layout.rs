@@ -8,14 +8,14 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::plan::{DRAINING_SETS_MAX, SetError, SetPlan, SetSpec};
-use super::{Meta, NamingsChange, Placement, Refusal};
+use super::{Change, MemberAddress, Meta, NamingsChange, Placement, Refusal, Zones};
 use crate::types::{NodeId, RecordCount, ShardId};
 
 /// The number of shard IDs that a cluster can use in its lifetime.
@@ -24,7 +24,7 @@ pub(crate) const SHARD_IDS_MAX: usize = 1 << 15;
 /// Every change to this also advances [`Meta::version`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layout {
-    pub(crate) zones: BTreeMap<NodeId, String>,
+    pub(crate) zones: Zones,
     /// Oldest first. Empty while the cluster has only the sets that it was created with.
     pub(crate) sets: Vec<ShardSet>,
 }
@@ -91,6 +91,11 @@ pub(crate) enum LayoutChange {
     Retire(u32),
     /// Drops a set that is retired or starting.
     Drop(u32),
+    /// Completes the [`Change::Found`] of the same entry with the zones, the homes that survive the
+    /// loss of one, and the target placement of each shard.
+    Found { zones: Zones, confined: BTreeSet<String>, placements: Vec<Vec<NodeId>> },
+    /// Gives zones to the members that have none, after making the [`Change::Add`], if any.
+    Zones { zones: Zones, addition: Option<(Box<Change>, Option<MemberAddress>)> },
 }
 
 /// The settings of a set that is to be added.
@@ -123,6 +128,11 @@ impl ShardSet {
     /// Whether requests use it.
     pub fn is_serving(&self) -> bool {
         matches!(self.state, SetState::Active | SetState::Draining)
+    }
+
+    pub(super) fn info(&self) -> SetInfo {
+        let (name, home, prefer) = (self.name.clone(), self.home.clone(), self.prefer.clone());
+        SetInfo { name, home, prefer, survive: self.survive }
     }
 
     fn new(info: SetInfo, shards: Vec<ShardId>, state: SetState, since: Timestamp) -> Self {
@@ -198,6 +208,11 @@ impl Layout {
             LayoutChange::Drop(set) => {
                 drop_set(meta, self.set(set, &[SetState::Starting, SetState::Retired])?, at);
             }
+            LayoutChange::Found { zones, confined, placements } => {
+                self.found(meta, &confined, placements)?;
+                self.add_zones(meta, zones);
+            }
+            LayoutChange::Zones { zones, .. } => self.add_zones(meta, zones),
         }
         Ok(())
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use thiserror::Error;
 
 use super::scheduler::has_majority;
-use super::{Change, Member, MemberState, Meta};
+use super::{Change, Member, MemberState, Meta, MetaState, PlacementError};
 use crate::types::NodeId;
 use crate::types::address::{Address, Addresses};
 
@@ -69,10 +70,10 @@ pub enum TopologyError {
     /// The node has not joined, is leaving or is unreachable.
     #[error("node {0} cannot take replicas: it has not joined yet, is leaving, or is unreachable")]
     Unfit(NodeId),
-    /// Two replicas would share a region without need.
+    /// Two replicas would share a region or a zone without need.
     #[error(
-        "shard {0} would have two replicas in one region, or none in the region that its home \
-         prefers"
+        "shard {0} would have two replicas in one region or zone, or none in the region that its \
+         home prefers"
     )]
     Region(u16),
 }
@@ -144,11 +145,68 @@ impl Meta {
     }
 
     /// Returns the change that drains and removes a node, running or not, or `None` if it is
-    /// already leaving or removed. `reached` lists the reachable nodes.
+    /// already leaving or removed. `reached` lists the reachable nodes. Unlike
+    /// [`Client::removal`](crate::Client::removal), it knows no zones.
     ///
     /// # Errors
     /// See [`TopologyError`]; every shard must keep its majority.
     pub fn removal(
+        &self,
+        node: NodeId,
+        reached: &BTreeSet<NodeId>,
+    ) -> Result<Option<Change>, TopologyError> {
+        MetaState::from(self.clone()).plan_removal(node, reached)
+    }
+
+    /// Moves a replica of a shard from one node to another. Unlike
+    /// [`Client::relocation`](crate::Client::relocation), it knows no zones.
+    ///
+    /// # Errors
+    /// See [`TopologyError`].
+    pub fn relocation(
+        &self,
+        shard: u16,
+        from: NodeId,
+        to: NodeId,
+        reached: &BTreeSet<NodeId>,
+    ) -> Result<Option<Change>, TopologyError> {
+        MetaState::from(self.clone()).plan_relocation(shard, (from, to), reached)
+    }
+}
+
+impl MetaState {
+    /// Like [`Meta::removal`], and keeps enough zones for the sets in the node's region.
+    pub(crate) fn checked_removal(
+        &self,
+        node: NodeId,
+        reached: &BTreeSet<NodeId>,
+    ) -> Result<Option<Change>, PlacementError> {
+        let is_staying = self.staying().any(|(id, _)| id == node);
+        let is_affected = |prefer: Option<&str>| is_staying && prefer == self.region(node);
+        for set in
+            self.sets.iter().filter(|it| it.is_serving() && is_affected(it.prefer.as_deref()))
+        {
+            self.check_zones(&set.info(), Some(node))?;
+        }
+        Ok(self.plan_removal(node, reached)?)
+    }
+
+    /// Like [`Meta::relocation`], with the reason why a confined shard cannot move.
+    pub(crate) fn checked_relocation(
+        &self,
+        shard: u16,
+        ends: (NodeId, NodeId),
+        reached: &BTreeSet<NodeId>,
+    ) -> Result<Option<Change>, PlacementError> {
+        match (self.plan_relocation(shard, ends, reached), self.confinement(shard)) {
+            (Err(TopologyError::Region(_)), Some(region)) => {
+                Err(PlacementError::Confined { shard, region: region.to_owned() })
+            }
+            (planned, _) => Ok(planned?),
+        }
+    }
+
+    fn plan_removal(
         &self,
         node: NodeId,
         reached: &BTreeSet<NodeId>,
@@ -161,7 +219,7 @@ impl Meta {
         }
         let change = Change::Stand { node, standing: MemberState::Leaving };
         let mut after = self.clone();
-        if let Some(member) = after.nodes.get_mut(&node) {
+        if let Some(member) = Arc::make_mut(&mut after.meta).nodes.get_mut(&node) {
             member.standing = MemberState::Leaving;
         }
         if after.staying().all(|(_, member)| member.instance.is_none()) {
@@ -177,15 +235,10 @@ impl Meta {
         Ok(Some(change))
     }
 
-    /// Moves a replica of a shard from one node to another.
-    ///
-    /// # Errors
-    /// See [`TopologyError`].
-    pub fn relocation(
+    fn plan_relocation(
         &self,
         shard: u16,
-        from: NodeId,
-        to: NodeId,
+        (from, to): (NodeId, NodeId),
         reached: &BTreeSet<NodeId>,
     ) -> Result<Option<Change>, TopologyError> {
         let placement = self.shards.get(usize::from(shard)).ok_or(TopologyError::NoShard(shard))?;
@@ -207,7 +260,7 @@ impl Meta {
             return Err(TopologyError::Unfit(to));
         }
         let replicas = placement.replaced(from, to);
-        if !self.is_spread(self.preferred_region(shard), &replicas) {
+        if !self.is_spread(shard, &replicas) {
             return Err(TopologyError::Region(shard));
         }
         majority(shard, &placement.replicas, reached)?;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::chunks::{self, ChunkId, Chunks, chunk_id};
 use super::{
-    Change, Constants, Entry, Extension, History, Layout, LayoutProposal, MemberAddress, Meta,
-    NamingsChange, PolicyDocument, Refusal, SetState, ShardSet,
+    Change, Constants, Entry, Extension, History, Layout, LayoutChange, LayoutProposal,
+    MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal, SetState, ShardSet,
 };
 use crate::codec::{self, CodecError};
 use crate::features;
@@ -269,15 +269,23 @@ impl MetaState {
     }
 
     fn with_layout(&self, at: Timestamp, base: u64, new: LayoutProposal) -> Result<Self, Refusal> {
-        if self.summary.feature_version < features::SHARD_SETS || self.version == 0 {
+        let is_first = matches!(new.change, LayoutChange::Found { .. });
+        if self.summary.feature_version < features::SHARD_SETS || (self.version == 0) != is_first {
             return Err(Refusal::State);
         }
         if base > self.version {
             return Err(Refusal::Stale(self.version));
         }
-        let state = match new.namings {
-            Some(namings) => self.with_namings(at, base, namings)?,
-            None => self.clone(),
+        let state = match (new.namings, &new.change) {
+            (Some(namings), _) => self.with_namings(at, base, namings)?,
+            (None, LayoutChange::Zones { addition: Some((change, address)), .. }) => {
+                let command = match (Change::clone(change), address.clone()) {
+                    (change, Some(address)) => MetaCommand::AddressChange(change, address),
+                    (change, None) => MetaCommand::Change(change),
+                };
+                self.after(Proposal { at, base, command })?
+            }
+            (None, _) => self.clone(),
         };
         let is_behind_barrier = self.renaming.is_some() && state.renaming.is_none();
         let mut summary = Summary::clone(&state.summary);
@@ -348,11 +356,17 @@ impl MetaState {
         ids: Vec<ChunkId>,
     ) -> Result<Self, Refusal> {
         summary.meta.apply(entry)?;
-        // Until a group has started, its placement is the only record of its first members.
-        if let Change::Place { shard, .. } = entry.change
-            && self.set_of(shard).is_some_and(|set| set.state == SetState::Starting)
-        {
-            return Err(Refusal::Placement);
+        match &entry.change {
+            Change::Place { shard, replicas } => {
+                // Until a group has started, its placement is the only record of its first members.
+                let set = self.set_of(*shard).filter(|set| set.state != SetState::Starting);
+                // The proposer may not have seen the policy that confined the shard.
+                if set.is_none() || !self.may_host(*shard, replicas) {
+                    return Err(Refusal::Placement);
+                }
+            }
+            Change::Remove { node } => drop(summary.layout.zones.remove(node)),
+            _ => {}
         }
         summary.extension.set_address(&entry.change, None);
         if summary.feature_version >= features::FORMER_NAMINGS

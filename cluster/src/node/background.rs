@@ -1,4 +1,4 @@
-//! Background tasks: bootstrap, checkpoints, and disk, clock and failure monitoring.
+//! Background tasks: checkpoints, and disk, clock and failure monitoring.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -10,13 +10,11 @@ use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
-    Inner, Node, balance, feature_activation, joining, membership, rename_recovery, saved_time,
-    shard_sets, witness,
+    Inner, Node, balance, feature_activation, formation, joining, membership, rename_recovery,
+    saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
-use crate::clock;
 use crate::error::StartError;
-use crate::meta::{self, Change, POLICY_BYTES_MAX};
 use crate::raft::tallies;
 use crate::router::Eligibility;
 use crate::runtime::failpoint;
@@ -50,10 +48,6 @@ const TRANSFERS: usize = 8;
 /// The pause before transferring any remaining leaderships.
 const TRANSFER_GAP: Duration = Duration::from_millis(20);
 
-/// The timeout and retry pause for proposing the initial metadata.
-const TELL_TIMEOUT: Duration = Duration::from_secs(2);
-const TELL_PAUSE: Duration = Duration::from_millis(20);
-
 /// How often remote tenant usage is fetched. Claims within one interval can exceed a quota.
 const COUNT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -63,7 +57,7 @@ pub(super) fn start(inner: Inner) -> Node {
     let node = Node { inner: Arc::new(inner) };
     let inner = || node.inner.clone();
     let tasks: [BoxFuture<'static, ()>; _] = [
-        Box::pin(form(inner())),
+        Box::pin(formation::run(inner())),
         Box::pin(witness::run(inner())),
         Box::pin(rounds(inner())),
         Box::pin(saved_time::run(inner())),
@@ -95,52 +89,6 @@ async fn guarded(inner: Arc<Inner>, task: BoxFuture<'static, ()>) {
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
         inner.fail(StartError::Engine("internal error in a background task".to_owned()));
     }
-}
-
-async fn form(inner: Arc<Inner>) {
-    let replicas = inner.replicas();
-    if let Err(error) = inner.bootstrapper.form(&*inner.transport, &replicas).await {
-        return inner.fail(error);
-    }
-    if inner.bootstrapper.is_founder()
-        && let Err(error) = tell_first(&inner).await
-    {
-        inner.fail(error);
-    }
-}
-
-/// Proposes the initial metadata unless it exists.
-async fn tell_first(inner: &Inner) -> Result<(), StartError> {
-    let config = &inner.config;
-    let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
-    let Some(nodes) = inner.bootstrapper.first_members(&config.peers) else { return Ok(()) };
-    // Clusters created by older releases have no meta group yet.
-    inner.meta_group.initialize(&members).await?;
-    super::feature_activation::before_first_metadata(inner).await;
-    let found = Change::Found {
-        nodes,
-        shards: config.shards,
-        homes: config.homes.clone(),
-        policy: config.first_policy.clone(),
-    };
-    while inner.router.meta().borrow().version == 0 {
-        let until = clock::now() + TELL_TIMEOUT + found.upload_time();
-        match inner.client.control().metadata.change(0, found.clone(), until).await {
-            Ok(Err(reason @ meta::Refusal::TooLong)) if found.policy_bytes() > POLICY_BYTES_MAX => {
-                return Err(StartError::Config(reason.to_string()));
-            }
-            Ok(Err(meta::Refusal::Placement)) => {
-                let reason = "the policy's homes leave no shard for tenants without a home";
-                return Err(StartError::Config(reason.to_owned()));
-            }
-            Ok(Err(reason @ meta::Refusal::TooLong)) => {
-                tracing::warn!(%reason, "initial policy is waiting")
-            }
-            result => tracing::debug!(?result, "proposed the initial metadata"),
-        }
-        tokio::time::sleep(TELL_PAUSE).await;
-    }
-    Ok(())
 }
 
 async fn watch_health(inner: Arc<Inner>) {

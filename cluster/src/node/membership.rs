@@ -44,12 +44,16 @@ pub(super) async fn run(inner: Arc<Inner>) {
 }
 
 /// Advances each locally led shard towards its target placement. Returns whether any had work.
-async fn move_shards(inner: &Inner, metadata: &Meta, leading: &mut LeaderTerms) -> bool {
+async fn move_shards(inner: &Inner, metadata: &MetaState, leading: &mut LeaderTerms) -> bool {
     let mut led = inner.router.shards();
     led.retain(|(_, shard)| shard.replica().takes_proposals());
     leading.retain(|id, _| led.iter().any(|(led, _)| led == id));
     let steps = led.into_iter().filter_map(|(id, shard)| {
         let placement = metadata.shards.get(usize::from(id.0)).filter(|it| !it.is_dropped())?;
+        if !metadata.may_host(id.0, placement.next.as_deref().unwrap_or_default()) {
+            // The shard was confined during a move, which the scheduler redirects.
+            return None;
+        }
         let term = shard.replica().status().term;
         let (known_term, since) = leading.entry(id).or_insert_with(|| (term, clock::now()));
         if *known_term != term {

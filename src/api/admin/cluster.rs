@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::features::{FeatureStatus, SUPPORTED};
-use cluster::meta::MemberState;
+use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, ClusterTime, MemberStatus, NodeId, NodeStatus, ShardId, ShardStatus, SubmitError,
     TransferError,
@@ -54,6 +54,8 @@ struct ClusterView<'a> {
 struct NodeView<'a> {
     id: u64,
     region: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
     addr: String,
     connected: bool,
     fit: bool,
@@ -131,7 +133,8 @@ pub(in crate::api) async fn status<B: Backend>(
         None => None,
     };
     let (status, time) = (api.backend.status(), api.backend.cluster_time());
-    let view = view(&status, &time, &api.backend.features(), &api.backend.addresses());
+    let zones = api.backend.client().map(|client| client.zones()).unwrap_or_default();
+    let view = view(&status, &time, &api.backend.features(), &api.backend.addresses(), &zones);
     let progress = api.backend.client().map(|client| client.former_namings().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
     let shard_sets = ShardSetView::all(&api.backend);
@@ -188,6 +191,7 @@ fn view<'a>(
     time: &ClusterTime,
     features: &FeatureStatus,
     addresses: &Addresses,
+    zones: &Zones,
 ) -> ClusterView<'a> {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let leads = |id| status.shards.iter().filter(|shard| shard.leader == Some(id)).count();
@@ -195,6 +199,7 @@ fn view<'a>(
     let node = |member: &'a MemberStatus| NodeView {
         id: member.peer.id.0,
         region: &member.peer.region,
+        zone: zones.get(&member.peer.id).cloned(),
         addr: addresses.get(&member.peer.id).unwrap_or(&member.peer.addr.into()).to_string(),
         connected: member.connected,
         fit: member.fit,

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::meta::{Change, Meta, NODES_MAX, Refusal, TopologyError};
+use cluster::features::{METADATA_EXTENSION, SHARD_SETS};
+use cluster::meta::{Change, Meta, NODES_MAX, PlacementError, Refusal, TopologyError};
 use cluster::{Address, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,7 +18,7 @@ use super::cluster::able;
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
-use crate::config::syntax::limits::{NODE_IDS, invalid_region};
+use crate::config::syntax::limits::{NODE_IDS, invalid_region, invalid_zone};
 use crate::config::{Role, parse_peer_address};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Backend, latest_metadata, metadata_at_least};
@@ -32,6 +33,8 @@ struct AddNodeBody {
     id: u64,
     addr: String,
     region: String,
+    /// The node's zone within its region. A member without one gets it.
+    zone: Option<String>,
 }
 
 /// The body of `remove-node`.
@@ -71,12 +74,15 @@ pub(in crate::api) async fn add_node<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let AddNodeBody { id, addr, region } = extract::body(&call.body)?;
+    let AddNodeBody { id, addr, region, zone } = extract::body(&call.body)?;
     if !NODE_IDS.contains(&id) {
         return Err(Problem::invalid("\"id\" must be from 1 to 9223372036854775807"));
     }
     if let Some(rule) = invalid_region(&region) {
         return Err(Problem::invalid(format!("\"region\" {rule}")));
+    }
+    if let Some(rule) = zone.as_deref().and_then(invalid_zone) {
+        return Err(Problem::invalid(format!("\"zone\" {rule}")));
     }
     let known = api.backend.meta().borrow().clone();
     if known.nodes.len() >= NODES_MAX && !known.nodes.contains_key(&NodeId(id)) {
@@ -84,7 +90,16 @@ pub(in crate::api) async fn add_node<B: Backend>(
     }
     let address = peer_address(&addr)?;
     let add = |metadata: &Meta, _: &BTreeSet<NodeId>| {
-        metadata.addition_at(NodeId(id), &address, region.clone(), &api.backend.addresses())
+        let (node, known) = (NodeId(id), api.backend.addresses());
+        let addition = metadata.addition_at(node, &address, region.clone(), &known)?;
+        let current = api.backend.client().and_then(|client| client.zones().remove(&node));
+        match (zone.clone(), current) {
+            (Some(zone), None) => Ok(Some(Step::SetZone(node, zone, addition))),
+            (Some(zone), Some(current)) if zone != current => {
+                Err(TopologyError::Taken(node).into())
+            }
+            _ => Ok(addition.map(Step::Change)),
+        }
     };
     execute(&api, &call, Some(&address), add).await?;
     Ok(rendered(&MemberResponse { id, standing: "joining" }))
@@ -104,7 +119,14 @@ pub(in crate::api) async fn remove_node<B: Backend>(
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
     let RemoveNodeBody { id } = extract::body(&call.body)?;
-    execute(&api, &call, None, |metadata, reached| metadata.removal(NodeId(id), reached)).await?;
+    let remove = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
+        let change = match api.backend.client() {
+            Some(client) => client.removal(NodeId(id), reached)?,
+            None => metadata.removal(NodeId(id), reached)?,
+        };
+        Ok(change.map(Step::Change))
+    };
+    execute(&api, &call, None, remove).await?;
     Ok(rendered(&MemberResponse { id, standing: "leaving" }))
 }
 
@@ -124,7 +146,11 @@ pub(in crate::api) async fn move_shard<B: Backend>(
     let MoveShardBody { shard, from, to } = extract::body(&call.body)?;
     able(&api.backend, to).await?;
     let relocate = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
-        metadata.relocation(shard, NodeId(from), NodeId(to), reached)
+        let change = match api.backend.client() {
+            Some(client) => client.relocation(shard, (NodeId(from), NodeId(to)), reached)?,
+            None => metadata.relocation(shard, NodeId(from), NodeId(to), reached)?,
+        };
+        Ok(change.map(Step::Change))
     };
     execute(&api, &call, None, relocate).await?;
     Ok(rendered(&MoveShardBody { shard, from, to }))
@@ -156,7 +182,11 @@ pub(in crate::api) async fn set_address<B: Backend>(
     let NodeAddress { id, addr } = extract::body(&call.body)?;
     let address = peer_address(&addr)?;
     let change = |metadata: &Meta, _: &BTreeSet<NodeId>| {
-        metadata.address_change(NodeId(id), &address, &api.backend.addresses()).map(Some)
+        Ok(Some(Step::Change(metadata.address_change(
+            NodeId(id),
+            &address,
+            &api.backend.addresses(),
+        )?)))
     };
     execute(&api, &call, Some(&address), change).await?;
     Ok(rendered(&NodeAddress { id, addr: address.to_string() }))
@@ -166,13 +196,21 @@ fn peer_address(text: &str) -> Result<Address, Problem> {
     parse_peer_address(text).map_err(|wrong| Problem::invalid(format!("\"addr\" {wrong}")))
 }
 
+/// What a request commits.
+#[derive(Debug)]
+enum Step {
+    Change(Change),
+    /// Gives a node its zone, together with the change that adds it, if any.
+    SetZone(NodeId, String, Option<Change>),
+}
+
 /// Derives a change from the latest metadata and commits it. `address` is that of the node which
 /// the change adds or moves.
 async fn execute<B: Backend>(
     api: &Api<B>,
     call: &Call<'_>,
     address: Option<&Address>,
-    wanted: impl Fn(&Meta, &BTreeSet<NodeId>) -> Result<Option<Change>, TopologyError>,
+    wanted: impl Fn(&Meta, &BTreeSet<NodeId>) -> Result<Option<Step>, PlacementError>,
 ) -> Result<(), Problem> {
     loop {
         let metadata = latest_metadata(&api.backend, call.deadline).await?;
@@ -183,9 +221,16 @@ async fn execute<B: Backend>(
         let addr = address.map(Address::to_string);
         tracing::info!(admin = call.admin.name, ?change, addr, "topology change requested");
         let (base, deadline) = (metadata.version, call.deadline);
-        let changed = match address.cloned() {
-            Some(address) => api.backend.change_with_address(base, change, address, deadline).await,
-            None => api.backend.change(base, change, deadline).await,
+        let sets_zone = matches!(change, Step::SetZone(..));
+        let changed = match (change, address.cloned()) {
+            (Step::Change(change), Some(address)) => {
+                api.backend.change_with_address(base, change, address, deadline).await
+            }
+            (Step::Change(change), None) => api.backend.change(base, change, deadline).await,
+            (Step::SetZone(node, zone, addition), address) => match api.backend.client() {
+                Some(it) => it.set_zone(base, (node, zone), addition.zip(address), deadline).await,
+                None => Ok(Err(Refusal::State)),
+            },
         };
         match changed? {
             Ok(version) => {
@@ -199,19 +244,23 @@ async fn execute<B: Backend>(
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(Refusal::State) if address.is_some() => {
-                let detail = "host names and address changes need feature version 6; finish \
-                              upgrading every node and gateway";
-                return Err(conflict(detail.to_owned()));
+                let (what, version) = match sets_zone {
+                    true => ("zones", SHARD_SETS),
+                    false => ("host names and address changes", METADATA_EXTENSION),
+                };
+                return Err(conflict(format!(
+                    "{what} need feature version {version}; finish upgrading every node and gateway"
+                )));
             }
             Err(refusal) => return Err(conflict(refusal.to_string())),
         }
     }
 }
 
-fn refused(obstacle: &TopologyError) -> Problem {
+fn refused(obstacle: &PlacementError) -> Problem {
     let detail = obstacle.to_string();
     match obstacle {
-        TopologyError::NoNode(_) | TopologyError::NoShard(_) => {
+        PlacementError::Topology(TopologyError::NoNode(_) | TopologyError::NoShard(_)) => {
             Problem::new(Code::NotFound, detail)
         }
         _ => conflict(detail),

@@ -154,6 +154,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
         check: body.check,
         from_backup: None,
         backup_namings: Default::default(),
+        placements: Vec::new(),
     };
     let (backend, admin, check) = (api.backend.clone(), admin.name.clone(), body.check);
     // Spawn the update so that it finishes even if the client disconnects.

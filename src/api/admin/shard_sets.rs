@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::meta::{SetState, ShardSet};
+use cluster::meta::{SetState, ShardSet, Survive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -29,6 +29,8 @@ pub(super) struct ShardSetView {
     shards: Vec<u16>,
     /// The region in which its leaders should be.
     prefer: Option<String>,
+    /// `region`, or `zone` if its replicas stay in that region.
+    survive: &'static str,
     /// The records that a draining set still has, or `null` until they are counted.
     records: Option<u64>,
     /// Those that are indeterminate or kept forever, and so need an operator.
@@ -58,6 +60,7 @@ impl ShardSetView {
             home: set.home.clone(),
             shards: set.shards.iter().map(|shard| shard.0).collect(),
             prefer: set.prefer.clone(),
+            survive: if set.survive == Survive::Zone { "zone" } else { "region" },
             records: set.remaining.map(|count| count.records),
             permanent_records: set.remaining.map_or(0, |count| count.permanent),
             expires_at_ms: expiring.map(|count| count.expires_at.as_millis()),

@@ -16,6 +16,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::cli::{CliError, hex};
+use crate::config::syntax::limits::{invalid_region, invalid_zone};
 use crate::config::{API_PORT, is_loopback, parse_peer_address};
 
 /// The size of the cluster secret and the admin token: 256 bits.
@@ -29,7 +30,8 @@ pub(super) struct InitArgs {
     /// The cluster's name
     #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// Peer address (HOST:PORT) and region of an initial member; pass one, three or five times
+    /// Peer address (HOST:PORT) and region of an initial member, optionally followed by
+    /// ",zone=ZONE"; pass one, three or five times
     #[arg(long = "node", value_name = "ADDR=REGION", value_parser = parse_member, required = true)]
     nodes: Vec<FirstMember>,
     /// Number of shards; cannot be changed later
@@ -60,6 +62,7 @@ pub(super) struct InitArgs {
 struct FirstMember {
     addr: Address,
     region: String,
+    zone: Option<String>,
 }
 
 pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
@@ -121,7 +124,11 @@ const ANSWERS_FROM: &str = "# Set this if a sidecar, mesh or load balancer is be
 fn process(args: &InitArgs, id: usize) -> String {
     let InitArgs { name, shards, nodes, .. } = args;
     let peer = |(member, id): (&FirstMember, usize)| {
-        format!("    {{ id = {id}, addr = \"{}\", region = {:?} }},\n", member.addr, member.region)
+        let FirstMember { addr, region, zone } = member;
+        // A JSON string is also a TOML string.
+        let zone = zone.as_ref().map(|zone| format!(", zone = {}", json!(zone)));
+        let (region, zone) = (json!(region), zone.unwrap_or_default());
+        format!("    {{ id = {id}, addr = \"{addr}\", region = {region}{zone} }},\n")
     };
     let peers: String = nodes.iter().zip(1..).map(peer).collect();
     let (own, data_dir) = (&nodes[id - 1].addr, Path::new(&args.data_dir).join(id.to_string()));
@@ -181,13 +188,20 @@ fn parse_member(text: &str) -> Result<FirstMember, String> {
     let rule = "must be ADDR=REGION, for example 10.0.0.1:7101=eu-west";
     let (addr, region) = text.split_once('=').ok_or(rule)?;
     let addr = parse_peer_address(addr).map_err(|wrong| format!("{addr} {wrong}"))?;
+    let (region, zone) = match region.split_once(",zone=") {
+        Some((region, zone)) => (region, Some(zone)),
+        None => (region, None),
+    };
     if region.is_empty() {
         return Err(rule.to_owned());
     }
-    if let Some(rule) = crate::config::syntax::limits::invalid_region(region) {
+    if let Some(rule) = invalid_region(region) {
         return Err(format!("the region {rule}"));
     }
-    Ok(FirstMember { addr, region: region.to_owned() })
+    if let Some(rule) = zone.and_then(invalid_zone) {
+        return Err(format!("the zone {rule}"));
+    }
+    Ok(FirstMember { addr, region: region.to_owned(), zone: zone.map(str::to_owned) })
 }
 
 #[cfg(test)]
@@ -198,13 +212,10 @@ mod tests {
     #[test]
     fn the_files_of_a_new_cluster_are_sound_and_no_file_is_overwritten() {
         let folder = tempfile::tempdir().unwrap();
-        let member = |region: &str, port| FirstMember {
-            addr: format!("10.0.0.1:{port}").parse().unwrap(),
-            region: region.to_owned(),
-        };
+        let member = |place: &str, port| parse_member(&format!("10.0.0.1:{port}={place}")).unwrap();
         let args = InitArgs {
             name: "payments".to_owned(),
-            nodes: vec![member("eu", 7101), member("us", 7102), member("ap", 7103)],
+            nodes: vec![member("eu,zone=eu-1a", 7101), member("us", 7102), member("ap", 7103)],
             shards: 32,
             upstream: Some("http://127.0.0.1:9999".to_owned()),
             tls: false,
@@ -215,8 +226,10 @@ mod tests {
         };
         assert!(run(&args).is_ok());
         for id in 1..=3 {
-            let (process, warnings) =
-                Process::load(&folder.path().join(format!("node-{id}.toml"))).unwrap();
+            let file = folder.path().join(format!("node-{id}.toml"));
+            let (process, options, warnings) = Process::load_with_options(&file).unwrap();
+            assert_eq!(process.cluster.peers[0].region, "eu");
+            assert_eq!(Vec::from_iter(options.network.zones.values()), ["eu-1a"]);
             assert!(warnings.is_empty(), "{warnings:?}");
             assert_eq!((process.cluster.shards, process.cluster.peers.len()), (32, 3));
             assert_eq!(process.node.unwrap().id.0, id);
@@ -225,6 +238,7 @@ mod tests {
         assert!(text.contains("\n# answers_from = "), "{text}");
         assert!(Policy::load(&folder.path().join("policy.toml")).is_ok());
         assert!(run(&args).is_err());
+        assert!(parse_member("10.0.0.1:7101=eu,zone=").is_err());
 
         // Invalid configurations are not written.
         let unused = folder.path().join("unused");
@@ -232,6 +246,7 @@ mod tests {
             let nodes = ports.map(|port| FirstMember {
                 addr: format!("127.0.0.1:{port}").parse().unwrap(),
                 region: "eu".to_owned(),
+                zone: None,
             });
             let nodes = nodes.to_vec();
             let args = InitArgs {

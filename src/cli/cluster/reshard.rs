@@ -67,7 +67,9 @@ pub(super) fn lines(status: &Value) -> String {
             "draining" => format!("draining, {}", remaining(set)),
             state => printable(state).into_owned(),
         };
-        format!("{ids} ({}): {state}\n", owner.as_deref().unwrap_or("no home"))
+        let region = set["prefer"].as_str().filter(|_| set["survive"] == "zone");
+        let region = region.map(|it| format!(", only in {}", printable(it))).unwrap_or_default();
+        format!("{ids} ({}{region}): {state}\n", owner.as_deref().unwrap_or("no home"))
     };
     if sets(status).len() > 1 { sets(status).iter().map(line).collect() } else { String::new() }
 }

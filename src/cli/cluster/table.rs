@@ -10,7 +10,10 @@ pub(super) fn table(status: &Value) -> String {
         Value::Null => "reported by a gateway\n".to_owned(),
         node => format!("reported by node {}\n", text(node)),
     };
-    for node in status["nodes"].as_array().into_iter().flatten() {
+    let nodes = || status["nodes"].as_array().into_iter().flatten();
+    let has_zones = nodes().any(|node| node["zone"].is_string());
+    for node in nodes() {
+        let zone = has_zones.then(|| format!("zone {:<12} ", text(&node["zone"])));
         let state = match (node["connected"].as_bool(), node["fit"].as_bool()) {
             (Some(true), Some(true)) => "healthy",
             (Some(true), _) => "not eligible to lead",
@@ -21,10 +24,11 @@ pub(super) fn table(status: &Value) -> String {
             _ => String::new(),
         };
         lines += &format!(
-            "node {:<4} {:<22} region {:<12} leads {:<4} of {:<5} {state}{member_state}\n",
+            "node {:<4} {:<22} region {:<12} {}leads {:<4} of {:<5} {state}{member_state}\n",
             text(&node["id"]),
             text(&node["addr"]),
             text(&node["region"]),
+            zone.unwrap_or_default(),
             text(&node["leads"]),
             text(&node["replicas"]),
         );

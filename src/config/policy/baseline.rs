@@ -20,7 +20,7 @@ const OPERATION: &str = "answer_within downstream error_body fingerprint forward
     scope_by short_retention store store_headers";
 
 /// The settings that 0.2.0 added, by table. `[defaults]` counts as an operation.
-const ADDED_IN_0_2: [(&str, &str); 10] = [
+const ADDED_IN_0_2: [(&str, &str); 11] = [
     ("", "encryption service"),
     ("auth", "api_key_header forward passthrough unlisted_tenants"),
     ("auth.forward", "ca_file cache caller_header from tenant tenant_header timeout url"),
@@ -28,6 +28,7 @@ const ADDED_IN_0_2: [(&str, &str); 10] = [
     ("auth.passthrough", "credentials from tenant"),
     ("auth.trusted_header", "caller_header"),
     ("encryption", "digest_key required_key"),
+    ("homes", ""),
     ("operation", "compress key_from reconcile references second_approval service stream tenant"),
     (
         "operation.reconcile",
@@ -44,6 +45,7 @@ fn original_settings(path: &str) -> Option<&'static str> {
         "auth" => Some(AUTH),
         "auth.jwt" => Some(JWT),
         "auth.trusted_header" => Some(TRUSTED_HEADER),
+        "homes" => Some("name prefer shards"),
         "defaults" | "operation" => Some(OPERATION),
         _ => None,
     }

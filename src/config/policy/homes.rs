@@ -1,9 +1,9 @@
 //! Reads `homes` and validates it against the cluster.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 
-use cluster::meta::Home;
+use cluster::meta::{Home, Survive};
 use cluster::placement::SLOTS;
 
 use crate::config::Policy;
@@ -22,8 +22,19 @@ pub struct HomeSettings {
     pub prefer: String,
 }
 
-/// Reads `homes`, which defaults to empty.
-pub(crate) fn read(section: &Section<'_>) -> Option<Vec<HomeSettings>> {
+/// Where the replicas of a home are.
+#[derive(Clone, Debug)]
+pub(crate) struct HomePlacement {
+    pub(crate) home: String,
+    pub(crate) prefer: String,
+    pub(crate) survive: Survive,
+}
+
+/// Reads `homes`, which defaults to empty, and adds those that survive a zone to `confined`.
+pub(crate) fn read(
+    section: &Section<'_>,
+    confined: &mut BTreeSet<String>,
+) -> Option<Vec<HomeSettings>> {
     let Some(tables) = section.tables("homes", "home", None) else {
         return (!section.has("homes")).then(Vec::new);
     };
@@ -40,7 +51,14 @@ pub(crate) fn read(section: &Section<'_>) -> Option<Vec<HomeSettings>> {
         if prefer.as_ref().is_some_and(|region| !lint::is_name(region.value)) {
             table.wrong_value("prefer", &lint::name_rule());
         }
+        let survive =
+            table.choice("survive", &[("region", Survive::Region), ("zone", Survive::Zone)]);
+        let survive = table.effective("survive", survive, Survive::Region);
         table.finish();
+        let name = name.filter(|_| survive.is_some());
+        if survive.is_some_and(|survive| survive.value == Survive::Zone) {
+            confined.extend(name.as_ref().map(|name| name.value.to_owned()));
+        }
         homes.push(name.zip(shards).zip(prefer).map(|((name, shards), prefer)| HomeSettings {
             name: name.value.to_owned(),
             shards: shards.value as u16,
@@ -66,6 +84,30 @@ fn crowded(homes: &[HomeSettings], shards: u16) -> Option<String> {
 }
 
 impl Policy {
+    /// The failure that the replicas of `home` are placed to survive.
+    pub(crate) fn survive(&self, home: &str) -> Survive {
+        if self.confined_homes.contains(home) { Survive::Zone } else { Survive::Region }
+    }
+
+    pub(crate) fn home_placements(&self) -> Vec<HomePlacement> {
+        let placement = |HomeSettings { name, prefer, .. }: &HomeSettings| HomePlacement {
+            home: name.clone(),
+            prefer: prefer.clone(),
+            survive: self.survive(name),
+        };
+        self.homes.iter().map(placement).collect()
+    }
+
+    /// Replaces `prefer` and `survive` of the homes that `placements` name.
+    pub(crate) fn place_homes(&mut self, placements: &[HomePlacement]) {
+        for home in &mut self.homes {
+            let Some(new) = placements.iter().find(|it| it.home == home.name) else { continue };
+            home.prefer.clone_from(&new.prefer);
+            self.confined_homes.remove(&home.name);
+            self.confined_homes.extend((new.survive == Survive::Zone).then(|| home.name.clone()));
+        }
+    }
+
     /// Assigns consecutive shard ranges to the homes of a new cluster.
     pub(crate) fn first_homes(&self) -> Vec<Home> {
         let mut first_shard = 0;

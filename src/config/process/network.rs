@@ -17,6 +17,8 @@ const LISTENERS: [(&str, &str); 3] =
 pub(crate) struct NetworkOptions {
     /// The addresses in `peers`.
     pub(crate) peers: Addresses,
+    /// The zones in `peers`.
+    pub(crate) zones: BTreeMap<NodeId, String>,
     /// The listeners that are configured with a host name, by table.
     pub(crate) named_listeners: BTreeMap<&'static str, Address>,
     /// `allow_plaintext` of `[peer_tls]`.
@@ -29,6 +31,9 @@ impl NetworkOptions {
         let peer = |peer: &Section<'_>| {
             Some((NodeId(peer.number("id", NODE_IDS)?.value), host_and_port(peer, "addr")?.value))
         };
+        let zone = |peer: &Section<'_>| {
+            Some((NodeId(peer.number("id", NODE_IDS)?.value), peer.text("zone")?.value.to_owned()))
+        };
         let named = |(table, setting)| {
             let address = host_and_port(&root.table(table)?, setting)?.value;
             address.host_name().is_some().then_some((table, address))
@@ -37,6 +42,7 @@ impl NetworkOptions {
         let allow_plaintext = root.table("peer_tls").and_then(|it| it.flag("allow_plaintext"));
         Self {
             peers: peers.iter().flatten().filter_map(peer).collect(),
+            zones: peers.iter().flatten().filter_map(zone).collect(),
             named_listeners: LISTENERS.into_iter().filter_map(named).collect(),
             allow_plaintext: allow_plaintext.is_some_and(|flag| flag.value),
         }

@@ -24,6 +24,11 @@ pub(crate) fn invalid_region(region: &str) -> Option<String> {
         .then(|| format!("must be at most {REGION_BYTES_MAX} bytes, without control characters"))
 }
 
+/// Explains why `zone` is invalid, in words that follow the setting's name.
+pub(crate) fn invalid_zone(zone: &str) -> Option<String> {
+    invalid_region(zone).or_else(|| zone.is_empty().then(|| "must not be empty".to_owned()))
+}
+
 /// Rejects a configuration text that is too large.
 pub(crate) fn check_size(file: &Path, bytes: usize) -> Result<(), Diagnostic> {
     if bytes <= POLICY_BYTES_MAX { Ok(()) } else { Err(too_large(file)) }

@@ -23,7 +23,7 @@ use super::progress::NamingProgress;
 use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
 use super::{drain, sets};
 use crate::config::naming::RULES_MAX;
-use crate::config::{ConfigError, Diagnostic, Policy, Severity};
+use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
 use crate::service::backend::{ClusterAdmin, latest_metadata};
 
@@ -59,6 +59,8 @@ pub(crate) struct PolicyUpdate {
     pub(crate) from_backup: Option<PolicyTerms>,
     /// With `from_backup`: what replaces the cluster's own.
     pub(crate) backup_namings: BackupNamings,
+    /// Replaces what the text says about where these homes are.
+    pub(crate) placements: Vec<HomePlacement>,
 }
 
 /// What names a backup's records, besides its policy.
@@ -184,6 +186,7 @@ pub(crate) async fn apply<B: ClusterAdmin>(
     let work = move || (parse(&place(&update.folder), &update.text), update);
     let (parsed, update) = offload::run_unqueued(bytes, work).await;
     let (mut policy, mut warnings) = parsed?;
+    policy.place_homes(&update.placements);
     if let Some(terms) = &update.from_backup {
         warnings.extend(pin_meaning(&mut policy, terms));
     }

@@ -14,8 +14,9 @@ use cluster::meta::PolicyDocument;
 use thiserror::Error;
 
 use super::diff::difference;
-use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, rejecting_unlisted};
+use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, place, rejecting_unlisted};
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
+use crate::config::Policy;
 use crate::service::backend::{ClusterAdmin, latest_metadata};
 
 /// The author of the policy that a restore activates.
@@ -80,6 +81,14 @@ impl RestorePolicy {
         let metadata = latest_metadata(backend, Instant::now() + METADATA_TIMEOUT).await;
         let metadata = metadata.map_err(|error| RestoreError::Backup(error.into()))?;
         let active = metadata.policy.as_ref();
+        // The records go straight to where the final policy wants them. The backup's regions may be
+        // gone, or forbidden by now.
+        let placements = match &choice {
+            PolicyChoice::Replacement { text, .. } => Policy::parse(&place(folder), text)
+                .map(|(policy, _)| policy.home_placements())
+                .map_err(|error| RestoreError::InvalidReplacement(error.into()))?,
+            _ => Vec::new(),
+        };
         let mut install = PolicyUpdate {
             text: backup.text.clone(),
             folder: folder.to_owned(),
@@ -90,6 +99,7 @@ impl RestorePolicy {
             check: false,
             from_backup: Some(backup.terms.clone()),
             backup_namings,
+            placements,
         };
         let dry_run = |update: PolicyUpdate| apply(backend, PolicyUpdate { check: true, ..update });
         dry_run(install.clone()).await.map_err(RestoreError::Backup)?;
@@ -190,7 +200,7 @@ mod tests {
     use cluster::meta::PolicyTerms;
 
     use super::*;
-    use crate::config::{Policy, is_name};
+    use crate::config::is_name;
     use crate::service::policy::document;
 
     fn stored(text: &str) -> PolicyDocument {

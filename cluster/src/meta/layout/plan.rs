@@ -124,7 +124,8 @@ impl MetaState {
     ) -> Result<SetPlan, SetError> {
         let initial = specs.iter().map(|spec| (spec.info(spec.home.clone()), spec.shards, true));
         let restored = sets.iter().map(|set| {
-            let info = SetSpec::of(set).info(set.name.clone());
+            let spec = specs.iter().find(|spec| spec.home == set.home);
+            let info = spec.map_or_else(|| set.info(), |spec| spec.info(set.name.clone()));
             (info, set.shards.len() as u16, set.state == SetState::Active)
         });
         self.plan(if sets.is_empty() { initial.collect() } else { restored.collect() })
@@ -145,6 +146,10 @@ impl MetaState {
         let serving = || (0..).zip(self.sets.iter()).filter(|(_, set)| set.is_serving());
         let mut plan = SetPlan::default();
         for (info, shards, is_active) in wanted {
+            if serving().all(|(_, set)| set.info() != info) {
+                let checked = self.check_zones(&info, None);
+                checked.map_err(|error| SetError::Placement(error.to_string()))?;
+            }
             match serving().find(|(_, set)| set.name == info.name) {
                 None => plan.added.push((info, shards, is_active)),
                 Some((_, set)) if set.home != info.home => return Err(SetError::Conflict),

@@ -1,7 +1,9 @@
+mod zones;
+
 use protocol::Timestamp;
 
-use super::super::TopologyError;
 use super::super::change::Entry;
+use super::super::{Member, Meta, TopologyError};
 use super::*;
 
 /// A formed cluster with one node per entry of `regions`, numbered from 1.
@@ -131,7 +133,7 @@ fn replica_move_waits_for_an_eligible_target() {
     apply(&mut meta, change);
     assert_eq!(next_step(&meta, &without), None, "two replicas would not survive a loss");
     let voters: Vec<_> = without.iter().copied().collect();
-    assert!(meta.meta_members(&voters, &without).0.contains(&third));
+    assert!(MetaState::from(meta.clone()).meta_members(&voters, &without).0.contains(&third));
     let mut given_up = meta.clone();
     converge(&mut meta, &everybody);
     check(&meta);
@@ -207,11 +209,11 @@ fn metadata_group_keeps_up_to_five_stable_voters() {
     }
     let reached = all(&meta);
     let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-    let (voters, learners) = meta.meta_members(&ids(&[1, 2, 3]), &reached);
+    let (voters, learners) = MetaState::from(meta.clone()).meta_members(&ids(&[1, 2, 3]), &reached);
     assert_eq!((voters.len(), learners.len()), (5, 2));
     assert!(ids(&[1, 2, 3]).iter().all(|node| voters.contains(node)));
     apply(&mut meta, Change::Stand { node: NodeId(2), standing: MemberState::Leaving });
     let before: Vec<_> = voters.into_iter().collect();
-    let (voters, learners) = meta.meta_members(&before, &reached);
+    let (voters, learners) = MetaState::from(meta.clone()).meta_members(&before, &reached);
     assert!(!voters.contains(&NodeId(2)) && learners.contains(&NodeId(2)), "it has replicas");
 }

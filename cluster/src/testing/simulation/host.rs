@@ -15,7 +15,7 @@ use super::{Machine, Network};
 use crate::clock::SimulatedClock;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::node::{Node, Resources};
+use crate::node::{Node, Resources, ZoneSettings};
 use crate::raft::Checkpoints;
 use crate::runtime::{random, task};
 use crate::storage::disk::faulty::FaultyDisk;
@@ -272,9 +272,12 @@ impl Site {
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
         let id = config.id;
         let addresses = crate::config::addresses_of(&config.peers, [].into());
-        Node::start_on(resources, config, addresses, |_, _, guard, service| {
-            Ok(Arc::new(network.0.join(id, guard, service)))
-        })
+        Node::start_on(
+            resources,
+            config,
+            (addresses, ZoneSettings::default()),
+            |_, _, guard, service| Ok(Arc::new(network.0.join(id, guard, service))),
+        )
         .await
     }
 }

@@ -1,0 +1,143 @@
+//! Turns the startup configuration into metadata: the initial members, shards, policy and zones.
+//!
+//! Every shard of a new cluster starts on all initial members. If a home must stay in one region,
+//! the policy is therefore withheld until its replicas have left the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{Inner, feature_activation};
+use crate::clock;
+use crate::error::StartError;
+use crate::features::SHARD_SETS;
+use crate::meta::{
+    Change, FormerNamings, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, SetError, Survive,
+    Zones,
+};
+use crate::types::NodeId;
+
+/// The timeout and retry pause for proposing the initial metadata.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The pause between attempts to publish zones.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The [`NodeOptions`](crate::NodeOptions) that become metadata.
+#[derive(Default)]
+pub(crate) struct ZoneSettings {
+    pub(super) zones: Zones,
+    pub(super) confined_homes: BTreeSet<String>,
+}
+
+pub(super) async fn run(inner: Arc<Inner>) {
+    let replicas = inner.replicas();
+    if let Err(error) = inner.bootstrapper.form(&*inner.transport, &replicas).await {
+        return inner.fail(error);
+    }
+    if inner.bootstrapper.is_founder()
+        && let Err(error) = found(&inner).await
+    {
+        return inner.fail(error);
+    }
+    publish_zones(&inner).await;
+}
+
+/// Proposes the initial metadata unless it exists.
+async fn found(inner: &Inner) -> Result<(), StartError> {
+    let (config, settings, router) = (&inner.config, &inner.zone_settings, &inner.router);
+    let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
+    let Some(nodes) = inner.bootstrapper.first_members(&config.peers) else { return Ok(()) };
+    // Clusters created by older releases have no meta group yet.
+    inner.meta_group.initialize(&members).await?;
+    feature_activation::before_first_metadata(inner).await;
+    let mut confined = settings.confined_homes.clone();
+    confined.retain(|name| config.homes.iter().any(|home| home.name == *name));
+    let (shards, is_confined) = (config.shards, !confined.is_empty());
+    let found = |policy| Change::Found {
+        nodes: nodes.clone(),
+        shards,
+        homes: config.homes.clone(),
+        policy,
+    };
+    while router.metadata().version == 0 {
+        let layout = MetaState::first_layout(found(None), &settings.zones, &confined)
+            .map_err(|error| match error {
+                SetError::Refused(_) => {
+                    "the policy's homes leave no shard for tenants without a home".to_owned()
+                }
+                error => error.to_string(),
+            })
+            .map_err(StartError::Config)?;
+        // With older members, only a confined home is worth waiting for their upgrade.
+        let layout = layout.filter(|_| is_confined || router.features.active() >= SHARD_SETS);
+        let policy = config.first_policy.clone().filter(|_| !is_confined);
+        propose(inner, 0, found(policy), layout).await?;
+    }
+    let Some(policy) = config.first_policy.as_ref().filter(|_| is_confined) else { return Ok(()) };
+    loop {
+        let state = router.meta_state();
+        // A cluster that was created without a policy does not get one from a restart.
+        if state.policy.is_some() || state.sets.iter().all(|set| set.survive != Survive::Zone) {
+            return Ok(());
+        }
+        match state.is_confinement_complete() {
+            true => propose(inner, state.version, Change::Policy(policy.clone()), None).await?,
+            false => sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
+/// Makes one attempt. The caller sees in the metadata whether it succeeded.
+async fn propose(
+    inner: &Inner,
+    base: u64,
+    change: Change,
+    layout: Option<LayoutChange>,
+) -> Result<(), StartError> {
+    let (service, bytes) = (&inner.client.control().metadata, change.policy_bytes());
+    let until = clock::now() + PROPOSE_TIMEOUT + change.upload_time();
+    let result = match layout {
+        None => service.change(base, change, until).await,
+        Some(_) => {
+            service
+                .change_namings(base, (Some(change), layout), FormerNamings::default(), until)
+                .await
+        }
+    };
+    match result {
+        Ok(Err(reason @ Refusal::TooLong)) if bytes > POLICY_BYTES_MAX => {
+            return Err(StartError::Config(reason.to_string()));
+        }
+        Ok(Err(reason @ Refusal::TooLong)) => tracing::warn!(%reason, "initial policy is waiting"),
+        Ok(Err(Refusal::State)) if inner.router.features.active() < SHARD_SETS => {
+            tracing::warn!("survive = \"zone\" is waiting for every initial member to be upgraded");
+        }
+        result => tracing::debug!(?result, "proposed the initial metadata"),
+    }
+    sleep(RETRY_PAUSE).await;
+    Ok(())
+}
+
+/// Gives members without a zone the configured one, so that an existing cluster can adopt zones.
+async fn publish_zones(inner: &Inner) {
+    loop {
+        let (state, mut zones) = (inner.router.meta_state(), inner.zone_settings.zones.clone());
+        let is_missing =
+            |node: &NodeId| state.nodes.contains_key(node) && state.zone(*node).is_none();
+        zones.retain(|node, _| state.version == 0 || is_missing(node));
+        if zones.is_empty() {
+            return;
+        }
+        if state.version > 0 {
+            let (change, until) =
+                (LayoutChange::Zones { zones, addition: None }, clock::now() + PROPOSE_TIMEOUT);
+            let result = inner.client.change_layout(state.version, change, until).await;
+            tracing::debug!(?result, "proposed the configured zones");
+        }
+        sleep(PUBLISH_INTERVAL).await;
+    }
+}
