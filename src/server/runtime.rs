@@ -299,6 +299,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Router {
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);
+    tokio::spawn(create_credential_key(backend.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(compare_traffic(client, policy, context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
@@ -320,6 +321,27 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Router {
         reload.await;
     });
     router
+}
+
+/// Creates the key of passthrough credentials as soon as a policy needs it. That takes the metadata
+/// group, which may have no quorum by the time of the first request.
+async fn create_credential_key(
+    backend: ClusterBackend,
+    mut policy: watch::Receiver<Option<Arc<Policy>>>,
+    mut edge: Stop,
+) {
+    let needs_key = |policy: &Option<Arc<Policy>>| {
+        policy.as_ref().is_some_and(|policy| policy.auth_options.passthrough.is_some())
+    };
+    let create = async {
+        while policy.wait_for(needs_key).await.is_ok() && backend.credential_key().await.is_err() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        () = create => {}
+        () = edge.requested() => {}
+    }
 }
 
 /// Compares this process with the others, for `/readyz/traffic`, until it starts to shut down.

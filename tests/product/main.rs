@@ -83,3 +83,4 @@ mod upstream_cors;
 mod upstreams;
 mod webhook_deliveries;
 mod websockets;
+mod zones;

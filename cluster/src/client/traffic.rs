@@ -35,7 +35,11 @@ impl Client {
     ) -> Infallible {
         loop {
             let own = Offer { level: self.level(has_fault()), has_gateway };
-            self.health().traffic.compare(own, self.router()).await;
+            let (state, served) =
+                (self.router().meta_state(), self.control().status.served_shards());
+            let is_needed = own.level.shards > 0
+                && served.iter().any(|shard| state.confinement(shard.0).is_some());
+            self.health().traffic.compare(own, is_needed, self.router()).await;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

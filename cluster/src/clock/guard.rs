@@ -26,7 +26,8 @@ const READINGS_MAX: u32 = 4;
 ///
 /// The transport supplies samples. Leaders get timestamps from the guard, and followers use it to
 /// validate them. Timestamps are issued while cluster time agrees with a majority, unless the wall
-/// clock agrees with neither the majority nor cluster time.
+/// clock agrees with neither the majority nor cluster time. While no majority of the cluster
+/// responds, that of a [regional group](Self::set_regional_groups) takes its place.
 pub(crate) struct ClockGuard {
     clock: Arc<dyn Clock>,
     own: NodeId,
@@ -50,6 +51,8 @@ pub(crate) struct EntryTime {
     pub(crate) era: Option<u64>,
     /// Whether the wall clock is ahead of `at`.
     pub(crate) may_lag: bool,
+    /// Whether only a regional group confirms `at`. See [`ClockGuard::is_confirmed_by`].
+    pub(crate) is_regional: bool,
 }
 
 /// The clock status reported to operators.
@@ -81,6 +84,20 @@ impl ClockGuard {
         let State { known, offsets, timeline, .. } = &mut *state;
         timeline.offsets.follow(others + 1, joining.clone(), |peer| known.contains(&peer));
         offsets.follow(others + 1, joining, |peer| known.contains(&peer));
+    }
+
+    /// Sets the replica sets of the shards that must work while the other regions are down.
+    pub(crate) fn set_regional_groups(&self, mut groups: Vec<Vec<NodeId>>) {
+        groups.iter_mut().for_each(|group| group.retain(|node| *node != self.own));
+        let mut state = self.lock();
+        state.timeline.offsets.set_groups(groups.clone());
+        state.offsets.set_groups(groups);
+    }
+
+    /// Whether a shard with these voters may use a [regional](EntryTime::is_regional) timestamp.
+    /// Other shards must not: their last leader was compared with other clocks.
+    pub(crate) fn is_confirmed_by(&self, voters: &[NodeId]) -> bool {
+        self.lock().timeline.is_confirmed_by(self.read(), voters)
     }
 
     /// The wall clock, trusted or not, for reporting to peers.
@@ -127,7 +144,9 @@ impl ClockGuard {
         Self::check_trust(&mut state, now)?;
         let own = state.timeline.report(now);
         let at = own.time();
-        Ok(EntryTime { at, era: own.era(), may_lag: now.wall.since(at) > STEP_MIN })
+        let is_regional =
+            !state.timeline.offsets.has_majority(now) && !state.offsets.has_majority(now);
+        Ok(EntryTime { at, era: own.era(), may_lag: now.wall.since(at) > STEP_MIN, is_regional })
     }
 
     /// Whether this process may issue timestamps.

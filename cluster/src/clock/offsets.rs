@@ -10,6 +10,10 @@
 //! must then agree closely. Any two leaders are thus within twice the skew of each other, even if
 //! they sampled different majorities.
 //!
+//! **Regional groups.** A shard whose replicas are all in one region must work without the other
+//! regions. While no majority of the cluster is sampled, the same rule is applied to the replicas
+//! of such a shard, which bounds the difference between that shard's leaders.
+//!
 //! **Expiry.** Samples expire after [`FRESH_FOR`], because peer clocks may have been adjusted. An
 //! isolated node keeps trusting its clock until then. Expiry costs no availability: the node cannot
 //! commit without a majority anyway, and an entry that commits later keeps its original timestamp.
@@ -100,6 +104,8 @@ pub(super) struct Offsets {
     members: usize,
     /// Nodes that are sampled but do not count towards the median.
     listeners: Vec<NodeId>,
+    /// The regional groups, each without this process.
+    groups: Vec<Vec<NodeId>>,
     peers: BTreeMap<NodeId, PeerClock>,
     last_base_us: Option<i64>,
 }
@@ -122,7 +128,17 @@ struct Sample {
 impl Offsets {
     /// `members` is the cluster size, including this node.
     pub(super) fn new(members: usize) -> Self {
-        Self { members, listeners: Vec::new(), peers: BTreeMap::new(), last_base_us: None }
+        let (listeners, groups) = (Vec::new(), Vec::new());
+        Self { members, listeners, groups, peers: BTreeMap::new(), last_base_us: None }
+    }
+
+    /// Sets the regional groups, each without this process.
+    pub(super) fn set_groups(&mut self, groups: Vec<Vec<NodeId>>) {
+        self.groups = groups;
+    }
+
+    pub(super) fn groups(&self) -> &[Vec<NodeId>] {
+        &self.groups
     }
 
     /// Sets the cluster size, which excludes `listeners`, and drops the samples of unknown nodes.
@@ -201,33 +217,65 @@ impl Offsets {
     /// The clocks that count towards the median and have recent samples.
     fn counted(&self, now: ClockSample) -> impl Iterator<Item = &PeerClock> {
         let counted = self.peers.iter().filter(|(peer, _)| !self.listeners.contains(peer));
-        counted.map(|(_, clock)| clock).filter(move |peer| now.boot <= peer.received_at + FRESH_FOR)
+        counted.map(|(_, clock)| clock).filter(move |peer| peer.is_fresh(now))
     }
 
-    /// Evaluates the local clock.
+    /// Whether a majority of the cluster's clocks have recent samples.
+    pub(super) fn has_majority(&self, now: ClockSample) -> bool {
+        self.counted(now).count() + 1 >= self.majority()
+    }
+
+    /// Evaluates the local clock against the cluster or, failing a majority, a regional group.
     pub(super) fn status(&self, now: ClockSample) -> ClockStatus {
+        let in_cluster = Self::status_among(now, self.counted(now), self.members);
+        if in_cluster.offset_us.is_some() {
+            return in_cluster;
+        }
+        let in_groups = self.groups.iter().map(|group| self.status_in(now, group));
+        let sampled = in_groups.filter(|status| status.offset_us.is_some());
+        sampled.min_by_key(|status| status.trust.is_err()).unwrap_or(in_cluster)
+    }
+
+    /// Evaluates the local clock against one regional group.
+    pub(super) fn status_in(&self, now: ClockSample, group: &[NodeId]) -> ClockStatus {
+        let peers = group.iter().filter_map(|peer| self.peers.get(peer));
+        Self::status_among(now, peers.filter(|peer| peer.is_fresh(now)), group.len() + 1)
+    }
+
+    /// `members` counts the local clock, `peers`, and the clocks without a recent sample.
+    fn status_among<'a>(
+        now: ClockSample,
+        peers: impl Iterator<Item = &'a PeerClock>,
+        members: usize,
+    ) -> ClockStatus {
         let own_us = base_us(now.wall, now.boot);
         let (mut lows, mut middles, mut highs) = (vec![own_us], vec![own_us], vec![own_us]);
-        for peer in self.counted(now) {
+        for peer in peers {
             let half_us = peer.best.half_at(now.boot);
             lows.push(peer.best.base_us.saturating_sub(half_us));
             middles.push(peer.best.base_us);
             highs.push(peer.best.base_us.saturating_add(half_us));
         }
-        let (heard, needed) = (lows.len(), self.majority());
+        let (heard, needed) = (lows.len(), members / 2 + 1);
         if heard < needed {
             let trust = Err(ClockFault::Unconfirmed { heard, needed });
             return ClockStatus { offset_us: None, trust };
         }
-        let low_us = median_range(&mut lows, self.members).0;
-        let high_us = median_range(&mut highs, self.members).1;
-        let (middle_low_us, middle_high_us) = median_range(&mut middles, self.members);
+        let low_us = median_range(&mut lows, members).0;
+        let high_us = median_range(&mut highs, members).1;
+        let (middle_low_us, middle_high_us) = median_range(&mut middles, members);
         // Report the best estimate, but base trust on the worst case.
         let offset_us = own_us - middle_low_us.midpoint(middle_high_us);
         let farthest_us = (own_us - low_us).max(high_us - own_us);
         let off = ClockFault::Off { offset_ms: offset_us / 1000 };
         let trust = if farthest_us <= SKEW_US { Ok(()) } else { Err(off) };
         ClockStatus { offset_us: Some(offset_us), trust }
+    }
+}
+
+impl PeerClock {
+    fn is_fresh(&self, now: ClockSample) -> bool {
+        now.boot <= self.received_at + FRESH_FOR
     }
 }
 

@@ -33,7 +33,12 @@ const RETURN_WITHIN: Millis = Millis::from_secs(24 * 3600);
 const MISALIGNED_MS: i64 = 100;
 const MISALIGNED_FOR: Duration = Duration::from_secs(2);
 
+/// How long a restarted node waits for the other regions before its own resumes without them.
+const REGION_RESUMES_AFTER: Duration = Duration::from_secs(3);
+
 /// Later eras compare greater. The random `id` separates eras that two nodes began at once.
+/// A region that restarts without a majority of the cluster uses the `number` 0, so that it returns
+/// to the cluster's era instead of replacing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Era {
     number: u64,
@@ -156,6 +161,15 @@ impl Timeline {
         }
     }
 
+    /// Whether cluster time is provably close to that of a regional group among `voters`.
+    pub(super) fn is_confirmed_by(&self, now: ClockSample, voters: &[NodeId]) -> bool {
+        let now = ClockSample { wall: self.report(now).time, ..now };
+        self.offsets.groups().iter().any(|group| {
+            group.iter().all(|node| voters.contains(node))
+                && self.offsets.status_in(now, group).trust.is_ok()
+        })
+    }
+
     /// Estimates the cluster time of a peer in the same era.
     pub(super) fn estimate(&self, peer: NodeId, boot: Duration) -> Option<Timestamp> {
         self.reports.get(&peer).filter(|(report, _)| report.era == self.own.era)?;
@@ -200,14 +214,18 @@ impl Timeline {
         id: u64,
     ) {
         let own = self.report(now);
+        let has_majority = self.fresh(now).count() + 1 >= self.offsets.majority();
         if own.phase != Phase::Running {
-            let has_majority = self.fresh(now).count() + 1 >= self.offsets.majority();
             let known = self.fresh(now).map(|(_, report)| report).chain([own]);
             let saved = known.filter(|report| report.phase == Phase::Restarted);
             let saved = saved.max_by_key(|report| (report.era, report.time));
-            let last = saved.or(support.then_some(own)).filter(|_| has_majority);
+            let may_begin = has_majority || self.may_resume_regionally(now);
+            let last = saved.or(support.then_some(own)).filter(|_| may_begin);
             if let (Some(last), Some(wall)) = (last, wall) {
                 self.begin(last, if last.may_follow(wall) { wall } else { last.time }, id, now);
+                if !has_majority {
+                    self.own.era.number = 0;
+                }
             }
             return;
         }
@@ -220,6 +238,8 @@ impl Timeline {
             }
             return;
         }
+        // One region's wall clocks must not set the time of the whole cluster.
+        let wall = wall.filter(|_| has_majority);
         self.step = wall.and_then(|wall| step_ms(own.time, wall)).map(|size| {
             let is_same = |step: &(i64, _)| step.0.abs_diff(size) <= MAX_CLOCK_SKEW.get();
             self.step.filter(is_same).unwrap_or((size, now.boot))
@@ -228,6 +248,16 @@ impl Timeline {
         if let Some(wall) = wall.filter(|wall| has_lasted && own.may_follow(*wall)) {
             self.begin(own, wall, id, now);
         }
+    }
+
+    /// Whether a majority of a regional group has reported, and the other regions had time to.
+    fn may_resume_regionally(&self, now: ClockSample) -> bool {
+        let has_majority = |group: &Vec<NodeId>| {
+            let reported = self.fresh(now).filter(|(peer, _)| group.contains(peer)).count();
+            2 * (reported + 1) > group.len() + 1
+        };
+        now.boot >= self.set_at + REGION_RESUMES_AFTER
+            && self.offsets.groups().iter().any(has_majority)
     }
 
     /// Begins the era `id` after `last`, at `time`.

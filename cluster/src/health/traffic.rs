@@ -3,7 +3,8 @@
 //! A fault that affects all processes alike must remove none of them: each still passes requests
 //! through and serves its healthy shards. So a process compares its [`Level`] with those of the
 //! others, and withdraws only while one of them is better, or while it is cut off from a majority
-//! that may be. The best process therefore stays.
+//! that may be. The best process therefore stays. So does one that is cut off together with a
+//! zone-surviving home, because no process on the other side can serve that home.
 //!
 //! Standalone gateways accept no connections, so they learn each other's levels through the nodes.
 
@@ -86,8 +87,9 @@ impl Traffic {
         state.own.map(|_| state.takes_traffic)
     }
 
-    /// Publishes `own` and compares it with the offers of the other processes.
-    pub(crate) async fn compare(&self, own: Offer, router: &Router) {
+    /// Publishes `own` and compares it with the offers of the other processes. `is_needed` is
+    /// whether this process serves a shard that stays in one region.
+    pub(crate) async fn compare(&self, own: Offer, is_needed: bool, router: &Router) {
         self.lock().own = Some((own, clock::now()));
         if own.level == Level::best(router) {
             self.lock().admit();
@@ -104,7 +106,8 @@ impl Traffic {
         };
         let responses = join_all(members.iter().map(|(peer, _)| request(peer.id))).await;
         if own.level != Level::best(router) {
-            self.lock().observe(!is_outdone(own, &responses), clock::now());
+            let may_stay = is_needed || !is_cut_off(&responses);
+            self.lock().observe(may_stay && !is_outdone(own, &responses), clock::now());
         }
     }
 
@@ -160,13 +163,15 @@ async fn fetch(router: &Router, node: NodeId, own: Level) -> Option<Offers> {
     }
 }
 
-/// Whether another process would serve better, given one response per member.
-fn is_outdone(own: Offer, responses: &[Option<Offers>]) -> bool {
+/// Whether a majority may be serving beyond this process's reach, given one response per member.
+fn is_cut_off(responses: &[Option<Offers>]) -> bool {
     // With fewer than three nodes, the loss of one host looks like this to every gateway.
     let silent = responses.iter().filter(|response| response.is_none()).count();
-    if responses.len() >= 3 && silent > responses.len() / 2 {
-        return true;
-    }
+    responses.len() >= 3 && silent > responses.len() / 2
+}
+
+/// Whether a process that responded would serve better.
+fn is_outdone(own: Offer, responses: &[Option<Offers>]) -> bool {
     let nodes = || responses.iter().flatten().filter_map(|offers| offers.node);
     // A load balancer chooses among gateways, or among the APIs of nodes.
     let gateways = responses.iter().flatten().filter_map(|offers| offers.gateway);
@@ -217,9 +222,9 @@ mod tests {
     #[test]
     fn only_a_silent_majority_means_a_partition() {
         let down = || Some(Offers::default());
-        assert!(is_outdone(offer(0, true), &[down(), None, None]));
-        assert!(!is_outdone(offer(0, true), &[down(), down(), None]));
-        assert!(!is_outdone(offer(0, true), &[None]));
+        assert!(is_cut_off(&[down(), None, None]));
+        assert!(!is_cut_off(&[down(), down(), None]));
+        assert!(!is_cut_off(&[None]));
     }
 
     #[test]

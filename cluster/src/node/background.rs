@@ -146,13 +146,8 @@ async fn count_elsewhere(inner: Arc<Inner>) {
         if tenants.is_empty() {
             continue;
         }
-        match inner.router.usage_elsewhere(&tenants).await {
-            Ok(usage) => inner.quotas.learn(tenants, usage),
-            Err(error) => {
-                tracing::debug!(%error, "cannot fetch usage from other shards");
-                inner.quotas.request_refresh(tenants);
-            }
-        }
+        let (usage, is_complete) = inner.router.usage_elsewhere(&tenants).await;
+        inner.quotas.learn(tenants, usage, is_complete);
     }
 }
 
@@ -176,15 +171,24 @@ async fn rounds(inner: Arc<Inner>) {
             replica.inbound().discard_abandoned_snapshot();
             replica.compact_log(FOLLOWER_LOG_BYTES / led.max(1) as u64).await;
         }
-        let stalled = inner.client.health().monitor.is_storage_stalled();
-        if stalled || !inner.guard.trusted() || inner.disk.is_low() {
-            // A node with stalled storage, an untrusted clock or a full disk cannot serve its
-            // shards. Failed transfers are retried next round.
-            let _ =
-                timeout(TRANSFER_LEADER, give_up_leaderships(&inner, &inner.router.fit_peers()))
-                    .await;
-        }
+        // Failed transfers are retried next round.
+        let _ = timeout(TRANSFER_LEADER, give_up_leaderships(&inner, &successors(&inner))).await;
     }
+}
+
+/// The peers that should take over the shards that this node cannot serve. That is all of them with
+/// stalled storage, an untrusted clock or a full disk. If only its own region confirms its clock,
+/// it is those that span regions.
+fn successors(inner: &Inner) -> Vec<NodeId> {
+    let has_storage = !inner.client.health().monitor.is_storage_stalled() && !inner.disk.is_low();
+    let (mut peers, metadata) = (inner.router.fit_peers(), inner.router.metadata());
+    match inner.guard.entry_time() {
+        Ok(time) if has_storage => peers.retain(|peer| {
+            time.is_regional && metadata.region(*peer) != metadata.region(inner.config.id)
+        }),
+        _ => {}
+    }
+    peers
 }
 
 /// A shard whose actor is gone would refuse everything, for as long as this node leads it.

@@ -167,6 +167,7 @@ impl Router {
         let joins = |node: &NodeId| meta.nodes[node].standing == MemberState::Joining;
         let (joining, members) = meta.nodes.keys().copied().partition(joins);
         self.guard.follow(members, joining);
+        self.guard.set_regional_groups(meta.regional_groups());
     }
 
     /// Invalidates the cached leader after a `NoLeader` response.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Router;
@@ -26,14 +26,15 @@ pub(super) struct UsageRequest {
 pub(crate) type Usage = Vec<(u64, u64)>;
 
 impl Router {
-    /// The usage of `tenants` in shards without a local replica.
-    ///
-    /// # Errors
-    /// When a leader is not known, or does not answer.
-    pub(crate) async fn usage_elsewhere(&self, tenants: &[String]) -> Result<Usage, SubmitError> {
-        let mut leaders: BTreeMap<NodeId, Vec<u16>> = BTreeMap::new();
+    /// The usage of `tenants` in shards without a local replica, and whether the leaders of all of
+    /// them responded.
+    pub(crate) async fn usage_elsewhere(&self, tenants: &[String]) -> (Usage, bool) {
+        let (mut leaders, mut is_complete) = (BTreeMap::<NodeId, Vec<u16>>::new(), true);
         for id in self.shard_ids().filter(|id| self.shard(*id).is_none()) {
-            leaders.entry(self.require_leader(id)?).or_default().push(id.0);
+            match self.require_leader(id) {
+                Ok(leader) => leaders.entry(leader).or_default().push(id.0),
+                Err(_) => is_complete = false,
+            }
         }
         let responses = leaders.into_iter().map(|(leader, shards)| async move {
             let request = UsageRequest { shards, tenants: tenants.to_vec() };
@@ -45,13 +46,15 @@ impl Router {
             usage.ok().filter(|usage| usage.len() == tenants.len()).ok_or(SubmitError::Lost)
         });
         let mut sums = vec![(0_u64, 0_u64); tenants.len()];
-        for usage in try_join_all(responses).await? {
+        for usage in join_all(responses).await {
+            is_complete &= usage.is_ok();
+            let usage = usage.unwrap_or_default();
             for ((records, bytes), (more_records, more_bytes)) in sums.iter_mut().zip(usage) {
                 *records = records.saturating_add(more_records);
                 *bytes = bytes.saturating_add(more_bytes);
             }
         }
-        Ok(sums)
+        (sums, is_complete)
     }
 
     /// Serves [`Opcode::Usage`].

@@ -48,20 +48,22 @@ impl Quotas {
         std::mem::take(&mut self.lock().requested).into_iter().collect()
     }
 
-    /// Requeues tenants after a failed poll.
-    pub(crate) fn request_refresh(&self, tenants: Vec<String>) {
-        self.lock().requested.extend(tenants);
-    }
-
     /// Stores polled usage. Other tenants that still have a quota keep their old values, as an
-    /// estimate for their next claim.
-    pub(crate) fn learn(&self, tenants: Vec<String>, usage: Vec<(u64, u64)>) {
+    /// estimate for their next claim. An incomplete poll only raises the estimates, and repeats.
+    pub(crate) fn learn(&self, tenants: Vec<String>, usage: Vec<(u64, u64)>, is_complete: bool) {
         let metadata = self.metadata();
         let limited = |tenant: &String| {
             metadata.policy.as_ref().is_some_and(|policy| policy.terms.quotas.contains_key(tenant))
         };
         let mut elsewhere = self.lock();
-        elsewhere.used.extend(tenants.into_iter().zip(usage));
+        for (tenant, (records, bytes)) in tenants.into_iter().zip(usage) {
+            let mut least = (0, 0);
+            if !is_complete {
+                least = elsewhere.used.get(&tenant).copied().unwrap_or_default();
+                elsewhere.requested.insert(tenant.clone());
+            }
+            elsewhere.used.insert(tenant, (records.max(least.0), bytes.max(least.1)));
+        }
         elsewhere.used.retain(|tenant, _| limited(tenant));
     }
 

@@ -59,6 +59,9 @@ impl Stamper {
             let is_caught_up = self.replica.takes_proposals();
             let (mark, extension) = self.replica.applied_time();
             let now = self.guard.entry_time().map_err(|_| SubmitError::ClockNotTrusted)?;
+            if now.is_regional && !self.guard.is_confirmed_by(&self.replica.voters()) {
+                return Err(SubmitError::ClockNotTrusted);
+            }
             let shard_era = extension.clock.era();
             let has_gap = now.at > mark.measured().plus(MAX_CLOCK_SKEW.times(2));
             let is_step = now.era != shard_era || (now.era.is_none() && has_gap);

@@ -11,13 +11,15 @@ struct Nodes {
     truth: SimulatedClock,
     clocks: Vec<SimulatedClock>,
     guards: Vec<ClockGuard>,
+    /// This many of the first nodes are cut off from the others.
+    region: u64,
 }
 
 impl Nodes {
     async fn start(count: usize) -> Self {
         let truth = SimulatedClock::new(0);
         let clocks = (0..count).map(|_| truth.beside(0)).collect();
-        let mut nodes = Self { truth, clocks, guards: Vec::new() };
+        let mut nodes = Self { truth, clocks, guards: Vec::new(), region: 0 };
         nodes.guards = (0..count).map(|node| nodes.guard(node)).collect();
         nodes.run(2).await;
         nodes
@@ -52,7 +54,8 @@ impl Nodes {
             tokio::time::advance(Duration::from_millis(250)).await;
             for guard in &self.guards {
                 let boot = guard.boot();
-                for peer in &self.guards {
+                let side = |guard: &ClockGuard| guard.own.0 < self.region;
+                for peer in self.guards.iter().filter(|peer| side(peer) == side(guard)) {
                     let round = PingRound { sent_at: boot, wall: peer.wall(), received_at: boot };
                     guard.sample(peer.own, round);
                     guard.observe(peer.own, peer.report(), boot);
@@ -174,5 +177,59 @@ async fn node_that_missed_time_stamps_nothing_until_it_is_realigned() {
     nodes.run(1).await;
     assert!(!nodes.guards[0].trusted());
     nodes.run(3).await;
+    nodes.expect(0, 0);
+}
+
+/// Seven nodes, of which the first three hold a zone-surviving home and are cut off.
+async fn isolated_region() -> Nodes {
+    let mut nodes = Nodes::start(7).await;
+    nodes.region = 3;
+    nodes.guards.iter().for_each(|guard| guard.set_regional_groups(vec![REGION.to_vec()]));
+    nodes.run(12).await;
+    nodes
+}
+
+const REGION: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
+
+#[tokio::test(start_paused = true)]
+async fn isolated_region_stamps_only_its_own_shards() {
+    let nodes = isolated_region().await;
+    nodes.expect(0, 0);
+    assert!(nodes.guards[0].entry_time().unwrap().is_regional);
+    assert!(!nodes.guards[3].entry_time().unwrap().is_regional);
+    assert!(nodes.guards[0].is_confirmed_by(&REGION));
+    assert!(!nodes.guards[0].is_confirmed_by(&[0, 1, 3].map(NodeId)));
+    nodes.guards[0].set_regional_groups(Vec::new());
+    assert!(!nodes.guards[0].trusted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn isolated_region_distrusts_a_wrong_clock_and_follows_no_step() {
+    let nodes = isolated_region().await;
+    nodes.clocks[0].jump_to(-60_000);
+    nodes.run(1).await;
+    assert!(!nodes.guards[0].trusted() && nodes.guards[1].trusted());
+    nodes.clocks[..3].iter().for_each(|clock| clock.jump_to(-60_000));
+    nodes.run(30).await;
+    assert_eq!(nodes.guards[0].report().era(), nodes.guards[3].report().era());
+}
+
+#[tokio::test(start_paused = true)]
+async fn region_that_reboots_alone_resumes_and_returns_to_the_clusters_era() {
+    let mut nodes = isolated_region().await;
+    let (era, saved) = (nodes.guards[3].report().era(), nodes.guards[0].report());
+    // Longer than cluster time follows the wall clocks by itself.
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    for node in 0..3 {
+        nodes.restart(node, saved, None);
+        nodes.guards[node].set_regional_groups(vec![REGION.to_vec()]);
+    }
+    nodes.run(2).await;
+    assert!(!nodes.guards[0].trusted(), "the other regions may still respond");
+    nodes.run(3).await;
+    assert!(nodes.guards[..3].iter().all(|it| it.trusted() && it.is_confirmed_by(&REGION)));
+    nodes.region = 0;
+    nodes.run(2).await;
+    assert!(nodes.guards.iter().all(|guard| guard.report().era() == era));
     nodes.expect(0, 0);
 }
