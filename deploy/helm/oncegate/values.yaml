@@ -10,6 +10,8 @@ image:
 shards: 16
 # One entry per initial member (one, three or five), by pod ordinal.
 regions: [a, b, c]
+# Empty, or the zone of each initial member within its region.
+zones: []
 
 clusterDomain: cluster.local
 

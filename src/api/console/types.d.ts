@@ -8,6 +8,7 @@ interface Admin {
 interface ClusterNode {
   id: number;
   region: string;
+  zone?: string;
   addr: string;
   connected: boolean;
   fit: boolean;
@@ -38,6 +39,8 @@ interface FormerNaming {
 
 interface ShardSet {
   home: string | null;
+  prefer: string | null;
+  survive: "region" | "zone";
   state: "starting" | "active" | "draining" | "retired";
   shards: number[];
   records: number | null;

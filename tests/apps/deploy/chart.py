@@ -83,6 +83,8 @@ def scenario():
     minimal = render("--set=tls.secretName=,secret.encryptionKey=,gateways.replicas=0")
     for resource in [*resources.values(), *minimal.values()]:
         kubernetes_validate.validate(resource, "1.33", strict=True)
+    zoned = render("--set=regions={eu,eu,eu},zones={a,b,c}")["ConfigMap", "oncegate-config"]
+    assert 'region = "eu", zone = "c" }' in zoned["data"]["oncegate-node-0.toml"]
 
     nodes = [start_node(resources, ordinal) for ordinal in range(3)]
     deployment = resources["Deployment", "oncegate-gateway"]

@@ -15,7 +15,7 @@ previous_secret_file = "/run/oncegate/secret/{{ . }}"
 peers = [
 {{- range $ordinal, $region := .Values.regions }}
 {{- $host := printf "%s-node-%d.%s-node.%s.svc.%s" $name $ordinal $name $.Release.Namespace $.Values.clusterDomain }}
-    { id = {{ add1 $ordinal }}, addr = "{{ $host }}:7101", region = {{ quote $region }} },
+    { id = {{ add1 $ordinal }}, addr = "{{ $host }}:7101", region = {{ quote $region }}{{ with $.Values.zones }}, zone = {{ index . $ordinal | quote }}{{ end }} },
 {{- end }}
 ]
 {{- with .Values.secret.encryptionKey }}

@@ -115,6 +115,7 @@ function nodeCard(cluster, node) {
     h(
       "small.spread.muted",
       {},
+      node.zone && h("span", {}, `Zone ${node.zone}`),
       h("span", {}, `Leads ${node.leads} of ${node.replicas}`),
       h("span", {}, `Max lag ${lags.length ? integer(Math.max(...lags)) : "unknown"}`),
     ),
@@ -182,7 +183,8 @@ function shardSetTable({ shard_sets: sets }) {
     const state = badge(set.state === "active" ? "good" : "accent", states[set.state]);
     const remaining = set.state === "draining" ? drainCells(set) : ["–", "–"];
     const home = set.home ?? h("span.muted", {}, "No home");
-    return h("tr", {}, cells([code(ids), home, state, ...remaining]));
+    const region = set.survive === "zone" && h("span.muted", {}, ` only in ${set.prefer}`);
+    return h("tr", {}, cells([code(ids), [home, region], state, ...remaining]));
   });
   return card(
     "Shard sets",
