@@ -158,3 +158,7 @@ done
 wait "$joining"
 echo "took $((SECONDS - begin)) s"
 cluster status
+
+say "latency added at the gateway, by home"
+"$here/scripts/cluster-down.sh" --dir "$dir"
+"$here/scripts/wan-gateway.sh" --delay "$delay" --seconds "$seconds"
