@@ -4,6 +4,9 @@ tls = { cert_file = "/run/oncegate/tls/tls.crt", key_file = "/run/oncegate/tls/t
 
 {{/* The part of the process file that nodes and gateways share. */}}
 {{- define "oncegate.config" -}}
+{{- if and .Values.zones (ne (len .Values.zones) (len .Values.regions)) }}
+{{- fail "zones must be empty, or have one entry for each entry of regions" }}
+{{- end }}
 {{- $name := include "oncegate.name" . -}}
 [cluster]
 name = {{ $name | quote }}

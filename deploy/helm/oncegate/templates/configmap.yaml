@@ -1,9 +1,6 @@
 {{- if not (has (len .Values.regions) (list 1 3 5)) }}
 {{- fail "regions must have one, three or five entries: one per initial member" }}
 {{- end }}
-{{- if and .Values.zones (ne (len .Values.zones) (len .Values.regions)) }}
-{{- fail "zones must be empty, or have one entry for each entry of regions" }}
-{{- end }}
 {{- if and .Release.IsInstall (lt (int .Values.nodes.replicas) (len .Values.regions)) }}
 {{- fail "nodes.replicas must be at least the number of regions: every initial member must start" }}
 {{- end }}
