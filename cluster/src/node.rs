@@ -173,13 +173,12 @@ impl Node {
         let service = NodeService::new(bootstrapper.clone(), integrity.clone());
         let transport =
             connect(&announced, bootstrapper.instance(), guard.clone(), service.clone())?;
-        let disk = Arc::new(DiskWatch::default());
         let starter = ReplicaFactory {
             node: config.id,
             stores: Stores::new(wal.clone(), records.clone(), checkpoints),
             transport: transport.clone(),
             guard: guard.clone(),
-            disk: disk.clone(),
+            disk: Arc::default(),
             integrity,
             admission: Admission::new(),
             proposals: Proposals::default(),
@@ -201,12 +200,12 @@ impl Node {
             router,
             meta_group,
             transport,
+            disk: starter.disk.clone(),
             starter,
             quotas,
             files,
             wal,
             records,
-            disk,
             failure,
             client,
             stopping: AtomicBool::new(false),
