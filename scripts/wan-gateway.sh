@@ -30,8 +30,10 @@ fi
 work=$(mktemp -d)
 started=()
 cleanup() {
-    ((${#started[@]} == 0)) || kill -KILL "${started[@]}" 2>/dev/null || true
-    wait 2>/dev/null || true
+    {
+        ((${#started[@]} == 0)) || kill -KILL "${started[@]}"
+        wait
+    } 2>/dev/null || true
     rm -rf "$work"
 }
 trap cleanup EXIT
