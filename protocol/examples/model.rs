@@ -128,6 +128,11 @@ const NAMING_LARGE: &[naming::Config] = {
         Config { stale_replicas: 1, imports: false, ..RESTORE },
         Config { ticks: 1, imports: true, ..TORN_BACKUP },
         Config { releases: true, ..RESHARD },
+        Config { coordinator_failures: 1, ..SET_RACE },
+        Config { lost_replies: true, ..SET_TAKEOVER },
+        Config { concurrency: 2, ..SET_STALE_REPLICA },
+        Config { other_grants: 1, ..SET_IMPORT },
+        Config { coordinator_failures: 1, ..SET_RESTORE },
     ]
 };
 

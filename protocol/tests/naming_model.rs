@@ -73,6 +73,11 @@ invariants_hold! {
     restore: RESTORE,
     restore_of_two_generations: TORN_BACKUP,
     restore_into_more_shards: RESHARD,
+    shard_set_race: SET_RACE,
+    shard_set_takeover: SET_TAKEOVER,
+    shard_set_stale_replica: SET_STALE_REPLICA,
+    shard_set_import: SET_IMPORT,
+    shard_set_restore: SET_RESTORE,
 }
 
 violation_is_found! {

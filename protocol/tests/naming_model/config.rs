@@ -15,6 +15,9 @@ pub(crate) struct Config {
     pub(crate) name: &'static str,
     /// The naming of each policy, in the order in which the policies are applied.
     pub(crate) namings: &'static [Naming],
+    /// Whether each name is in a shard set of its own. A former naming then has no boundary, and is
+    /// retired once the shard of its name is empty.
+    pub(crate) shard_sets: bool,
     /// The maximum number of concurrent attempts.
     pub(crate) concurrency: usize,
     /// The maximum number of grants and imports.

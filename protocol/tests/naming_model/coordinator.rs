@@ -135,8 +135,10 @@ impl World {
                     push(CoordinatorStep::Read { coordinator, shard, replica: Replica::Current });
                 }
                 (Phase::Read, Task::Retire(former)) => {
+                    let home = usize::from(config.name_of(former.policy, 0)) % self.shards.len();
                     let is_drained = |it: &Shard| {
-                        state.may_scan(config, it) && self.is_drained(config, former, it)
+                        (config.shard_sets && shard != home)
+                            || (state.may_scan(config, it) && self.is_drained(config, former, it))
                     };
                     for replica in self.replicas(shard, is_drained) {
                         push(CoordinatorStep::Read { coordinator, shard, replica });
@@ -234,6 +236,7 @@ impl World {
     }
 
     fn activate(&mut self, config: &Config, version: u64, boundary: Fence) {
+        let boundary = if config.shard_sets { Fence::from_number(u64::MAX) } else { boundary };
         let outgoing = FormerNaming { policy: self.metadata.policy, boundary };
         self.staged = None;
         match &self.restore {

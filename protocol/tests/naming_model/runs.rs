@@ -21,6 +21,7 @@ pub(crate) const MERGE_BACK: &[Naming] = &[&[0, 1], &[1, 1], &[0, 1]];
 pub(crate) const BASE: Config = Config {
     name: "naming",
     namings: MOVE,
+    shard_sets: false,
     concurrency: 1,
     grants: 1,
     other_grants: 0,
@@ -114,6 +115,20 @@ pub(crate) const TAKEOVER: Config = Config {
     goals: &[Goal::FormerTakeover, Goal::NextGeneration, Goal::Retired],
     ..BASE
 };
+
+pub(crate) const SET_RACE: Config = Config { name: "shard sets, race", shard_sets: true, ..RACE };
+
+pub(crate) const SET_TAKEOVER: Config =
+    Config { name: "shard sets, takeover", shard_sets: true, ..TAKEOVER };
+
+pub(crate) const SET_STALE_REPLICA: Config =
+    Config { name: "shard sets, stale replica", shard_sets: true, namings: MOVE, ..STALE_REPLICA };
+
+pub(crate) const SET_IMPORT: Config =
+    Config { name: "shard sets, import", shard_sets: true, ..IMPORT };
+
+pub(crate) const SET_RESTORE: Config =
+    Config { name: "shard sets, restore", shard_sets: true, ..RESTORE };
 
 pub(crate) const MERGED_TAKEOVER: Config = Config {
     name: "naming, takeover after a merge",
