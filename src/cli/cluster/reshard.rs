@@ -40,9 +40,10 @@ pub(super) fn run(args: &ReshardArgs) -> Result<(), CliError> {
         };
         sets(status).iter().filter(is_old).map(|set| shards(set).len() as u64).sum()
     };
-    let subject = format!("new records go to {} shards;", args.shards);
+    let plural = if args.shards == 1 { "" } else { "s" };
+    let subject = format!("new records go to {} shard{plural};", args.shards);
     let words =
-        ["the old ones are draining: see `oncegate cluster status`", "no old ones are left"];
+        ["the old shards are draining: see `oncegate cluster status`", "no old shard is left"];
     conclude(&args.api, &args.wait, &subject, words, |status| old_shards(status) == 0, old_shards)
 }
 
