@@ -1,5 +1,6 @@
 //! Starts the Raft groups of new shard sets, and removes sets that have drained.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,10 +53,10 @@ pub(super) async fn initialize(inner: &Inner) -> Result<(), StartError> {
 
 /// On the meta group's leader, counts draining sets, retires the empty ones and then drops them.
 pub(super) async fn run(inner: Arc<Inner>) {
-    let (client, mut next_count) = (&inner.client, clock::now());
+    let (client, mut next_counts) = (&inner.client, BTreeMap::new());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let (metadata, now, started) = (inner.router.meta_state(), client.time(), clock::now());
+        let (metadata, now) = (inner.router.meta_state(), client.time());
         if !inner.meta_group.is_leader() {
             continue;
         }
@@ -69,45 +70,49 @@ pub(super) async fn run(inner: Arc<Inner>) {
                 }
             }
         }
-        if started < next_count {
-            continue;
-        }
-        let (mut pause, mut cost) = (PAUSE_MAX, Duration::ZERO);
         for (position, set) in sets(SetState::Draining) {
-            let begun = clock::now();
-            let counted = count(client, metadata.naming(), set).await;
-            let took = clock::now().duration_since(begun);
-            match counted {
-                Ok(count) if count.records == 0 => retire(client, &metadata, position).await,
-                Ok(count) => {
-                    if set.remaining != Some(count) {
-                        change(client, &metadata, LayoutChange::Count(position, count)).await;
-                    }
-                    let left = count.expires_at.as_millis().saturating_sub(now.as_millis());
-                    let due = (count.permanent == 0).then_some(Duration::from_millis(left));
-                    pause = pause.min(due.unwrap_or(PAUSE_MAX));
-                    // Waiting for a leader or a busy disk is not the cost of a small count.
-                    cost += took.min(RECORD_COST_MAX.mul_f64(count.records as f64));
-                    next_count = clock::now() + pause.max(cost * PAUSE_PER_COUNT);
-                }
-                Err(error) => tracing::debug!(%error, "a draining shard set was not counted"),
+            if next_counts.get(&position).is_none_or(|due| clock::now() >= *due) {
+                let pause = drain(client, &metadata, position, set).await;
+                next_counts.insert(position, clock::now() + pause);
             }
         }
     }
 }
 
-async fn retire(client: &Client, metadata: &MetaState, position: u32) {
-    // Without lookups, only the counters keep a key's fences above those that it had in this set.
-    if client.align_fences(within(CHANGE_TIMEOUT)).await.is_ok() {
-        change(client, metadata, LayoutChange::Retire(position)).await;
+/// Counts a set's records, and retires it if there are none. Returns the pause that should follow.
+async fn drain(client: &Client, metadata: &MetaState, position: u32, set: &ShardSet) -> Duration {
+    let (mut total, begun) = (RecordCount::default(), clock::now());
+    let counted = count(client, metadata.naming(), set, &mut total).await;
+    // Waiting for a leader or a busy disk is not the cost of a small count.
+    let took = clock::now().duration_since(begun);
+    let pause_min = took.min(RECORD_COST_MAX.mul_f64(total.records as f64)) * PAUSE_PER_COUNT;
+    if let Err(error) = counted {
+        tracing::debug!(%error, "a draining shard set was not counted");
+    } else if total.records == 0 {
+        // Without lookups, only the counters keep a key's fences above those it had in this set.
+        if client.align_fences(within(CHANGE_TIMEOUT)).await.is_ok() {
+            change(client, metadata, LayoutChange::Retire(position)).await;
+        }
+    } else {
+        if set.remaining != Some(total) {
+            change(client, metadata, LayoutChange::Count(position, total)).await;
+        }
+        let left = total.expires_at.as_millis().saturating_sub(client.time().as_millis());
+        let until_empty = (total.permanent == 0).then_some(Duration::from_millis(left));
+        return pause_min.max(until_empty.map_or(PAUSE_MAX, |it| it.min(PAUSE_MAX)));
     }
+    pause_min
 }
 
 /// No record starts in a shard that has reached `naming`, so a count of zero is permanent.
-async fn count(client: &Client, naming: u64, set: &ShardSet) -> Result<RecordCount, SubmitError> {
+async fn count(
+    client: &Client,
+    naming: u64,
+    set: &ShardSet,
+    total: &mut RecordCount,
+) -> Result<(), SubmitError> {
     let boundaries = vec![Fence::from_number(u64::MAX)];
     let mut request = CensusRequest { naming, boundaries, ..CensusRequest::default() };
-    let mut total = RecordCount::default();
     for shard in &set.shards {
         loop {
             let page = client.census(*shard, &request, within(PAGE_TIMEOUT)).await?;
@@ -118,7 +123,7 @@ async fn count(client: &Client, naming: u64, set: &ShardSet) -> Result<RecordCou
             }
         }
     }
-    Ok(total)
+    Ok(())
 }
 
 /// Returns whether the change was made. Otherwise the next round computes it again.

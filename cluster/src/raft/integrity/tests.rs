@@ -90,6 +90,22 @@ async fn an_old_copy_cannot_overtake_an_absent_witness() {
 }
 
 #[tokio::test]
+async fn rollback_fences_shards_that_the_old_metadata_lacks() {
+    let [mut node, witness] = [1, 2].map(TestNode::new);
+    node.meet(&witness).await;
+    let copy = node.copy();
+    node.meet(&witness).await;
+    node.start_from(copy);
+    witness.send(&node).await;
+    node.integrity.add_shards(2);
+    drop(node.integrity.update(|state| state.ledger.rolled_back.retain(|id| *id < 2)));
+    // The metadata has caught up, so this shard was created after the rollback.
+    node.integrity.add_shards(3);
+    let faults = [1, 2].map(|id| node.integrity.lock().ledger.fault(ShardId(id)));
+    assert_eq!(faults, [Some(Fault::RolledBack), None]);
+}
+
+#[tokio::test]
 async fn each_rollback_is_detected_once() {
     let [mut node, first, second] = [1, 2, 3].map(TestNode::new);
     node.meet(&first).await;
