@@ -70,8 +70,8 @@ pub(super) fn is_rejected(response: &ResponseParts<'_>) -> bool {
         && results.iter().all(|it| it.as_ref().is_some_and(|it| it.is_rejected(response)))
 }
 
-/// Whether some resolver returned. Another one, or another operation of a batch, may still have
-/// set a status such as 401 or 429.
+/// Whether some resolver may have returned. Another one, or another operation of a batch, may still
+/// have set a status such as 401 or 429.
 pub(super) fn has_executed(response: &ResponseParts<'_>) -> bool {
     results(response).iter().flatten().any(OperationResult::has_executed)
 }
@@ -105,10 +105,13 @@ impl OperationResult<'_> {
     fn has_executed(&self) -> bool {
         type Fields<'a> = std::collections::HashMap<String, &'a RawValue>;
         let fields = self.data.and_then(|data| serde_json::from_str::<Fields<'_>>(data.get()).ok());
+        let is_erased = fields.is_none();
         let mut fields = fields.iter().flatten();
         fields.any(|(name, value)| name != "__typename" && value.get() != "null")
             // An error below a root field follows that field's resolver.
             || self.errors().iter().any(|error| error.depth() > 1)
+            // A non-null root field that fails erases the results of the fields before it.
+            || (is_erased && self.errors().iter().any(|error| error.depth() > 0))
     }
 }
 
@@ -217,6 +220,7 @@ mod tests {
                 ),
                 (error(r#""data":{"pay":1,"mail":null},"#, "X", r#","path":["mail"]"#), Unknown),
                 (error(r#""data":null,"#, "X", r#","path":["pay","card"]"#), Unknown),
+                (error(r#""data":null,"#, "X", r#","path":["mail"]"#), Unknown),
                 (format!(r#"[{MISS},{{"data":{{"pay":1}}}}]"#), Unknown),
             ] {
                 assert_eq!(effect(&rules, (status, JSON, &body)), expected, "{status} {body}");
