@@ -39,6 +39,7 @@ struct ClusterView<'a> {
     nodes: Vec<NodeView<'a>>,
     /// The shards that requests use. Their IDs have gaps once a set has been dropped.
     shards: Vec<ShardView<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     shard_sets: Vec<ShardSetView>,
     clock: ClockView,
     feature_version: FeatureVersionView,

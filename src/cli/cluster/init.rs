@@ -34,7 +34,7 @@ pub(super) struct InitArgs {
     /// ",zone=ZONE"; pass one, three or five times
     #[arg(long = "node", value_name = "ADDR=REGION", value_parser = parse_member, required = true)]
     nodes: Vec<FirstMember>,
-    /// Number of shards; cannot be changed later
+    /// Number of shards; `oncegate cluster reshard` changes it later
     #[arg(long, default_value_t = 16, value_parser = shard_count())]
     shards: u16,
     /// Run a gateway on every node in front of this API
