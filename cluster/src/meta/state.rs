@@ -365,6 +365,12 @@ impl MetaState {
                     return Err(Refusal::Placement);
                 }
             }
+            // A new cluster's shards start on every initial member, and must take no record there.
+            Change::Policy(_) | Change::Rename(_)
+                if self.policy.is_none() && !self.is_confinement_complete() =>
+            {
+                return Err(Refusal::State);
+            }
             Change::Remove { node } => drop(summary.layout.zones.remove(node)),
             _ => {}
         }
