@@ -156,7 +156,7 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// The initial members, used for discovery: one, three or five.
     pub peers: Vec<Peer>,
-    /// Number of shards, fixed when the cluster is created. 1 to [`crate::meta::placement::SLOTS`].
+    /// The number of shards of a new cluster: 1 to [`crate::placement::SLOTS`].
     pub shards: u16,
     /// Authenticates this process to its peers.
     pub secret: Secret,

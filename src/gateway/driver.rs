@@ -204,7 +204,7 @@ impl<B: ClaimStore> Driver<B> {
                 && may_repeat
                 && let Some(decided) = backend.replay_local(claim).await
             {
-                super::metrics::answered_here();
+                super::metrics::responded_locally();
                 return (Event::Reply { number, reply: Ok(decided) }, None);
             }
             let until = started + wait;

@@ -13,7 +13,7 @@ pub(crate) fn executed() {
     counter!(EXECUTED).increment(1);
 }
 
-pub(crate) fn answered_here() {
+pub(crate) fn responded_locally() {
     counter!(ANSWERED_HERE).increment(1);
 }
 

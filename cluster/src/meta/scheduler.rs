@@ -90,7 +90,7 @@ impl MetaState {
 
     /// The leader candidates among `nodes`: replicas in the shard's preferred region if there are
     /// any, otherwise all replicas.
-    pub(crate) fn heirs(&self, shard: u16, nodes: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn leader_candidates(&self, shard: u16, nodes: &[NodeId]) -> Vec<NodeId> {
         let placement = self.shards.get(usize::from(shard));
         let able =
             |node: &NodeId| placement.is_none_or(|placement| placement.replicas.contains(node));

@@ -149,13 +149,21 @@ fn home_keeps_its_shards_and_uses_the_latest_preferred_region() {
 #[test]
 fn preferred_leader_is_in_the_preferred_region_when_possible() {
     let (mut meta, one, two) = (formed(), NodeId(1), NodeId(2));
-    assert_eq!(MetaState::from(meta.clone()).heirs(0, &[one, two]), [one]);
-    assert_eq!(MetaState::from(meta.clone()).heirs(0, &[two]), [two], "the region is lost");
-    assert_eq!(MetaState::from(meta.clone()).heirs(1, &[one, two]), [one, two], "it is in no home");
+    assert_eq!(MetaState::from(meta.clone()).leader_candidates(0, &[one, two]), [one]);
+    assert_eq!(
+        MetaState::from(meta.clone()).leader_candidates(0, &[two]),
+        [two],
+        "the region is lost"
+    );
+    assert_eq!(
+        MetaState::from(meta.clone()).leader_candidates(1, &[one, two]),
+        [one, two],
+        "it is in no home"
+    );
     meta.apply(&entry(1, Change::Place { shard: 0, replicas: vec![two] })).unwrap();
     meta.apply(&entry(2, Change::Placed { shards: vec![(0, vec![two])] })).unwrap();
     assert_eq!(
-        MetaState::from(meta.clone()).heirs(0, &[one, two]),
+        MetaState::from(meta.clone()).leader_candidates(0, &[one, two]),
         [two],
         "only a replica can lead"
     );

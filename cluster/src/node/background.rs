@@ -156,11 +156,11 @@ async fn rounds(inner: Arc<Inner>) {
     round.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         round.tick().await;
-        look_at_disk(&inner);
+        check_disk(&inner);
         inner.router.set_eligibility(inner.eligibility());
-        look_at_refusals(&inner);
+        check_refusals(&inner);
         show_records(&inner);
-        look_at_actors(&inner);
+        check_actors(&inner);
         let led = inner.router.shards().iter().filter(|(_, it)| it.replica().leads()).count();
         // Look each replica up afresh, so that one dropped meanwhile is not mistaken for a failure.
         for id in inner.router.groups() {
@@ -192,14 +192,14 @@ fn successors(inner: &Inner) -> Vec<NodeId> {
 }
 
 /// A shard whose actor is gone would refuse everything, for as long as this node leads it.
-fn look_at_actors(inner: &Inner) {
+fn check_actors(inner: &Inner) {
     let shards = inner.router.shards();
     if let Some((shard, _)) = shards.iter().find(|(_, shard)| shard.has_lost_its_actor()) {
         inner.fail(StartError::Engine(format!("shard {shard}: internal error in its actor")));
     }
 }
 
-fn look_at_disk(inner: &Inner) {
+fn check_disk(inner: &Inner) {
     let data_dir = &inner.config.data_dir;
     let free = match failpoint::pretended_free_bytes(data_dir) {
         Some(pretended) => Ok(pretended),
@@ -234,7 +234,7 @@ fn show_records(inner: &Inner) {
 }
 
 /// Fails a node that is refused before bootstrap: it may have been wiped and would wait forever.
-fn look_at_refusals(inner: &Inner) {
+fn check_refusals(inner: &Inner) {
     if inner.bootstrapper.is_formed() {
         return;
     }
@@ -258,8 +258,8 @@ async fn give_up_leaderships(inner: &Inner, peers: &[NodeId]) -> usize {
     let moves = led.into_iter().enumerate().filter_map(|(index, (shard, handle))| {
         let mut able: Vec<NodeId> = peers.to_vec();
         able.retain(|peer| handle.replica().is_voter(*peer));
-        let heirs = metadata.heirs(shard.0, &able);
-        let to = heirs.get((index + turn) % heirs.len().max(1)).copied()?;
+        let candidates = metadata.leader_candidates(shard.0, &able);
+        let to = candidates.get((index + turn) % candidates.len().max(1)).copied()?;
         Some((shard, handle, to))
     });
     let moves: Vec<_> = moves.collect();

@@ -64,13 +64,13 @@ fn leads_to(
         if state == to {
             return true;
         }
-        let Some(Move { shard, to: heir, .. }) = next(&state) else { return false };
+        let Some(Move { shard, to: candidate, .. }) = next(&state) else { return false };
         let moved = usize::from(shard.0);
         state[moved] = None;
         if state == to {
             return true;
         }
-        state[moved] = Some(heir);
+        state[moved] = Some(candidate);
     }
     false
 }
@@ -93,8 +93,9 @@ pub(super) async fn run(inner: Arc<Inner>) {
             metadata.version > 0 && metadata.shards.iter().all(|shard| shard.next.is_none());
         // Even out the load only when all nodes are up, or a returning node would undo it.
         let spreads = fit.len() >= metadata.nodes.len();
-        let heirs: Vec<_> = shards.iter().map(|shard| metadata.heirs(shard.0, &fit)).collect();
-        let next = |leaders: &[Option<NodeId>]| next_move(&fit, leaders, &heirs, spreads);
+        let candidates: Vec<_> =
+            shards.iter().map(|shard| metadata.leader_candidates(shard.0, &fit)).collect();
+        let next = |leaders: &[Option<NodeId>]| next_move(&fit, leaders, &candidates, spreads);
         if !stable.lasts(clock::now(), &fit, is_stable, &leaders, next) {
             continue;
         }
@@ -129,12 +130,12 @@ struct Move {
     to: NodeId,
 }
 
-/// The next transfer. Leaders that are not among their shard's `heirs` move first. Then, if
+/// The next transfer. Leaders that are not among their shard's `candidates` move first. Then, if
 /// `spreads`, leaders move from busier candidates to less busy ones.
 fn next_move(
     nodes: &[NodeId],
     leaders: &[Option<NodeId>],
-    heirs: &[Vec<NodeId>],
+    candidates: &[Vec<NodeId>],
     spreads: bool,
 ) -> Option<Move> {
     let mut loads: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -142,12 +143,13 @@ fn next_move(
         *loads.entry(*leader).or_default() += 1;
     }
     let load = |node: NodeId| loads.get(&node).copied().unwrap_or(0);
-    let shards = leaders.iter().zip(heirs).zip(0..);
-    let moves = shards.filter_map(|((leader, heirs), shard)| {
+    let shards = leaders.iter().zip(candidates).zip(0..);
+    let moves = shards.filter_map(|((leader, candidates), shard)| {
         // An ineligible node transfers its own leaderships.
         let from = leader.filter(|leader| nodes.contains(leader))?;
-        let to = heirs.iter().copied().min_by_key(|heir| (load(*heir), *heir))?;
-        let strays = !heirs.contains(&from);
+        let to =
+            candidates.iter().copied().min_by_key(|candidate| (load(*candidate), *candidate))?;
+        let strays = !candidates.contains(&from);
         let evens = spreads && load(from) >= load(to) + 2;
         (strays || evens).then_some((strays, Move { shard: ShardId(shard), from, to }))
     });
@@ -169,10 +171,10 @@ mod tests {
     fn is_stable(
         mut leaders: Vec<Option<NodeId>>,
         nodes: &[NodeId],
-        heirs: &[Vec<NodeId>],
+        candidates: &[Vec<NodeId>],
     ) -> Vec<Option<NodeId>> {
         for _ in 0..=2 * leaders.len() {
-            let Some(next) = next_move(nodes, &leaders, heirs, true) else {
+            let Some(next) = next_move(nodes, &leaders, candidates, true) else {
                 return leaders;
             };
             let moved = &mut leaders[usize::from(next.shard.0)];
@@ -190,8 +192,8 @@ mod tests {
         for shards in [1, 2, 3, 16, 48] {
             for nodes in [&NODES[..1], &NODES[..2], &NODES] {
                 for first in nodes {
-                    let heirs = vec![nodes.to_vec(); shards];
-                    let leaders = is_stable(vec![Some(*first); shards], nodes, &heirs);
+                    let candidates = vec![nodes.to_vec(); shards];
+                    let leaders = is_stable(vec![Some(*first); shards], nodes, &candidates);
                     let counts = nodes.iter().map(|node| count(&leaders, *node));
                     let (least, most) =
                         counts.fold((usize::MAX, 0), |(l, m), count| (l.min(count), m.max(count)));
@@ -205,9 +207,9 @@ mod tests {
     fn home_leaderships_move_to_its_region_and_the_rest_rebalance() {
         let [one, two, three] = NODES;
         // Six shards prefer the second node's region; six have no home.
-        let heirs = [vec![vec![two]; 6], vec![NODES.to_vec(); 6]].concat();
+        let candidates = [vec![vec![two]; 6], vec![NODES.to_vec(); 6]].concat();
         for first in NODES {
-            let leaders = is_stable(vec![Some(first); 12], &NODES, &heirs);
+            let leaders = is_stable(vec![Some(first); 12], &NODES, &candidates);
             assert!(leaders[..6].iter().all(|leader| *leader == Some(two)), "{leaders:?}");
             assert_eq!([one, two, three].map(|node| count(&leaders, node)), [3, 6, 3]);
         }
@@ -216,32 +218,32 @@ mod tests {
     #[test]
     fn leaderships_return_to_their_region_also_while_another_node_is_away() {
         let [one, two, _] = NODES;
-        let heirs = vec![vec![two], vec![one, two], vec![one, two]];
+        let candidates = vec![vec![two], vec![one, two], vec![one, two]];
         let strayed = [Some(one); 3];
-        let next = next_move(&NODES[..2], &strayed, &heirs, false);
+        let next = next_move(&NODES[..2], &strayed, &candidates, false);
         assert_eq!(next, Some(Move { shard: ShardId(0), from: one, to: two }));
         let home = [Some(two), Some(one), Some(one)];
-        assert_eq!(next_move(&NODES[..2], &home, &heirs, false), None, "nothing is spread");
+        assert_eq!(next_move(&NODES[..2], &home, &candidates, false), None, "nothing is spread");
     }
 
     #[test]
     fn unhealthy_node_neither_gains_nor_loses_leaderships() {
-        let (fit, heirs) = (&NODES[..2], vec![NODES[..2].to_vec(); 6]);
-        assert_eq!(next_move(fit, &[Some(NODES[2]); 6], &heirs, true), None);
-        let leaders = is_stable(vec![Some(NODES[0]); 6], fit, &heirs);
+        let (fit, candidates) = (&NODES[..2], vec![NODES[..2].to_vec(); 6]);
+        assert_eq!(next_move(fit, &[Some(NODES[2]); 6], &candidates, true), None);
+        let leaders = is_stable(vec![Some(NODES[0]); 6], fit, &candidates);
         assert_eq!(count(&leaders, NODES[2]), 0);
     }
 
     #[test]
     fn a_leadership_goes_where_the_shard_has_a_replica() {
         let [one, two, three] = NODES;
-        let mut heirs = vec![vec![one, two]; 4];
+        let mut candidates = vec![vec![one, two]; 4];
         let all = [Some(one); 4];
-        let next = next_move(&NODES, &all, &heirs, true);
+        let next = next_move(&NODES, &all, &candidates, true);
         assert_eq!(next, Some(Move { shard: ShardId(3), from: one, to: two }));
-        heirs[1] = vec![one, three];
+        candidates[1] = vec![one, three];
         let leaders = [one, one, two, two].map(Some);
-        let next = next_move(&NODES, &leaders, &heirs, true);
+        let next = next_move(&NODES, &leaders, &candidates, true);
         assert_eq!(next, Some(Move { shard: ShardId(1), from: one, to: three }));
     }
 
@@ -249,9 +251,9 @@ mod tests {
     fn balancing_waits_for_a_stable_period() {
         let (mut stable, begin) = (StablePeriod::default(), Instant::now());
         let [one, two, three] = NODES;
-        let heirs = vec![NODES.to_vec(); 3];
+        let candidates = vec![NODES.to_vec(); 3];
         let mut lasts = |ms: u64, fit: &[NodeId], leaders: [Option<NodeId>; 3]| {
-            let next = |leaders: &[Option<NodeId>]| next_move(fit, leaders, &heirs, true);
+            let next = |leaders: &[Option<NodeId>]| next_move(fit, leaders, &candidates, true);
             stable.lasts(begin + Duration::from_millis(ms), fit, true, &leaders, next)
         };
         let first = [Some(one); 3];

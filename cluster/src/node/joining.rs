@@ -14,8 +14,8 @@ use crate::meta::Change;
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
 /// The request timeout and the pause between attempts.
-const TELL_TIMEOUT: Duration = Duration::from_secs(2);
-const TELL_PAUSE: Duration = Duration::from_millis(50);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Joins the cluster if necessary, then runs the assigned replicas.
 pub(super) async fn run(inner: Arc<Inner>) {
@@ -37,12 +37,12 @@ async fn join(inner: &Inner) -> Result<(), StartError> {
         }
         match meta.nodes.get(&own).map(|member| member.instance) {
             Some(None) => {
-                let until = clock::now() + TELL_TIMEOUT;
+                let until = clock::now() + PROPOSE_TIMEOUT;
                 let enter = Change::Enter { node: own, instance };
                 let entered =
                     inner.client.control().metadata.change(meta.version, enter, until).await;
                 tracing::debug!(?entered, "requested to join the cluster");
-                sleep(TELL_PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
             Some(Some(known)) if known == instance => {
                 // Persisted before participating, so that a later wipe is detected.
@@ -50,7 +50,7 @@ async fn join(inner: &Inner) -> Result<(), StartError> {
                     tracing::info!("joined the cluster");
                     return Ok(());
                 }
-                sleep(TELL_PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
             Some(Some(_)) => {
                 return Err(StartError::Forgetful { node: own.0 });

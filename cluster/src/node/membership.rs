@@ -22,7 +22,7 @@ const ROUND: Duration = Duration::from_millis(250);
 const STEP_GAP: Duration = Duration::from_millis(50);
 
 /// The timeout for a metadata change.
-const TELL_TIMEOUT: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the next leader of the meta group may take to have its whole log.
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);
@@ -72,7 +72,7 @@ async fn move_shards(inner: &Inner, metadata: &MetaState, leading: &mut LeaderTe
     }
     if !shards.is_empty() {
         busy = true;
-        tell(inner, metadata, Change::Placed { shards }).await;
+        propose(inner, metadata, Change::Placed { shards }).await;
     }
     busy
 }
@@ -100,7 +100,7 @@ async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
         return false;
     }
     if let Some((base, command)) = inner.router.unpublished_address() {
-        let result = inner.client.extend(base, command, clock::now() + TELL_TIMEOUT).await;
+        let result = inner.client.extend(base, command, clock::now() + PROPOSE_TIMEOUT).await;
         tracing::debug!(?result, "proposed the address of an initial member");
         return true;
     }
@@ -123,7 +123,7 @@ async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
         Some(Change::Remove { .. }) if shape != MembershipProgress::Done => true,
         Some(change) => {
             tracing::info!(?change, "proposing a topology change");
-            tell(inner, metadata, change).await;
+            propose(inner, metadata, change).await;
             true
         }
         None => shape != MembershipProgress::Done,
@@ -131,8 +131,8 @@ async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
 }
 
 /// Proposes a change. After a conflict, the next round recomputes it.
-async fn tell(inner: &Inner, metadata: &Meta, change: Change) {
-    let until = clock::now() + TELL_TIMEOUT;
+async fn propose(inner: &Inner, metadata: &Meta, change: Change) {
+    let until = clock::now() + PROPOSE_TIMEOUT;
     match inner.client.control().metadata.change(metadata.version, change, until).await {
         Ok(Ok(_)) => {}
         Ok(Err(reason)) => tracing::debug!(%reason, "topology change refused"),

@@ -41,14 +41,14 @@ pub(super) async fn run(inner: Arc<Inner>) {
             .map(|seen| inner.client.control().metadata.last_driven().unwrap_or(seen).max(seen));
         if received_at.is_some_and(|received_at| clock::now().duration_since(received_at) > SILENCE)
         {
-            take_back(&inner, &metadata).await;
+            roll_back(&inner, &metadata).await;
         } else if kept != Some(metadata.naming()) && keep(&inner, metadata.naming()).await.is_ok() {
             kept = Some(metadata.naming());
         }
     }
 }
 
-async fn take_back(inner: &Inner, metadata: &Meta) {
+async fn roll_back(inner: &Inner, metadata: &Meta) {
     let until = clock::now() + STEP;
     match inner.client.control().metadata.change(metadata.version, Change::KeepNames, until).await {
         Ok(Ok(version)) => {

@@ -41,7 +41,7 @@ pub(super) async fn initialize(inner: &Inner) -> Result<(), StartError> {
     let starting = metadata.sets.iter().filter(|set| set.state == SetState::Starting);
     for id in starting.flat_map(|set| &set.shards) {
         let members = &metadata.shards[usize::from(id.0)].replicas;
-        let candidates = metadata.heirs(id.0, members);
+        let candidates = metadata.leader_candidates(id.0, members);
         if candidates[usize::from(id.0) % candidates.len()] == inner.config.id
             && let Some(replica) = inner.router.replica(*id)
         {

@@ -68,8 +68,8 @@ impl Router {
             return Err(SubmitError::NoLeader);
         }
         // The zero timestamp leaves shard time unchanged. The no-op command returns the position.
-        let asks = Command::Expire { name: RecordName::from_bytes(Vec::new()) };
-        let batch = Batch { at: Timestamp::ZERO, order: Some(order), commands: vec![asks] };
+        let no_op = Command::Expire { name: RecordName::from_bytes(Vec::new()) };
+        let batch = Batch { at: Timestamp::ZERO, order: Some(order), commands: vec![no_op] };
         let (done, applied) = oneshot::channel();
         let body = encode_log_entry(&batch.into());
         let response = |decided: Result<Vec<CommandOutput>, SubmitError>| {

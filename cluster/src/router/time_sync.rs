@@ -32,17 +32,17 @@ impl Router {
         loop {
             let is_supported = self.features.active() >= CLUSTER_TIME;
             let own = self.guard.report();
-            let is_settled =
+            let is_stable =
                 self.guard.is_aligned() && own.time().since(own.began()) > CONVERGES_WITHIN;
             // A new process does not know the feature version yet.
             let may_have_era = is_supported || clock::now() < started + CONVERGES_WITHIN.to_std();
-            if clock::now() >= next_poll || (may_have_era && !is_settled) {
+            if clock::now() >= next_poll || (may_have_era && !is_stable) {
                 next_poll = clock::now() + INTERVAL;
                 let peers = self.transport.connected().into_iter();
                 join_all(peers.map(|peer| self.fetch_time(peer))).await;
             }
             self.guard.review(is_supported);
-            tokio::time::sleep(if is_settled { INTERVAL } else { FAST_INTERVAL }).await;
+            tokio::time::sleep(if is_stable { INTERVAL } else { FAST_INTERVAL }).await;
         }
     }
 

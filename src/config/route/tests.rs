@@ -9,7 +9,7 @@ fn matches(text: &str, path: &str) -> bool {
 }
 
 #[test]
-fn a_parameter_stands_for_one_whole_segment() {
+fn parameter_matches_one_whole_segment() {
     let capture = "POST /v1/charges/{id}/capture";
     assert!(matches(capture, "/v1/charges/ch_1/capture"));
     assert!(!matches(capture, "/v1/charges//capture"));

@@ -55,7 +55,7 @@ fn the_encoding_is_stable() {
 }
 
 #[test]
-fn the_largest_details_leave_room_for_encryption() {
+fn largest_details_fit_when_encrypted() {
     for text in ["x", "\u{e9}", "\u{1f600}"] {
         let bytes = encode(&"M".repeat(500), &text.repeat(5000), REFERENCES_MAX).len();
         assert!(

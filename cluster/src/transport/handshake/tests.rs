@@ -327,7 +327,7 @@ async fn incompatible_peers_both_learn_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_side_that_refuses_tells_the_other_its_reason() {
+async fn refusal_reason_reaches_the_peer() {
     let reason = "another data directory; use the old one";
     let choosy = Process::new(2);
     choosy.mock.refuse([1; 16]);

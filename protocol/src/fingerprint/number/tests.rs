@@ -128,7 +128,7 @@ fn zeros_and_exponent_may_cancel_out() {
 }
 
 #[test]
-fn the_decimal_of_a_double_is_the_one_rfc_8785_prints() {
+fn doubles_are_formatted_as_in_rfc_8785() {
     let appendix_b: [(u64, &str); 24] = [
         (0x0000000000000000, "0"),
         (0x8000000000000000, "0"),

@@ -397,7 +397,7 @@ async fn c58_a_500_is_an_outcome_and_a_502_is_none() {
 }
 
 #[tokio::test]
-async fn an_operation_may_tell_indeterminate_as_503() {
+async fn indeterminate_status_can_be_503() {
     let stub = Stub::always(vec![Step::Reset]).await;
     let bench = Bench::new(stub.address)
         .with(|operation| operation.indeterminate_status = StatusCode::SERVICE_UNAVAILABLE);
