@@ -1,49 +1,33 @@
 //! Proxies and middleware between the gateway and the API.
 
-use std::fs;
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
 
 use ::http::{Method, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::net::TcpStream;
 
 use crate::support::cluster::{Cluster, Node, Setup};
 use crate::support::http::{HttpResponse, Order, send};
 use crate::support::policy::{admin, api_key, policy};
+use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::{Upstream, whole};
-use crate::support::{fresh_key, run, tools, until};
+use crate::support::{fresh_key, run, until};
 
 const GUIDE: &str = include_str!("../../docs/guides/proxies.md");
 const MONEY: &str = "[defaults]\nmoney = true\n";
 
-/// A proxy that sends `/down` to a closed port and everything else to the API. Killed on drop.
-struct Proxy {
-    address: SocketAddr,
-    process: Child,
-    _folder: TempDir,
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+/// The guide's code block in `language`.
+fn documented(language: &str) -> &'static str {
+    GUIDE.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0
 }
 
 fn nginx(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
-    let documented = GUIDE.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0;
-    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let paths = paths.map(|what| format!("{what}_temp_path {what};")).concat();
     format!(
-        "daemon off; master_process off; error_log stderr; pid pid; events {{}}\n\
-         http {{ access_log off; {paths}\n{documented}\nserver {{ listen {address};\n\
+        "pid pid; events {{}}\nhttp {{\n{}\nserver {{ listen {address};\n\
          location / {{ proxy_pass http://{api}; }}\n\
-         location /down {{ proxy_pass http://{closed}; }} }} }}\n"
+         location /down {{ proxy_pass http://{closed}; }} }} }}\n",
+        documented("nginx")
     )
 }
 
@@ -56,26 +40,73 @@ fn haproxy(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
     )
 }
 
-async fn start_proxy(name: &str, api: SocketAddr) -> Option<Proxy> {
-    let mut command = Command::new(tools::program(name)?);
-    let (folder, ports) = (tempfile::tempdir().unwrap(), Node::reserve());
-    let (address, closed, file) = (ports.gateway, ports.api, folder.path().join("configuration"));
-    let text = if name == "nginx" {
-        command.arg("-p").arg(folder.path()).arg("-c");
-        nginx(address, api, closed)
-    } else {
-        command.args(["-db", "-f"]);
-        haproxy(address, api, closed)
+fn envoy(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
+    const FILTERS: &str = "type.googleapis.com/envoy.extensions.filters";
+    let socket = |it: SocketAddr| {
+        let address = json!({ "address": it.ip(), "port_value": it.port() });
+        json!({ "socket_address": address })
     };
-    fs::write(&file, text).unwrap();
-    let process = command.arg(file).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let mut proxy = Proxy { address, process, _folder: folder };
-    until("the proxy listens", || {
-        assert!(proxy.process.try_wait().unwrap().is_none(), "{name} rejected its configuration");
-        async move { TcpStream::connect(address).await.is_ok() }
+    let clusters = [("down", Some(closed)), ("none", None), ("", Some(api))];
+    let routes = clusters.map(|(path, _)| {
+        let route = json!({ "cluster": format!("to-{path}") });
+        json!({ "match": { "prefix": format!("/{path}") }, "route": route })
+    });
+    let clusters = clusters.map(|(path, server)| {
+        let server = server.map(|it| json!({ "endpoint": { "address": socket(it) } }));
+        let endpoints = json!([{ "lb_endpoints": server.as_slice() }]);
+        let assignment = json!({ "cluster_name": "any", "endpoints": endpoints });
+        json!({ "name": format!("to-{path}"), "load_assignment": assignment })
+    });
+    let router = json!({ "@type": format!("{FILTERS}.http.router.v3.Router") });
+    let manager = json!({
+        "@type": format!("{FILTERS}.network.http_connection_manager.v3.HttpConnectionManager"),
+        "stat_prefix": "api",
+        "http_filters": [{ "name": "router", "typed_config": router }],
+        "route_config": { "virtual_hosts": [{ "name": "api", "domains": ["*"], "routes": routes }] }
+    });
+    let chain = json!({ "filters": [{ "name": "http", "typed_config": manager }] });
+    let listener = json!({ "address": socket(address), "filter_chains": [chain] });
+    json!({ "static_resources": { "listeners": [listener], "clusters": clusters } }).to_string()
+}
+
+fn caddy(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
+    format!(
+        "{{\nadmin off\n}}\nhttp://:{} {{\nbind {}\nreverse_proxy /down {closed}\n\
+         reverse_proxy /none\n{}}}\n",
+        address.port(),
+        address.ip(),
+        documented("caddyfile").replace("api:3000", &api.to_string())
+    )
+}
+
+fn traefik(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> Vec<String> {
+    let main = format!(
+        "global: {{ checkNewVersion: false }}\nentryPoints: {{ api: {{ address: '{address}' }} }}\n\
+         providers: {{ file: {{ filename: traefik-routes.yaml }} }}\n"
+    );
+    let mut routes = documented("yaml").replace("api:3000", &api.to_string());
+    routes += &format!(
+        "    down: {{ loadBalancer: {{ servers: [{{ url: 'http://{closed}' }}] }} }}\n    \
+         none: {{ loadBalancer: {{ servers: [] }} }}\n  routers:\n    \
+         down: {{ rule: Path(`/down`), service: down }}\n    \
+         none: {{ rule: Path(`/none`), service: none }}\n    \
+         api: {{ rule: PathPrefix(`/`), service: api, priority: 1 }}\n"
+    );
+    vec![main, routes]
+}
+
+/// A proxy that sends `/down` to a closed port, has no server for `/none` where it can, and sends
+/// everything else to the API.
+async fn start_proxy(kind: Kind, api: SocketAddr) -> Option<Proxy> {
+    let closed = Node::reserve().api;
+    kind.start(|address| match kind {
+        Kind::Nginx => vec![nginx(address, api, closed)],
+        Kind::Haproxy => vec![haproxy(address, api, closed)],
+        Kind::Envoy => vec![envoy(address, api, closed)],
+        Kind::Caddy => vec![caddy(address, api, closed)],
+        Kind::Traefik => traefik(address, api, closed),
     })
-    .await;
-    Some(proxy)
+    .await
 }
 
 /// Sends an order until it gets a response other than the gateway's own temporary errors.
@@ -88,8 +119,8 @@ async fn post(cluster: &Cluster, order: &Order) -> HttpResponse {
     }
 }
 
-async fn assert_blocked(cluster: &Cluster, upstream: &Upstream, path: &str) {
-    let order = Order::new(&fresh_key()).path(path);
+async fn assert_blocked(cluster: &Cluster, upstream: &Upstream, path: &str, body: &str) {
+    let order = Order::new(&fresh_key()).path(path).body(body);
     assert_eq!(post(cluster, &order).await.code(), "outcome-unknown", "{path}");
     assert_eq!(post(cluster, &order).await.code(), "outcome-indeterminate", "{path}");
     assert_eq!(upstream.executions(&order.key), 1, "{path}");
@@ -103,42 +134,48 @@ async fn assert_released(cluster: &Cluster, path: &str, status: u16) {
     assert_eq!((retry.status.as_u16(), retry.code().as_str()), (status, ""), "{path}");
 }
 
-fn real_proxy_tells_unsent_from_lost(name: &str, unsent_status: u16) {
+/// `unsent` are the paths whose errors prove that nothing was sent, with their statuses.
+fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
     run(async {
         let upstream = Upstream::start().await;
-        let Some(proxy) = start_proxy(name, upstream.address).await else { return };
-        let cluster = Setup::single(policy(&["a"], MONEY), proxy.address).start().await;
-        assert_released(&cluster, "/down", unsent_status).await;
-        assert_blocked(&cluster, &upstream, "/orders?drop=after").await;
-        assert_blocked(&cluster, &upstream, "/orders?status=503").await;
+        let Some(proxy) = start_proxy(kind, upstream.address).await else { return };
+        // Without `money`, a 503 releases the key unless it is recognised.
+        let rest = format!("{MONEY}[[operation]]\nmatch = 'POST /notes'\nmoney = false\n");
+        let cluster = Setup::single(policy(&["a"], &rest), proxy.address).start().await;
+        for (path, status) in unsent {
+            assert_released(&cluster, path, *status).await;
+        }
+        assert_blocked(&cluster, &upstream, "/notes?drop=after", "{}").await;
+        assert_blocked(&cluster, &upstream, "/orders?status=503", "{}").await;
+        // Go's HTTP client resends a keyed request without a body if a reused connection fails.
+        assert_eq!(post(&cluster, &Order::new(&fresh_key())).await.status, 201);
+        assert_blocked(&cluster, &upstream, "/orders?drop=after", "").await;
     });
 }
 
 #[test]
 fn nginx_releases_a_payment_only_if_it_never_connected() {
-    real_proxy_tells_unsent_from_lost("nginx", 502);
+    real_proxy_tells_unsent_from_lost(Kind::Nginx, &[("/down", 502)]);
 }
 
 #[test]
 fn haproxy_releases_a_payment_only_if_it_never_connected() {
-    real_proxy_tells_unsent_from_lost("haproxy", 503);
+    real_proxy_tells_unsent_from_lost(Kind::Haproxy, &[("/down", 503)]);
 }
 
 #[test]
-fn envoy_reset_after_the_work_blocks_the_key_by_default() {
-    run(async {
-        let upstream = Upstream::start().await;
-        for (path, reason) in [("/lost", "connection termination"), ("/down", "overflow")] {
-            upstream.on(path, move |_, _| {
-                let start = "upstream connect error or disconnect/reset before headers";
-                let body = whole(format!("{start}. reset reason: {reason}"));
-                Response::builder().status(503).header("server", "envoy").body(body).unwrap()
-            });
-        }
-        let cluster = Setup::single(policy(&["a"], ""), upstream.address).start().await;
-        assert_blocked(&cluster, &upstream, "/lost").await;
-        assert_released(&cluster, "/down", 503).await;
-    });
+fn envoy_releases_a_payment_only_if_it_never_connected() {
+    real_proxy_tells_unsent_from_lost(Kind::Envoy, &[("/down", 503), ("/none", 503)]);
+}
+
+#[test]
+fn caddy_releases_a_payment_only_if_it_never_connected() {
+    real_proxy_tells_unsent_from_lost(Kind::Caddy, &[("/down", 502), ("/none", 503)]);
+}
+
+#[test]
+fn traefik_releases_a_payment_only_if_it_has_no_server() {
+    real_proxy_tells_unsent_from_lost(Kind::Traefik, &[("/none", 503)]);
 }
 
 async fn call(cluster: &Cluster, token: &str, path: &str, body: &Value) -> HttpResponse {

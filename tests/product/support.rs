@@ -6,6 +6,7 @@ pub(crate) mod console;
 pub(crate) mod http;
 pub(crate) mod links;
 pub(crate) mod policy;
+pub(crate) mod proxy;
 pub(crate) mod tools;
 pub(crate) mod upstream;
 

@@ -68,6 +68,21 @@ gateways:
   # TOML appended to the process file, which ends with the [gateway] table.
   extraConfig: ""
 
+# Attaches the gateways to a Gateway API Gateway.
+httpRoute:
+  # For example [{ name: public, namespace: ingress }]. Empty creates no HTTPRoute.
+  parentRefs: []
+  hostnames: []
+  # An existing ConfigMap with the ca.crt that verifies the gateways. Required with tls.gateway.
+  caConfigMap: ""
+  # Must exceed answer_within and your longest stream. 0s leaves timeouts to oncegate.
+  timeout: 0s
+  # Resends keyed requests under these prefixes, all of whose routes oncegate must protect.
+  # Needs the experimental Gateway API CRDs.
+  retry:
+    pathPrefixes: []
+    attempts: 2
+
 # These apply to nodes and gateways.
 podAnnotations: {}
 extraEnv: []

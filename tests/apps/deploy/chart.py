@@ -75,6 +75,22 @@ def replace_node(workstation, resources, lost):
     return node
 
 
+def check_http_route(resources):
+    assert not [kind for kind, _ in resources if kind in ("HTTPRoute", "BackendTLSPolicy")]
+    [block] = lab.shell_blocks("containers.md", "Gateway API")
+    options = re.findall(r"--set(?:-json)? \S+", block.replace("'", ""))
+    routed = render(*" ".join(options).split())
+    [port] = routed["Service", "oncegate-gateway"]["spec"]["ports"]
+    keyed, other = routed["HTTPRoute", "oncegate-gateway"]["spec"]["rules"]
+    for rule in (keyed, other):
+        assert rule["backendRefs"] == [{"name": "oncegate-gateway", "port": port["port"]}]
+    assert "retry" in keyed and "retry" not in other and "matches" not in other
+    conditions = [(match["method"], match["headers"][0]["name"]) for match in keyed["matches"]]
+    assert conditions == [("POST", "Idempotency-Key"), ("PATCH", "Idempotency-Key")]
+    host_name = routed["BackendTLSPolicy", "oncegate-gateway"]["spec"]["validation"]["hostname"]
+    lab.run("openssl", "verify", "-CAfile", "ca.pem", "-verify_hostname", host_name, "tls.pem")
+
+
 def scenario():
     lab.run("helm", "lint", "--strict", CHART)
     workstation = lab.Host("workstation")
@@ -85,6 +101,7 @@ def scenario():
         kubernetes_validate.validate(resource, "1.33", strict=True)
     zoned = render("--set=regions={eu,eu,eu},zones={a,b,c}")["ConfigMap", "oncegate-config"]
     assert 'region = "eu", zone = "c" }' in zoned["data"]["oncegate-node-0.toml"]
+    check_http_route(resources)
 
     nodes = [start_node(resources, ordinal) for ordinal in range(3)]
     deployment = resources["Deployment", "oncegate-gateway"]

@@ -20,6 +20,11 @@ pub(crate) fn node(name: &str) -> Option<PathBuf> {
     installed(name, "node_modules")
 }
 
+/// The Envoy of `tests/apps/envoy/requirements.txt`.
+pub(crate) fn envoy() -> Option<PathBuf> {
+    installed("envoy", "bin/envoy")
+}
+
 /// A program on `PATH` or in a system directory.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();

@@ -1,0 +1,131 @@
+# Envoy as a regional load balancer for oncegate. See ../guides/load-balancers.md.
+
+static_resources:
+  listeners:
+    - name: api
+      address:
+        socket_address: { address: 0.0.0.0, port_value: 8000 }
+      # A request can be retried only if its body fits.
+      per_connection_buffer_limit_bytes: 2097152
+      filter_chains:
+        - filters:
+            - name: envoy.filters.network.http_connection_manager
+              typed_config:
+                "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+                stat_prefix: api
+                # This is the first proxy, so it replaces what the client claims. That includes
+                # x-envoy-retry-on, with which a client could have any request resent.
+                use_remote_address: true
+                skip_xff_append: true
+                max_request_headers_kb: 80
+                common_http_protocol_options: { headers_with_underscores_action: DROP_HEADER }
+                stream_idle_timeout: 3600s
+                request_headers_timeout: 10s
+                upgrade_configs: [{ upgrade_type: websocket }]
+                http_filters:
+                  # Map callers to tenants. In production, use jwt_authn or ext_authz.
+                  - name: envoy.filters.http.lua
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+                      default_source_code:
+                        inline_string: |
+                          local tenants = { ["Bearer key-of-a"] = "a", ["Bearer key-of-b"] = "b" }
+                          function envoy_on_request(request)
+                            local tenant = tenants[request:headers():get("authorization") or ""]
+                            if not tenant then
+                              return request:respond({ [":status"] = "401" }, "")
+                            end
+                            request:headers():replace("x-tenant", tenant)
+                          end
+                  - name: envoy.filters.http.router
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+                route_config:
+                  request_headers_to_remove: [forwarded, x-forwarded-host]
+                  request_headers_to_add:
+                    - header: { key: x-gateway-secret, value: hello }
+                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                    - header: { key: x-forwarded-for, value: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" }
+                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                  virtual_hosts:
+                    - name: api
+                      domains: ["*"]
+                      routes:
+                        # Resent if a gateway is lost. Match only routes that oncegate protects.
+                        - name: keyed
+                          match:
+                            prefix: /
+                            headers:
+                              - { name: idempotency-key, present_match: true }
+                              - { name: ":method", string_match: { safe_regex: { regex: POST|PATCH } } }
+                          route:
+                            cluster: oncegate
+                            # The default of 15 s would also end streams.
+                            timeout: 0s
+                            idle_timeout: 40s
+                            retry_policy:
+                              retry_on: connect-failure,reset
+                              num_retries: 3
+                              retry_host_predicate: &other_gateway
+                                - name: envoy.retry_host_predicates.previous_hosts
+                                  typed_config:
+                                    "@type": type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
+                              host_selection_retry_max_attempts: 3
+                              # Leave the region after two attempts, without waiting for health checks.
+                              retry_priority: &other_region
+                                name: envoy.retry_priorities.previous_priorities
+                                typed_config:
+                                  "@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                                  update_frequency: 2
+                        # Sent to another gateway only if no connection was established.
+                        - name: other
+                          match: { prefix: / }
+                          route:
+                            cluster: oncegate
+                            timeout: 0s
+                            retry_policy:
+                              retry_on: connect-failure
+                              num_retries: 3
+                              retry_host_predicate: *other_gateway
+                              host_selection_retry_max_attempts: 3
+                              retry_priority: *other_region
+
+  clusters:
+    - name: oncegate
+      connect_timeout: 1s
+      # By default, only three requests may be retried at a time.
+      circuit_breakers:
+        thresholds: [{ max_retries: 1024 }]
+      typed_extension_protocol_options:
+        envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+          "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+          common_http_protocol_options:
+            idle_timeout: 60s
+            max_response_headers_kb: 80
+            max_headers_count: 1100
+          explicit_http_config: { http_protocol_options: {} }
+      health_checks:
+        - http_health_check: { path: /readyz/traffic }
+          interval: 0.5s
+          no_traffic_interval: 0.5s
+          timeout: 2s
+          unhealthy_threshold: 2
+          healthy_threshold: 2
+      load_assignment:
+        cluster_name: oncegate
+        # Prefer this region; fail over when no local gateway is ready. Health checks use the API port.
+        policy: { overprovisioning_factor: 10000 }
+        endpoints:
+          - priority: 0
+            lb_endpoints:
+              - endpoint:
+                  address: { socket_address: { address: 10.0.1.11, port_value: 8080 } }
+                  health_check_config: { port_value: 7201 }
+              - endpoint:
+                  address: { socket_address: { address: 10.0.1.12, port_value: 8080 } }
+                  health_check_config: { port_value: 7201 }
+          - priority: 1
+            lb_endpoints:
+              - endpoint:
+                  address: { socket_address: { address: 10.0.2.11, port_value: 8080 } }
+                  health_check_config: { port_value: 7201 }
