@@ -185,6 +185,8 @@ fn traefik_or_caddy(reply: &Reply<'_>) -> Option<Evidence> {
     match (reply.status, reply.text) {
         (503, "no available server") => Some(NotExecuted),
         (499, "Client Closed Request") => Some(MayHaveExecuted),
+        // Traefik's answer to an invalid response. Frameworks give the same text a type.
+        (500, "Internal Server Error") if !reply.has("content-type") => Some(MayHaveExecuted),
         (499, "") if reply.is_from("caddy") => Some(MayHaveExecuted),
         _ => None,
     }
