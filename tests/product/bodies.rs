@@ -189,3 +189,21 @@ fn c47_the_framing_of_a_body_does_not_matter_and_its_limit_does() {
         assert_eq!((fits.status.as_u16(), fits.is_replay()), (201, false));
     });
 }
+
+#[test]
+fn keyed_upload_follows_client_body_timeout() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let setup = Setup::single(policy(&["a"], ""), upstream.address);
+        let gateway = "client_body_timeout = '200ms'\n".to_owned();
+        let cluster = Setup { gateway, ..setup }.start().await;
+        let stalled = format!(
+            "POST /orders HTTP/1.1\r\nhost: shop\r\nauthorization: Bearer {}\r\n\
+             idempotency-key: k\r\nconnection: close\r\ncontent-length: 9\r\n\r\npart",
+            api_key("a")
+        );
+        let response = raw(cluster.gateway(0), stalled.as_bytes()).await;
+        assert_eq!((response.status.as_u16(), &response.json()["executed"]), (408, &"no".into()));
+        assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 201);
+    });
+}

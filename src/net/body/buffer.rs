@@ -5,17 +5,19 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::net::body::budget::Reservation;
 use crate::net::body::decompress::TooLarge;
+use crate::net::listener::BodyFault;
 use crate::problem::{Code, Problem};
 
-/// Timeout for receiving a complete body. Enough for 1 MiB at 300 kbit/s.
-const TIME_MAX: Duration = Duration::from_secs(30);
+/// A buffered body holds shared memory, so it may not trickle in forever. It gets this long, and
+/// more for each byte that has arrived. The listener limits the pauses.
+const GRACE: Duration = Duration::from_secs(120);
 
-/// Idle timeout for a partly received body, which already holds shared memory.
-const STALL_MAX: Duration = Duration::from_secs(10);
+/// Allows an average of 1 kB/s.
+const TIME_PER_BYTE: Duration = Duration::from_millis(1);
 
 /// Buffers a body of at most `limit` bytes. The returned bytes keep their reservation until
 /// dropped.
@@ -36,7 +38,7 @@ pub(crate) async fn read(
     if announced > limit {
         return Err(TooLarge { limit }.into());
     }
-    timeout(TIME_MAX, collect(body, limit, reservation)).await.unwrap_or_else(|_| Err(too_slow()))
+    collect(body, limit, reservation).await
 }
 
 async fn collect(
@@ -48,19 +50,19 @@ async fn collect(
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     let mut length: u64 = 0;
-    loop {
-        let frame = match length {
-            0 => body.frame().await,
-            _ => timeout(STALL_MAX, body.frame()).await.map_err(|_| too_slow())?,
-        };
-        let Some(frame) = frame else { break };
-        let frame = frame.map_err(|_| Problem::invalid("the body is truncated or malformed"))?;
+    let mut deadline = Instant::now() + GRACE;
+    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())? {
+        let frame = frame.map_err(|error| match BodyFault::behind(&error) {
+            Some(BodyFault::Late) => too_slow(),
+            _ => Problem::invalid("the body is truncated or malformed"),
+        })?;
         let Ok(data) = frame.into_data() else { continue };
         length += data.len() as u64;
         if length > limit {
             return Err(TooLarge { limit }.into());
         }
         reservation.grow(data.len())?;
+        deadline += TIME_PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
         if first.is_empty() {
             first = data;
         } else {
@@ -80,8 +82,8 @@ fn too_slow() -> Problem {
 #[cfg(test)]
 mod tests {
     use bytesize::ByteSize;
-    use futures_util::{FutureExt, stream};
-    use tokio::time::{Instant, sleep};
+    use futures_util::{FutureExt, StreamExt, stream};
+    use tokio::time::sleep;
 
     use super::*;
     use crate::net::body::budget::BodyMemory;
@@ -95,11 +97,11 @@ mod tests {
         read(body, limit, BodyMemory::new(BodyMemory::DEFAULT).for_new_work()).await
     }
 
-    /// An endless body that yields one byte after each delay in `waits` (seconds), cyclically.
-    fn slow(waits: &'static [u64]) -> Body {
-        Body::from_stream(stream::unfold(waits.iter().cycle(), |mut waits| async move {
-            sleep(Duration::from_secs(*waits.next()?)).await;
-            Some((Ok::<_, std::io::Error>("x"), waits))
+    /// A body of `count` frames of `bytes` bytes, each after a pause of `seconds`.
+    fn slow(count: usize, bytes: usize, seconds: u64) -> Body {
+        Body::from_stream(stream::iter(0..count).then(move |_| async move {
+            sleep(Duration::from_secs(seconds)).await;
+            Ok::<_, std::io::Error>("x".repeat(bytes))
         }))
     }
 
@@ -122,19 +124,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn c47_a_body_that_drips_for_too_long_is_refused() {
+    async fn trickling_body_times_out() {
         let began = Instant::now();
-        let refused = whole_body(slow(&[1]), 1 << 20).await.unwrap_err();
-        assert_eq!((refused.code(), began.elapsed()), (Code::BodyTimeout, TIME_MAX));
+        let refused = whole_body(slow(1000, 1, 1), 1 << 20).await.unwrap_err();
+        assert_eq!(
+            (refused.code(), began.elapsed().as_secs()),
+            (Code::BodyTimeout, GRACE.as_secs())
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stalled_upload_times_out() {
-        let began = Instant::now();
-        let refused = whole_body(slow(&[15, 3600]), 1 << 20).await.unwrap_err();
-        let took = began.elapsed();
-        assert_eq!(refused.code(), Code::BodyTimeout);
-        assert_eq!(took, Duration::from_secs(15) + STALL_MAX, "before the first it takes nothing");
+    async fn steady_upload_may_take_long() {
+        for (count, bytes, seconds) in [(36, 25_000, 1), (20, 45_000, 40)] {
+            let body = whole_body(slow(count, bytes, seconds), 1 << 20).await.unwrap();
+            assert_eq!(body.len(), 900_000);
+        }
     }
 
     #[test]

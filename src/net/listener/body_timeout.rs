@@ -9,8 +9,7 @@ use http_body::{Body, Frame, SizeHint};
 use thiserror::Error;
 use tokio::time::{Sleep, sleep};
 
-/// Default idle timeout for a request body. Longer than the 30 s timeout for buffered bodies, so
-/// that its error is reported first.
+/// Default idle timeout for a request body.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(45);
 
 /// A body whose next frame must arrive within `timeout` of being polled. Time spent under
