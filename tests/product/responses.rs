@@ -335,3 +335,31 @@ fn c59_response_declared_not_executed_passes_and_runs_again() {
         }
     });
 }
+
+#[test]
+fn replay_keeps_the_headers_that_protect_a_page() {
+    const HEADERS: [(&str, &str); 4] = [
+        ("content-security-policy", "sandbox"),
+        ("x-frame-options", "DENY"),
+        ("x-content-type-options", "nosniff"),
+        ("content-disposition", "attachment"),
+    ];
+    run(async {
+        let upstream = Upstream::start().await;
+        upstream.on("/orders", |_, _| {
+            let response = http::Response::builder();
+            let response =
+                HEADERS.iter().fold(response, |it, (name, value)| it.header(*name, *value));
+            response.body(whole("<p>")).unwrap()
+        });
+        let cluster = Setup::single(policy(&["a"], ""), upstream.address).start().await;
+        let order = Order::new(&fresh_key());
+        order.post(cluster.gateway(0)).await;
+        let replay = order.post(cluster.gateway(0)).await;
+        assert!(replay.is_replay());
+        assert_eq!(
+            HEADERS.map(|(name, _)| (name, replay.header(name).unwrap_or_default())),
+            HEADERS
+        );
+    });
+}

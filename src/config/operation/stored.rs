@@ -19,12 +19,21 @@ const ANOTHER_KEY: &str = "the request may have executed, and a retry would get 
                            client's key (\"key\" = \"raw\")";
 
 /// Stored along with the content headers, because browsers and caches need them on a replay too.
-const BROWSER_HEADERS: [&str; 5] = [
+const BROWSER_HEADERS: [&str; 14] = [
     "access-control-allow-credentials",
     "access-control-allow-origin",
     "access-control-expose-headers",
     "cache-control",
+    "content-disposition",
+    "content-security-policy",
+    "cross-origin-embedder-policy",
+    "cross-origin-opener-policy",
+    "cross-origin-resource-policy",
+    "permissions-policy",
+    "referrer-policy",
     "vary",
+    "x-content-type-options",
+    "x-frame-options",
 ];
 
 /// Whether a header is stored regardless of `store_headers`.
