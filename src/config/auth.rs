@@ -179,6 +179,7 @@ fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
     exactly_one(section, "jwks_file", "jwks_url");
     let jwks_file = if_set(section, "jwks_file", text).map(|file| key_file(section, &file));
     let jwks_url = if_set(section, "jwks_url", delegated::endpoint);
+    let accepts_id_tokens = section.flag("accept_id_tokens").is_some_and(|it| it.value);
     section.finish();
     let issuer = issuer?;
     if tenant.is_some() && issuer.value.contains(TENANT_PLACEHOLDER) {
@@ -195,7 +196,7 @@ fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
         jwks_file: jwks_file.unwrap_or_default(),
         tenant_claim: tenant_claim.map(|claim| claim.value).unwrap_or_default(),
     };
-    Some((settings, JwtOptions { jwks_url, tenant }))
+    Some((settings, JwtOptions { jwks_url, tenant, accepts_id_tokens }))
 }
 
 /// Resolves the JWKS path relative to the policy. Validates the file too, because an unusable one

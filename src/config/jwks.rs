@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey};
+use jsonwebtoken::{Algorithm, DecodingKey, crypto};
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -33,10 +33,23 @@ pub(crate) struct KeySet {
     keys: HashMap<String, Arc<VerifyingKey>>,
 }
 
-/// A public key, and the only algorithm that it may be used with.
+/// The algorithms of an RSA key that names none. All of them sign with the private key, so a token
+/// gains nothing by choosing among them.
+const RSA_ALGORITHMS: [Algorithm; 6] = [
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
+];
+
+/// What a `kid` stands for.
+#[derive(Clone)]
 pub(crate) struct VerifyingKey {
-    pub(crate) algorithm: Algorithm,
-    pub(crate) key: DecodingKey,
+    /// Public keys and the algorithms that each may be used with. An issuer may publish one `kid`
+    /// for several algorithms (RFC 7517, 4.5).
+    keys: Vec<(Vec<Algorithm>, DecodingKey)>,
     /// The issuer that the key is restricted to, in sets that serve several.
     pub(crate) issuer: Option<String>,
 }
@@ -56,13 +69,13 @@ pub(crate) enum KeySetError {
     /// The set has too many keys.
     #[error("has more than {KEYS_MAX} keys")]
     TooMany,
-    /// Two usable keys share a `kid`.
-    #[error("has two usable keys with the same \"kid\"")]
+    /// Two usable keys share a `kid` and an algorithm.
+    #[error("has two usable keys with the same \"kid\" and algorithm")]
     Ambiguous,
     /// None of its keys can be used.
     #[error(
-        "has no usable key: a key needs a \"kid\" and must be RSA of 2048 to 4096 bits (RS256), EC \
-         P-256 (ES256) or OKP Ed25519 (EdDSA)"
+        "has no usable key: a key needs a \"kid\" and must be RSA of 2048 to 4096 bits, EC P-256 \
+         or P-384, or OKP Ed25519"
     )]
     Empty,
 }
@@ -117,11 +130,12 @@ impl KeySet {
         if published.keys.len() > KEYS_MAX {
             return Err(KeySetError::TooMany);
         }
-        let mut keys = HashMap::new();
+        let mut keys: HashMap<String, Arc<VerifyingKey>> = HashMap::new();
         for jwk in published.keys {
             let Some((kid, key)) = jwk.usable() else { continue };
-            if keys.insert(kid, Arc::new(key)).is_some() {
-                return Err(KeySetError::Ambiguous);
+            match keys.get_mut(&kid) {
+                Some(known) => Arc::make_mut(known).merge(key)?,
+                None => drop(keys.insert(kid, Arc::new(key))),
             }
         }
         if keys.is_empty() { Err(KeySetError::Empty) } else { Ok(Self { keys }) }
@@ -138,29 +152,58 @@ impl KeySet {
     }
 }
 
-impl std::fmt::Debug for VerifyingKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "VerifyingKey({:?})", self.algorithm)
+impl VerifyingKey {
+    /// Whether a key that may be used with `algorithm` made this Base64 signature.
+    pub(crate) fn verifies(&self, algorithm: Algorithm, message: &str, signature: &str) -> bool {
+        self.keys.iter().any(|(algorithms, key)| {
+            algorithms.contains(&algorithm)
+                && crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+        })
+    }
+
+    fn merge(&mut self, other: Self) -> Result<(), KeySetError> {
+        for key in other.keys {
+            if self.keys.iter().any(|(algorithms, _)| algorithms.first() == key.0.first()) {
+                return Err(KeySetError::Ambiguous);
+            }
+            self.keys.push(key);
+        }
+        self.issuer = self.issuer.take().or(other.issuer);
+        Ok(())
     }
 }
 
+impl std::fmt::Debug for VerifyingKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.keys.iter().map(|(algorithms, _)| algorithms)).finish()
+    }
+}
+
+/// Parses the `alg` of a key or a token. RFC 9864 gives EdDSA on Ed25519 a name of its own.
+pub(crate) fn parse_algorithm(name: &str) -> Option<Algorithm> {
+    if name == "Ed25519" { Some(Algorithm::EdDSA) } else { name.parse().ok() }
+}
+
 impl Jwk {
-    /// Returns the ID and key if it can verify tokens. The algorithm comes from the key, never from
-    /// a token, to prevent algorithm confusion.
+    /// Returns the ID and key if it can verify tokens. The key limits the algorithms, to
+    /// prevent algorithm confusion.
     fn usable(self) -> Option<(String, VerifyingKey)> {
         let verifies = self.purpose.as_deref().is_none_or(|purpose| purpose == "sig")
             && self.key_ops.as_ref().is_none_or(|ops| ops.iter().any(|op| op == "verify"));
         let kid = self.kid.clone().filter(|kid| (1..=KID_BYTES_MAX).contains(&kid.len()))?;
-        let (algorithm, names, key) = match (self.kty.as_str(), self.crv.as_deref()) {
-            ("RSA", _) => (Algorithm::RS256, &["RS256"][..], self.rsa()?),
-            ("EC", Some("P-256")) => (Algorithm::ES256, &["ES256"][..], self.ec()?),
-            // RFC 9864 gives EdDSA on this curve a name of its own.
-            ("OKP", Some("Ed25519")) => (Algorithm::EdDSA, &["EdDSA", "Ed25519"][..], self.ed()?),
+        let (mut algorithms, key) = match (self.kty.as_str(), self.crv.as_deref()) {
+            ("RSA", _) => (RSA_ALGORITHMS.to_vec(), self.rsa()?),
+            ("EC", Some("P-256")) => (vec![Algorithm::ES256], self.ec()?),
+            ("EC", Some("P-384")) => (vec![Algorithm::ES384], self.ec()?),
+            ("OKP", Some("Ed25519")) => (vec![Algorithm::EdDSA], self.ed()?),
             _ => return None,
         };
-        let meant = self.alg.as_deref().is_none_or(|alg| names.contains(&alg));
+        if let Some(name) = &self.alg {
+            algorithms.retain(|it| parse_algorithm(name) == Some(*it));
+        }
         let issuer = self.issuer.as_ref().and_then(|it| it.as_str()).map(str::to_owned);
-        (verifies && meant).then_some((kid, VerifyingKey { algorithm, key, issuer }))
+        let is_usable = verifies && !algorithms.is_empty();
+        is_usable.then(|| (kid, VerifyingKey { keys: vec![(algorithms, key)], issuer }))
     }
 
     fn rsa(&self) -> Option<DecodingKey> {

@@ -61,7 +61,7 @@ pub(super) fn methods(policy: &Policy, active: &Registry) -> Vec<Option<Tenants>
         let options = &former.auth_options;
         let tokens = former.auth.jwt.as_ref().map(|jwt| {
             let renamed = newer().find_map(|it| it.tokens.as_ref()?.renamed(jwt, &options.jwt));
-            renamed.unwrap_or_else(|| TokenVerifier::new(jwt, &options.jwt))
+            renamed.unwrap_or_else(|| TokenVerifier::new(jwt, &options.jwt)).accepting_id_tokens()
         });
         let trusted_header = former.auth.trusted_header.as_ref().map(|own| {
             let mut proxies = newer().filter_map(|it| it.trusted_header.as_ref());

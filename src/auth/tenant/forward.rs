@@ -16,9 +16,13 @@ use super::credentials::Credentials;
 use super::endpoint::EndpointClient;
 use super::{Identity, named_caller, single_header, unauthenticated};
 use crate::config::{ForwardAuth, ForwardTenant, is_name};
+use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 
 const CACHE_ENTRIES_MAX: usize = 16_384;
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 const CALLS_MAX: usize = 256;
 
@@ -111,7 +115,8 @@ impl fmt::Debug for Forwarder {
     }
 }
 
-/// The credentials, and the original request in the headers customary with nginx and Traefik.
+/// The credentials, and the original request in the headers customary with nginx and Traefik. As
+/// toward the upstream, the scheme and addresses from earlier proxies are kept.
 fn subrequest(head: &Parts, credentials: &Credentials<'_>) -> Result<HeaderMap, http::Error> {
     let (mut headers, mut cookies) = (HeaderMap::new(), Vec::new());
     for &(name, value) in &credentials.0 {
@@ -125,18 +130,34 @@ fn subrequest(head: &Parts, credentials: &Credentials<'_>) -> Result<HeaderMap, 
         headers.insert(COOKIE, HeaderValue::from_bytes(&cookies.join(&b"; "[..]))?);
     }
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    let client = head.extensions.get::<Client>();
+    let scheme = scheme(&head.headers, client.is_some_and(|client| client.secure));
+    let address = client.map(|client| client.address.ip().to_string());
+    let earlier = head.headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
+    let addresses: Vec<_> = earlier.chain(address.as_ref().map(String::as_bytes)).collect();
+    headers.insert(FORWARDED_FOR, HeaderValue::from_bytes(&addresses.join(&b", "[..]))?);
     for (name, value) in [
         ("x-original-method", head.method.as_str()),
         ("x-original-uri", target),
         ("x-forwarded-method", head.method.as_str()),
         ("x-forwarded-uri", target),
+        (FORWARDED_PROTO, scheme),
     ] {
         headers.insert(name, HeaderValue::from_bytes(value.as_bytes())?);
     }
     if let Some(host) = head.headers.get(HOST) {
         headers.insert("x-forwarded-host", host.clone());
+        let url = [scheme.as_bytes(), b"://", host.as_bytes(), target.as_bytes()].concat();
+        headers.insert("x-original-url", HeaderValue::from_bytes(&url)?);
     }
     Ok(headers)
+}
+
+/// The scheme that the client used. It becomes part of a URL, so only the two valid ones are kept.
+fn scheme(headers: &HeaderMap, is_secure: bool) -> &'static str {
+    let first = headers.get(FORWARDED_PROTO).and_then(|it| it.to_str().ok()?.split(',').next());
+    let is_first = |scheme: &&str| first.is_some_and(|it| it.trim().eq_ignore_ascii_case(scheme));
+    ["https", "http"].into_iter().find(is_first).unwrap_or(if is_secure { "https" } else { "http" })
 }
 
 fn cache_key(headers: &HeaderMap) -> [u8; 32] {

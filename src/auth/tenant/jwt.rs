@@ -1,13 +1,12 @@
 //! Verifies JSON Web Tokens (RFC 7519) from the issuer configured in the policy.
 //!
-//! Only RS256, ES256 and EdDSA are accepted. The key selected by `kid` determines the algorithm.
+//! Only asymmetric algorithms are accepted, and only those of the key that `kid` selects.
 //! Claims are validated against a caller-supplied time, and all except `nbf` are required.
 
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, crypto};
 use protocol::{Millis, Timestamp};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -16,7 +15,7 @@ use thiserror::Error;
 
 use super::jwks_file::JwksFile;
 use super::jwks_url::JwksUrl;
-use crate::config::jwks::VerifyingKey;
+use crate::config::jwks::{VerifyingKey, parse_algorithm};
 use crate::config::{JwtOptions, JwtSettings, TENANT_PLACEHOLDER};
 
 /// Maximum token length, matching common limits on header lines.
@@ -28,11 +27,15 @@ const LEEWAY: Millis = Millis::from_secs(30);
 /// Maximum subject length, as defined by OpenID Connect.
 const SUBJECT_BYTES_MAX: usize = 255;
 
+/// How the issuer of Microsoft Entra's v1.0 tokens starts.
+const ENTRA_V1: &str = "https://sts.windows.net/";
+
 /// Verifies the tokens of one issuer.
 #[derive(Debug)]
 pub(super) struct TokenVerifier {
     settings: JwtSettings,
     fixed_tenant: Option<Arc<str>>,
+    accepts_id_tokens: bool,
     keys: Arc<KeySource>,
 }
 
@@ -90,6 +93,9 @@ pub(super) enum TokenError {
     /// `aud` does not match.
     #[error("the token's audience (aud) does not match the configured audience")]
     Audience,
+    /// Amazon Cognito marks the token as an ID token.
+    #[error("the token is an ID token; send an access token, or set auth.jwt.accept_id_tokens")]
+    IdToken,
     /// `sub` is missing or invalid.
     #[error("the token needs a subject (sub) of 1 to {SUBJECT_BYTES_MAX} printable bytes")]
     Subject,
@@ -107,6 +113,7 @@ impl TokenVerifier {
         Self {
             settings: settings.clone(),
             fixed_tenant: options.tenant.clone(),
+            accepts_id_tokens: options.accepts_id_tokens,
             keys: Arc::new(keys),
         }
     }
@@ -118,8 +125,14 @@ impl TokenVerifier {
         (settings.issuer == self.settings.issuer).then(|| Self {
             settings: JwtSettings { tenant_claim, ..self.settings.clone() },
             fixed_tenant: options.tenant.clone(),
+            accepts_id_tokens: self.accepts_id_tokens,
             keys: Arc::clone(&self.keys),
         })
+    }
+
+    /// The verifier for a former policy, which may have accepted ID tokens whatever its text says.
+    pub(super) fn accepting_id_tokens(self) -> Self {
+        Self { accepts_id_tokens: true, ..self }
     }
 
     /// Whether the key file cannot be read, so that every token is rejected.
@@ -150,19 +163,14 @@ impl TokenVerifier {
         let TokenHeader { alg, kid, crit: None } = decode(header)? else {
             return Err(TokenError::Malformed);
         };
-        let algorithm = match alg.as_str() {
-            "Ed25519" => Algorithm::EdDSA,
-            name => name.parse().map_err(|_| TokenError::Malformed)?,
-        };
+        let algorithm = parse_algorithm(&alg).ok_or(TokenError::Malformed)?;
         let kid = kid.ok_or(TokenError::Unnamed)?;
         let key = match &*self.keys {
             KeySource::File(file) => file.key(&kid).await,
             KeySource::Url(url) => url.key(&kid).await.map_err(|_| TokenError::KeysUnavailable)?,
         };
         let key = key.ok_or(TokenError::UnknownKey)?;
-        let is_signed = algorithm == key.algorithm
-            && crypto::verify(signature, message.as_bytes(), &key.key, algorithm).unwrap_or(false);
-        if !is_signed {
+        if !key.verifies(algorithm, message, signature) {
             return Err(TokenError::Signature);
         }
         self.check(&decode(claims)?, &key, now)
@@ -187,21 +195,42 @@ impl TokenVerifier {
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         let claimed = || claim(claims, &self.settings.tenant_claim).and_then(sole_name);
         let tenant = self.fixed_tenant.as_deref().or_else(claimed).ok_or(TokenError::Tenant)?;
-        let is_issuer =
-            |it: &str| text("iss") == Some(it.replacen(TENANT_PLACEHOLDER, tenant, 1).as_str());
-        // One tenant's key must not sign for another.
-        let is_per_tenant = self.settings.issuer.contains(TENANT_PLACEHOLDER);
-        let restriction = key.issuer.as_deref().filter(|_| is_per_tenant);
-        if !is_issuer(&self.settings.issuer) || !restriction.is_none_or(is_issuer) {
+        if !text("iss").is_some_and(|issuer| self.is_issuer(issuer, tenant, key)) {
             return Err(TokenError::Issuer);
         }
         // Amazon Cognito's access tokens have `client_id` instead of `aud`.
         let audience = claims.get("aud").or_else(|| claims.get("client_id"));
-        if !audience.is_some_and(|aud| is_for(aud, &self.settings.audience)) {
+        if !audience.is_some_and(|aud| self.is_audience(aud)) {
             return Err(TokenError::Audience);
+        }
+        if text("token_use") == Some("id") && !self.accepts_id_tokens {
+            return Err(TokenError::IdToken);
         }
         let subject = text("sub").filter(|it| is_subject(it)).ok_or(TokenError::Subject)?;
         Ok(Bearer { tenant: tenant.to_owned(), subject: subject.to_owned() })
+    }
+
+    /// Whether `issuer` is the configured one for `tenant`, and `key` may sign for it.
+    fn is_issuer(&self, issuer: &str, tenant: &str, key: &VerifyingKey) -> bool {
+        let of_tenant = |pattern: &str| pattern.replacen(TENANT_PLACEHOLDER, tenant, 1);
+        // One tenant's key must not sign for another.
+        let is_per_tenant = self.settings.issuer.contains(TENANT_PLACEHOLDER);
+        let restriction = key.issuer.as_deref().filter(|_| is_per_tenant).map(of_tenant);
+        // Entra signs both token versions with keys that name only the v2.0 issuer.
+        let entra_v2 = || format!("https://login.microsoftonline.com/{tenant}/v2.0");
+        let allows =
+            |it: String| it == issuer || (issuer.starts_with(ENTRA_V1) && it == entra_v2());
+        issuer == of_tenant(&self.settings.issuer) && restriction.is_none_or(allows)
+    }
+
+    /// Whether `aud`, a string or an array of strings (RFC 7519, 4.1.3), includes the audience.
+    fn is_audience(&self, aud: &Value) -> bool {
+        // Entra's v1.0 tokens have the client ID or its default URI, whichever was requested.
+        let is_entra_v1 = self.settings.issuer.starts_with(ENTRA_V1);
+        let own = Some(self.settings.audience.as_str());
+        let names = aud.as_array().map_or(std::slice::from_ref(aud), Vec::as_slice);
+        let mut names = names.iter().filter_map(Value::as_str);
+        names.any(|name| Some(name) == own || (is_entra_v1 && name.strip_prefix("api://") == own))
     }
 }
 
@@ -226,12 +255,6 @@ fn sole_name(claim: &Value) -> Option<&str> {
         }
         other => other.as_str(),
     }
-}
-
-/// Whether `aud`, a string or an array of strings (RFC 7519, 4.1.3), includes `audience`.
-fn is_for(aud: &Value, audience: &str) -> bool {
-    let is_us = |value: &Value| value.as_str() == Some(audience);
-    aud.as_array().map_or_else(|| is_us(aud), |list| list.iter().any(is_us))
 }
 
 pub(super) fn is_subject(subject: &str) -> bool {

@@ -27,6 +27,8 @@ pub(crate) struct JwtOptions {
     pub(crate) jwks_url: Option<Endpoint>,
     /// Replaces `tenant_claim`.
     pub(crate) tenant: Option<Arc<str>>,
+    /// Whether tokens with `token_use = "id"` are accepted.
+    pub(crate) accepts_id_tokens: bool,
 }
 
 /// `[auth.passthrough]`.

@@ -8,13 +8,19 @@ fn parse(keys: &[Value]) -> Result<KeySet, String> {
 }
 
 #[test]
-fn a_key_is_for_the_one_algorithm_of_its_kind() {
-    let set = parse(&[Key::rsa().jwk("r"), Key::ec().jwk("e"), Key::ed().jwk("d")]).unwrap();
-    let algorithm = |kid| set.get(kid).map(|key| key.algorithm);
-    assert_eq!(algorithm("r"), Some(Algorithm::RS256));
-    assert_eq!(algorithm("e"), Some(Algorithm::ES256));
-    assert_eq!(algorithm("d"), Some(Algorithm::EdDSA));
-    assert_eq!(algorithm("x"), None);
+fn key_type_and_alg_limit_the_algorithms() {
+    let rsa = |kid, alg| with(Key::rsa().jwk(kid), "alg", alg);
+    let keys = [rsa("any", json!(null)), rsa("two", json!("RS256")), rsa("two", json!("PS256"))];
+    let set = parse(&[&keys[..], &[Key::ec().jwk("e"), Key::ed().jwk("d")]].concat()).unwrap();
+    for (kid, algorithms) in [
+        ("any", "[[RS256, RS384, RS512, PS256, PS384, PS512]]"),
+        ("two", "[[RS256], [PS256]]"),
+        ("e", "[[ES256]]"),
+        ("d", "[[EdDSA]]"),
+    ] {
+        assert_eq!(format!("{:?}", set.get(kid).unwrap()), algorithms);
+    }
+    assert!(set.get("x").is_none());
     let named = with(Key::ed().jwk("d"), "alg", json!("Ed25519"));
     assert!(parse(&[named]).is_ok());
 }
@@ -33,13 +39,14 @@ fn keys_that_no_token_may_be_verified_with_are_left_out() {
         with(rsa(), "kid", json!("k".repeat(KID_BYTES_MAX + 1))),
         with(rsa(), "use", json!("enc")),
         with(rsa(), "key_ops", json!(["sign"])),
-        with(rsa(), "alg", json!("RS512")),
+        with(rsa(), "alg", json!("RSA-OAEP")),
         with(rsa(), "alg", json!("HS256")),
         with(rsa(), "n", json!(short)),
         with(rsa(), "n", json!(padded)),
         with(rsa(), "n", json!(long)),
         without(rsa(), "e"),
         with(Key::ec().jwk("no"), "crv", json!("P-384")),
+        with(without(Key::ec().jwk("no"), "alg"), "crv", json!("P-521")),
         with(Key::ed().jwk("no"), "crv", json!("X25519")),
         json!({ "kty": "unheard-of", "kid": "no" }),
     ] {
@@ -55,7 +62,7 @@ fn invalid_or_ambiguous_key_set_is_rejected() {
     for text in ["", "{}", "[]", "{\"keys\":{}}", "{\"keys\":[{\"kid\":1}]}", "{\"keys\":[]}"] {
         assert!(KeySet::parse(text.as_bytes()).is_err(), "{text}");
     }
-    let twice = parse(&[Key::ec().jwk("k"), Key::ed().jwk("k")]);
+    let twice = parse(&[Key::ec().jwk("k"), Key::ec().jwk("k")]);
     assert_eq!(twice.unwrap_err(), KeySetError::Ambiguous.to_string());
     let many: Vec<_> = (0..=KEYS_MAX).map(|n| Key::ed().jwk(&n.to_string())).collect();
     assert_eq!(parse(&many).unwrap_err(), KeySetError::TooMany.to_string());

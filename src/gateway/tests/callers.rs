@@ -208,6 +208,23 @@ async fn forward_auth_names_the_caller_and_stops_replays_after_revocation() {
 }
 
 #[tokio::test]
+async fn forward_auth_receives_the_scheme_address_and_url() {
+    let auth = Stub::always(approve("alice")).await;
+    let (served, _api) = start(&forward(&auth, "cache = '0s'\ntimeout = '30s'")).await;
+    for (lines, scheme, addresses) in [
+        ("x-original-url: http://other/", "http", "127.0.0.1"),
+        ("x-forwarded-proto: http://other/?", "http", "127.0.0.1"),
+        ("x-forwarded-proto: HTTPS\r\nx-forwarded-for: 192.0.2.1", "https", "192.0.2.1, 127.0.0.1"),
+    ] {
+        assert_eq!(post(&served, &format!("{ALICE}\r\n{lines}"), "{}").await.status(), 201);
+        let request = auth.seen().pop().unwrap();
+        let url = format!("{scheme}://{}/orders", request.one("x-forwarded-host").unwrap());
+        let sent = ["x-forwarded-proto", "x-forwarded-for", "x-original-url"];
+        assert_eq!(sent.map(|name| request.one(name).unwrap()), [scheme, addresses, &url]);
+    }
+}
+
+#[tokio::test]
 async fn forward_auth_caches_approvals_by_credential_and_route() {
     let auth = Stub::scripted([reply(401, "", ""), approve("alice"), reply(401, "", "")]).await;
     let (served, _api) = start(&forward(&auth, "cache = '5m'\ntimeout = '30s'")).await;

@@ -15,11 +15,15 @@ struct Bench {
 impl Bench {
     /// A verifier with a key of every kind.
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let jwks_file = folder.path().join("jwks.json");
         let restricted = with(Key::ec().jwk("own"), "issuer", json!("https://id.example/other/v2"));
         let keys = [Key::rsa().jwk("rsa"), Key::ec().jwk("ec"), Key::ed().jwk("ed"), restricted];
-        std::fs::write(&jwks_file, jwks(&keys)).unwrap();
+        Self::with_keys(&keys)
+    }
+
+    fn with_keys(keys: &[Value]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let jwks_file = folder.path().join("jwks.json");
+        std::fs::write(&jwks_file, jwks(keys)).unwrap();
         let settings = JwtSettings {
             issuer: ISSUER.to_owned(),
             audience: AUDIENCE.to_owned(),
@@ -220,4 +224,53 @@ async fn client_id_is_the_audience_only_without_aud() {
         let other = with(token.clone(), name, json!("other"));
         assert_eq!(bench.claims(&other).await, Err(TokenError::Audience), "{name}");
     }
+}
+
+#[tokio::test]
+async fn every_rsa_algorithm_and_es384_are_accepted() {
+    let (rsa, ec) = (Key::rsa(), Key::ec384());
+    let named = with(rsa.jwk("named"), "alg", json!("PS256"));
+    let bench = Bench::with_keys(&[without(rsa.jwk("any"), "alg"), named, ec.jwk("ec")]);
+    for algorithm in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"] {
+        for (kid, is_valid) in [("any", true), ("named", algorithm == "PS256")] {
+            let token = rsa.sign_as(algorithm.parse().unwrap(), Some(kid), &claims());
+            assert_eq!(bench.verify(&token).await.is_ok(), is_valid, "{algorithm} {kid}");
+        }
+    }
+    assert_eq!(bench.verify(&ec.sign(Some("ec"), &claims())).await, Ok(alice()));
+    assert_eq!(bench.claims(&claims()).await, Err(TokenError::Signature));
+}
+
+#[tokio::test]
+async fn entra_v1_tokens_are_accepted_with_either_key_set_and_audience() {
+    let v2 = |kid, tenant: &str| {
+        let issuer = format!("https://login.microsoftonline.com/{tenant}/v2.0");
+        with(Key::ec().jwk(kid), "issuer", json!(issuer))
+    };
+    let keys = [Key::ec().jwk("v1"), v2("v2", "{tenantid}"), v2("other", "other")];
+    let mut bench = Bench::with_keys(&keys);
+    let uri = format!("api://{AUDIENCE}");
+    let with_uri = Key::ec().sign(Some("v1"), &with(claims(), "aud", json!(uri)));
+    assert_eq!(bench.verify(&with_uri).await, Err(TokenError::Audience));
+    bench.verifier.settings.issuer = "https://sts.windows.net/{tenantid}/".to_owned();
+    for (kid, audience, expected) in [
+        ("v1", AUDIENCE, None),
+        ("v2", &uri, None),
+        ("v2", "api://other", Some(TokenError::Audience)),
+        ("other", AUDIENCE, Some(TokenError::Issuer)),
+    ] {
+        let claims = with(claims(), "iss", json!("https://sts.windows.net/acme/"));
+        let token = Key::ec().sign(Some(kid), &with(claims, "aud", json!(audience)));
+        assert_eq!(bench.verify(&token).await.err(), expected, "{kid} {audience}");
+    }
+}
+
+#[tokio::test]
+async fn cognito_id_tokens_need_a_setting() {
+    let mut bench = Bench::new();
+    let [id, access] = ["id", "access"].map(|it| with(claims(), "token_use", json!(it)));
+    assert_eq!(bench.claims(&access).await, Ok(alice()));
+    assert_eq!(bench.claims(&id).await, Err(TokenError::IdToken));
+    bench.verifier.accepts_id_tokens = true;
+    assert_eq!(bench.claims(&id).await, Ok(alice()));
 }

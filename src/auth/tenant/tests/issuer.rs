@@ -27,6 +27,15 @@ impl Key {
         Self { algorithm: Algorithm::ES256, private }
     }
 
+    /// A new P-384 key.
+    pub(crate) fn ec384() -> Self {
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+        Self {
+            algorithm: Algorithm::ES384,
+            private: EncodingKey::from_ec_der(&pair.serialize_der()),
+        }
+    }
+
     pub(crate) fn ed() -> Self {
         let private = EncodingKey::from_ed_der(include_bytes!("../../../../tests/keys/ed.der"));
         Self { algorithm: Algorithm::EdDSA, private }
