@@ -115,8 +115,21 @@ pub(super) fn listed(section: &mut Section<'_>) -> Option<OperationSettings> {
     let operation = view(section, services::qualify(service, text.to_owned()), route);
     let operation = operation.inspect(|it| profile::lint_stripe(section, it));
     let settings = OperationSettings::read(section, operation.filter(|it| it.route.is_some()));
+    let is_exempt = is_exempt(section);
     section.finish();
-    settings.map(|it| OperationSettings { service: service.map(str::to_owned), ..it })
+    settings.map(|it| OperationSettings { service: service.map(str::to_owned), is_exempt, ..it })
+}
+
+/// Reads `protect`. An exempt operation must not have settings that suggest protection.
+fn is_exempt(section: &Section<'_>) -> bool {
+    const ALLOWED: [&str; 6] = ["error_body", "forward", "match", "name", "protect", "service"];
+    let is_exempt = section.flag("protect").is_some_and(|protect| !protect.value);
+    for (name, at, _) in section.entries().filter(|it| is_exempt && !ALLOWED.contains(&it.0)) {
+        let message =
+            format!("{name:?} has no effect with \"protect\" = false; remove one of them");
+        section.findings.error(&at, "wrong-value", message);
+    }
+    is_exempt
 }
 
 /// Reads the settings of every route that the policy does not list, from `[defaults]`.

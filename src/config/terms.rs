@@ -68,7 +68,7 @@ pub struct PublishedTerms {
 #[derive(Clone, Debug, Serialize)]
 struct Exclusions {
     methods: [&'static str; 5],
-    /// Operations in shadow mode.
+    /// Operations that are exempt or in shadow mode.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     operations: Vec<String>,
     unlisted_routes: bool,
@@ -199,8 +199,8 @@ impl PublishedTerms {
     pub fn of(policy: &Policy, limits: Option<Limits>) -> Self {
         let keyed = policy.protect == Protect::Keyed && policy.unlisted().mode == Mode::Enforce;
         let operations = || policy.listed();
-        let enforced = operations().filter(|operation| operation.mode == Mode::Enforce);
-        let shadowed = operations().filter(|operation| operation.mode == Mode::Shadow);
+        let enforced = operations().filter(|operation| operation.is_enforced());
+        let unenforced = operations().filter(|operation| !operation.is_enforced());
         let answers_from = limits.map(|limits| limits.answers_from).unwrap_or_default();
         let of = |operation: &OperationSettings| {
             let (mut terms, auth) =
@@ -224,7 +224,7 @@ impl PublishedTerms {
             unlisted: keyed.then(|| of(policy.defaults())),
             not_honoured: Exclusions {
                 methods: WITHOUT_EFFECT,
-                operations: shadowed.map(|operation| operation.name.clone()).collect(),
+                operations: unenforced.map(|operation| operation.name.clone()).collect(),
                 unlisted_routes: !keyed,
                 unlisted_marker: (!keyed).then_some("Idempotency-Status: ignored"),
             },

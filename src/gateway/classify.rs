@@ -33,7 +33,7 @@ impl RouteAction {
 /// Only `POST` and `PATCH` are protected. `GET`, `HEAD` and `OPTIONS` need no key; for any
 /// other method the client is told that its key was ignored. A listed operation protects a request
 /// if it has a key, requires one or uses a natural key. Unlisted routes do the same if the policy's
-/// `protect` setting covers them.
+/// `protect` setting covers them. An exempt operation protects nothing.
 pub(crate) fn action<'a>(
     policy: &'a Policy,
     method: &Method,

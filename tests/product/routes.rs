@@ -71,3 +71,50 @@ fn the_claims_api_and_the_terms_agree_with_the_gateway_on_key_fields() {
         assert_eq!(operations[1]["profile"], "webhook");
     });
 }
+
+#[test]
+fn exempt_route_ignores_keys_at_every_entry_point() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let files = admin("ops", "operator") + "[[operation]]\nmatch = 'POST /files/{*rest}'\n";
+        let cluster = Setup::single(policy(&["a"], &files), upstream.address).start().await;
+        let exempting = |route: &str, more: &str| {
+            policy(
+                &["a"],
+                &format!("{files}[[operation]]\nmatch = 'POST {route}'\nprotect = false\n{more}"),
+            )
+        };
+        let (gateway, earlier) = (cluster.gateway(0), Order::new("earlier").path("/files/1"));
+        for order in [&earlier, &Order::new("unlisted")] {
+            assert_eq!(order.post(gateway).await.status, 201);
+        }
+        let refused = cluster.apply(0, &exempting("/orders", ""), false).await.text();
+        assert!(refused.contains("abandon") && refused.contains("POST /orders"), "{refused}");
+        let refused = cluster.apply(0, &exempting("/files/{id}", "money = true"), false).await;
+        assert!(refused.text().contains("has no effect"), "{refused:?}");
+        let applied = cluster.apply(0, &exempting("/files/{id}", ""), false).await;
+        assert_eq!(applied.status, 200, "{applied:?}");
+        let terms = || send(gateway, Method::GET, "/.well-known/idempotency", &[], "");
+        until("the terms list the route", async || {
+            terms().await.unwrap().json()["not_honoured"]["operations"]
+                == json!(["POST /files/{id}"])
+        })
+        .await;
+
+        assert!(earlier.post(gateway).await.is_replay());
+        for part in ["first", "second"] {
+            let response = Order::new("upload").path("/files/1").body(part).post(gateway).await;
+            assert_eq!(response.status, 201);
+            assert_eq!(response.header("idempotency-status"), Some("ignored"));
+        }
+        let request = json!({ "attempt": "1", "method": "POST", "target": "/files/1", "caller": "u",
+            "headers": [["idempotency-key", "upload"]], "body_base64": "" });
+        let decision = claims(cluster.api(0), "a", "/v1/claims/http", &request).await.unwrap();
+        assert_eq!(decision.json()["state"], "pass", "{decision:?}");
+        for operation in ["POST /files/{id}", "POST /files/1"] {
+            let claim = json!({ "operation": operation, "key": "k", "attempt": "1", "payload": 1 });
+            let response = claims(cluster.api(0), "a", "/v1/claims", &claim).await.unwrap();
+            assert_eq!(response.status, 400, "{response:?}");
+        }
+    });
+}

@@ -52,7 +52,7 @@ pub(in crate::api) async fn operations<B: Backend>(
         reconciled: operation.reconcile.is_some(),
         terms: terms::of_operation(operation),
     };
-    let listed = policy.listed().map(|operation| summary(&operation.name, operation));
+    let listed = policy.listed().filter(|it| !it.is_exempt).map(|it| summary(&it.name, it));
     let unlisted = (policy.protect == Protect::Keyed).then(|| summary("", policy.defaults()));
     Ok(rendered(&OperationList { operations: listed.chain(unlisted).collect() }))
 }

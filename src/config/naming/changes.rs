@@ -57,12 +57,12 @@ impl PolicyChange<'_> {
 
     /// Whether [`Self::ends_protection`] can hold for any name.
     pub(crate) fn may_end_protection(&self) -> bool {
-        let is_new_shadow = |new: &OperationSettings| {
+        let is_newly_unenforced = |new: &OperationSettings| {
             let old = self.old.with_unlisted().find(|old| old.name == new.name);
-            new.mode == Mode::Shadow && old.is_none_or(|old| old.mode == Mode::Enforce)
+            !new.is_enforced() && old.is_none_or(OperationSettings::is_enforced)
         };
         self.old.operations().iter().any(|old| self.ends_protection(&old.name))
-            || self.new.with_unlisted().any(is_new_shadow)
+            || self.new.with_unlisted().any(is_newly_unenforced)
             || (self.old.protect, self.new.protect) == (Protect::Keyed, Protect::Listed)
     }
 
@@ -250,6 +250,7 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
 fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
     let OperationSettings {
         view: _,
+        is_exempt,
         keys,
         scope_by,
         callers,
@@ -266,6 +267,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
     } = old;
     keys.are_kept_by(&new.keys)
         && old.names_by_graphql() == new.names_by_graphql()
+        && *is_exempt == new.is_exempt
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)
 }
 

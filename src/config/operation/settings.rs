@@ -18,6 +18,8 @@ use crate::config::{Field, Operation};
 pub(crate) struct OperationSettings {
     /// The settings that library users see. They can build it as a literal, so it gets no fields.
     pub(crate) view: Operation,
+    /// Whether `protect` is false, so that keys have no effect.
+    pub(crate) is_exempt: bool,
     /// `natural_key` and `key_from`.
     pub(crate) keys: KeyFields,
     pub(crate) scope_by: Vec<Source>,
@@ -45,6 +47,11 @@ pub(crate) struct OperationSettings {
 }
 
 impl OperationSettings {
+    /// Whether it is neither exempt nor in shadow mode.
+    pub(crate) fn is_enforced(&self) -> bool {
+        !self.is_exempt && !self.is_observed()
+    }
+
     /// Reads all settings before failing, to report errors together.
     pub(crate) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
         let callers = Callers::read(section);
@@ -59,6 +66,7 @@ impl OperationSettings {
         Some(Self {
             view: view?,
             callers,
+            is_exempt: false,
             service: None,
             references: references?,
             reconcile,

@@ -85,8 +85,8 @@ impl Policy {
     }
 
     /// Looks up an operation for the claims API: a listed name, `METHOD /path`, or a custom name,
-    /// which gets the default settings. Returns `None` if the name is invalid, or is unlisted while
-    /// only listed operations are protected. The prefix `SERVICE:` selects a service.
+    /// which gets the default settings. Returns `None` if the name is invalid or the operation is
+    /// not protected. The prefix `SERVICE:` selects a service.
     pub fn named<'a>(&'a self, name: &str) -> Option<RouteMatch<'a>> {
         let listed = self.by_name.get(name);
         let (service, name) = self.services.split(name);
@@ -94,7 +94,8 @@ impl Policy {
             return None;
         }
         if let Some(&index) = listed.or_else(|| self.by_name.get(name)) {
-            return Some(self.of_listed(&self.operations[index]).within(service));
+            let matched = self.of_listed(&self.operations[index]).within(service);
+            return self.honours(&matched).then_some(matched);
         }
         let matched = match route::parse_unlisted(name) {
             Some((method, path)) => {
@@ -110,7 +111,7 @@ impl Policy {
 
     /// Whether keys have an effect on one of this policy's operations.
     pub(crate) fn honours(&self, route: &RouteMatch<'_>) -> bool {
-        route.listed || self.protect == Protect::Keyed
+        if route.listed { !route.settings.is_exempt } else { self.protect == Protect::Keyed }
     }
 
     /// Looks up a stored record's operation. One that was removed from the policy gets the

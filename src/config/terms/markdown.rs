@@ -29,7 +29,7 @@ impl PublishedTerms {
             page += &table(operation);
         }
         for name in self.not_honoured.operations.iter().map(|name| plain(name)) {
-            page += &format!("\n## {name}\n\nKeys have no effect yet: they are only observed.\n");
+            page += &format!("\n## {name}\n\nKeys have no effect: the request runs unprotected.\n");
         }
         page.push_str("\n## Every other route\n\n");
         match &self.unlisted {
