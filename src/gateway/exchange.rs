@@ -18,6 +18,7 @@ use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{Connection, Reply, SendError, Upstream};
 use crate::net::body::budget::Reservation;
+use crate::net::tls::is_certificate_rejection;
 use crate::telemetry::trace;
 
 /// Buffer limit for a response that is not stored. It must be complete before the key is released,
@@ -164,6 +165,13 @@ pub(crate) fn send(
             Err(SendError::Unsent { pooled, source, .. }) => {
                 tracing::debug!(error = %source, pooled, "request not sent to the upstream");
                 ExchangeEvent::Unsent { pooled }
+            }
+            Err(SendError::Lost(error)) if is_certificate_rejection(&error) => {
+                tracing::warn!(
+                    ?error,
+                    "the upstream rejected the client certificate; see upstream_cert_file"
+                );
+                ExchangeEvent::Unsent { pooled: false }
             }
             Err(SendError::Lost(error)) => {
                 tracing::warn!(%error, "upstream connection lost before the response");

@@ -17,12 +17,14 @@ use super::text_file;
 
 pub(crate) use client::server_name;
 pub use client::{ClientTls, Identity};
+pub(crate) use client_cert::{ClientCertFiles, is_certificate_rejection};
 pub use peers::PeerFiles;
 pub use server::{ClientCerts, ServerFiles};
 pub(crate) use server::{HTTP_2, ServerTls, names};
 pub(crate) use socket::Socket;
 
 mod client;
+mod client_cert;
 mod peers;
 mod server;
 mod socket;

@@ -42,6 +42,7 @@ mod monitoring;
 mod namings;
 mod natural_keys;
 mod open_files;
+mod outside_providers;
 mod passthrough_auth;
 mod policies;
 mod probe;

@@ -6,7 +6,7 @@ use http::uri::Scheme;
 use super::{beside, warn_if_readable};
 use crate::config::syntax::section::Section;
 use crate::net::file_watch::Files;
-use crate::net::tls::{ClientCerts, ClientTls, PeerFiles, ServerFiles};
+use crate::net::tls::{ClientCertFiles, ClientCerts, ClientTls, PeerFiles, ServerFiles};
 
 /// Reads a listener's optional `tls`. Validates the files too, because the listener cannot start
 /// without them.
@@ -97,4 +97,25 @@ pub(super) fn of_upstream(section: &Section<'_>, upstream: &Uri) -> Option<Optio
             None
         }
     }
+}
+
+/// Adds the upstream's client certificate to `tls`, if one is configured.
+pub(super) fn with_client_cert(section: &Section<'_>, tls: Option<ClientTls>) -> Option<ClientTls> {
+    const CERT_FILE: &str = "upstream_cert_file";
+    const KEY_FILE: &str = "upstream_key_file";
+    if !section.has(CERT_FILE) && !section.has(KEY_FILE) {
+        return tls;
+    }
+    let [cert_file, key_file] = [CERT_FILE, KEY_FILE].map(|name| {
+        let text = section.require(name, section.text(name));
+        text.map(|it| it.map(|it| beside(section.findings.file(), it)))
+    });
+    let (cert_file, key_file) = (cert_file?.value, key_file?);
+    warn_if_readable(section.findings, &key_file.at, &key_file.value);
+    let Some(tls) = tls else {
+        section.wrong_value(CERT_FILE, "needs a valid \"upstream\" with https");
+        return None;
+    };
+    let presenting = tls.presenting(ClientCertFiles { cert_file, key_file: key_file.value });
+    presenting.map_err(|error| section.wrong_value(CERT_FILE, &error.to_string())).ok()
 }

@@ -36,6 +36,8 @@ pub(crate) struct UpstreamSettings {
     /// Verifies the `https` replicas.
     pub(crate) tls: Option<ClientTls>,
     pub(crate) host: UpstreamHost,
+    /// Whether the headers that describe clients and proxies are removed.
+    pub(crate) hides_addresses: bool,
     /// Removed from request paths. It has no trailing slash, and may be empty.
     pub(crate) strip_prefix: String,
     pub(crate) health_check: Option<HealthCheck>,
@@ -129,8 +131,10 @@ impl UpstreamSettings {
     fn read(section: &Section<'_>, listen: Option<&Address>) -> Self {
         let urls = urls(section, listen);
         let secure = urls.iter().find(|url| url.scheme() == Some(&Scheme::HTTPS));
+        let trusted = secure.or(urls.first()).and_then(|url| tls::of_upstream(section, url));
         Self {
-            tls: secure.or(urls.first()).and_then(|url| tls::of_upstream(section, url)).flatten(),
+            tls: tls::with_client_cert(section, trusted.flatten()),
+            hides_addresses: section.flag("forwarded_headers").is_some_and(|it| !it.value),
             host: host(section).unwrap_or_default(),
             strip_prefix: services::prefix(section, "strip_prefix").to_owned(),
             health_check: section.table("health_check").and_then(|table| health_check(&table)),

@@ -10,6 +10,7 @@ use crate::config::process::upstream::{UpstreamHost, UpstreamSettings};
 pub(super) struct Rewrite {
     host: HeaderValue,
     replaces_host: bool,
+    hides_addresses: bool,
     /// The prefixes to remove from and add to a request path, without trailing slashes.
     strip: String,
     add: String,
@@ -24,6 +25,7 @@ impl Rewrite {
                 _ => HeaderValue::from_str(authority).expect("an authority is ASCII"),
             },
             replaces_host: !matches!(settings.host, UpstreamHost::Client),
+            hides_addresses: settings.hides_addresses,
             strip: settings.strip_prefix.clone(),
             add: url.path().trim_end_matches('/').to_owned(),
         }
@@ -37,6 +39,12 @@ impl Rewrite {
     pub(super) fn request<B>(&self, request: &mut Request<B>) {
         if self.replaces_host || !request.headers().contains_key(HOST) {
             request.headers_mut().insert(HOST, self.host.clone());
+        }
+        if self.hides_addresses {
+            let names = request.headers().keys().filter(|name| describes_route(name.as_str()));
+            for name in Vec::from_iter(names.cloned()) {
+                request.headers_mut().remove(name);
+            }
         }
         if self.changes_path() && request.uri().path() != "*" {
             *request.uri_mut() = self.target(request.uri());
@@ -89,6 +97,12 @@ impl Rewrite {
         let names_host = path.starts_with("//") || path.starts_with("/\\") || path.contains('\t');
         format!("{origin}{path}").parse().ok().filter(|_| !names_host)
     }
+}
+
+/// Whether a header names the client or a proxy, whichever hop added it.
+fn describes_route(name: &str) -> bool {
+    matches!(name, "forwarded" | "via" | "x-real-ip")
+        || ["x-forwarded-", "x-original-", "x-envoy-"].iter().any(|it| name.starts_with(it))
 }
 
 fn rooted(path: String) -> String {

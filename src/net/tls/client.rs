@@ -5,10 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use http::Uri;
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
-use super::{TlsError, authorities, certificates, private_key, provider};
+use super::{ClientCertFiles, TlsError, authorities, certificates, private_key, provider};
+use crate::net::file_watch::Watched;
 
 /// Outgoing connections offer only HTTP/1.1.
 const ALPN: &[u8] = b"http/1.1";
@@ -51,6 +53,19 @@ impl ClientTls {
             }
         };
         config.alpn_protocols = vec![ALPN.to_vec()];
+        Ok(Self { config: Arc::new(config) })
+    }
+
+    /// Presents the certificate in `files` instead, and reloads it when they change.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is unreadable or invalid.
+    pub(crate) fn presenting(&self, files: ClientCertFiles) -> Result<Self, TlsError> {
+        let mut config = ClientConfig::clone(&self.config);
+        config.client_auth_cert_resolver = Arc::new(Watched::start(files)?);
+        // A resumed session would keep the identity of a replaced certificate.
+        config.resumption = Resumption::disabled();
         Ok(Self { config: Arc::new(config) })
     }
 

@@ -1,0 +1,63 @@
+//! A client certificate that is reloaded when its files change.
+
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::ResolvesClientCert;
+use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, SignatureScheme};
+
+use super::{TlsError, certificates, private_key, provider};
+use crate::net::file_watch::{Files, Watched};
+
+/// The PEM files of a certificate chain and its private key.
+#[derive(Debug)]
+pub(crate) struct ClientCertFiles {
+    pub(crate) cert_file: PathBuf,
+    pub(crate) key_file: PathBuf,
+}
+
+impl Files for ClientCertFiles {
+    type Value = CertifiedKey;
+    type Error = TlsError;
+    const LABEL: &'static str = "client certificate";
+
+    fn paths(&self) -> Vec<&Path> {
+        vec![&self.cert_file, &self.key_file]
+    }
+
+    fn read(&self) -> Result<CertifiedKey, TlsError> {
+        let (chain, key) = (certificates(&self.cert_file)?, private_key(&self.key_file)?);
+        CertifiedKey::from_der(chain, key, &provider())
+            .map_err(|error| TlsError::KeyDiffers { file: self.cert_file.clone(), error })
+    }
+}
+
+impl ResolvesClientCert for Watched<CertifiedKey> {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.value())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// Whether the server rejected the client certificate or its absence. In TLS 1.3, a client learns
+/// this only after it has written its request, but the server reads no data before that check.
+pub(crate) fn is_certificate_rejection(error: &(dyn Error + 'static)) -> bool {
+    const ALERTS: [AlertDescription; 7] = [
+        AlertDescription::BadCertificate,
+        AlertDescription::CertificateExpired,
+        AlertDescription::CertificateRequired,
+        AlertDescription::CertificateRevoked,
+        AlertDescription::CertificateUnknown,
+        AlertDescription::UnknownCA,
+        AlertDescription::UnsupportedCertificate,
+    ];
+    std::iter::successors(Some(error), |&error| error.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
+        .any(|cause| matches!(cause, rustls::Error::AlertReceived(it) if ALERTS.contains(it)))
+}
