@@ -38,6 +38,7 @@ mod import;
 mod key_ids;
 mod listen;
 mod log_args;
+mod otel_env;
 mod policy;
 mod probe;
 mod progress;

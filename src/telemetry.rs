@@ -5,6 +5,7 @@ pub mod metrics;
 pub(crate) mod request_id;
 pub(crate) mod text;
 pub(crate) mod trace;
+pub(crate) mod trace_parent;
 
 use metrics_exporter_prometheus::BuildError;
 use thiserror::Error;

@@ -152,7 +152,7 @@ pub(crate) fn send(
     waiting: ClientPresence,
 ) -> impl Future<Output = ExchangeEvent> + Send + 'static {
     let mut request = outgoing.under(attempt);
-    let span = trace::upstream(request.headers_mut());
+    let span = trace::upstream(&mut request);
     async move {
         let started = Instant::now();
         let timer =
@@ -182,6 +182,10 @@ pub(crate) fn send(
             timer.forget();
         }
         metrics::upstream(started.elapsed(), progress.label());
+        trace::upstream_result(match &progress {
+            ExchangeEvent::Answered(response) => Ok(response.head.status),
+            failure => Err(failure.label()),
+        });
         progress
     }
     .instrument(span)

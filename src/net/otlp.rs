@@ -1,6 +1,6 @@
 //! Sends spans to an OpenTelemetry collector as OTLP over HTTP.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,25 +13,39 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
 use tokio::runtime::{Builder, Runtime};
 
 use super::outbound::Outbound;
-use super::tls::ClientTls;
+use super::tls::{ClientTls, Identity};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// Builds an exporter that posts to `url`.
-pub(crate) fn exporter(url: &Uri, ca_file: Option<&Path>) -> Result<SpanExporter, HttpError> {
-    let tls = (url.scheme() == Some(&Scheme::HTTPS)).then(|| ClientTls::new(ca_file, None));
-    let collector = Collector {
-        client: Outbound::new(tls.transpose()?.as_ref()),
-        runtime: Builder::new_current_thread().enable_all().build()?,
-        failing: AtomicBool::new(false),
-    };
-    let builder = SpanExporter::builder().with_http().with_http_client(collector);
-    Ok(builder.with_endpoint(url.to_string()).build()?)
+/// Where to post spans.
+pub(crate) struct Collector {
+    pub(crate) url: Uri,
+    pub(crate) timeout: Duration,
+    pub(crate) ca_file: Option<PathBuf>,
+    /// The files of a client certificate and its key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+}
+
+impl Collector {
+    pub(crate) fn exporter(&self) -> Result<SpanExporter, HttpError> {
+        let identity =
+            self.identity.as_ref().map(|(cert_file, key_file)| Identity { cert_file, key_file });
+        let is_secure = self.url.scheme() == Some(&Scheme::HTTPS);
+        let tls = is_secure.then(|| ClientTls::new(self.ca_file.as_deref(), identity));
+        let client = CollectorClient {
+            client: Outbound::new(tls.transpose()?.as_ref()),
+            timeout: self.timeout,
+            runtime: Builder::new_current_thread().enable_all().build()?,
+            failing: AtomicBool::new(false),
+        };
+        let builder = SpanExporter::builder().with_http().with_http_client(client);
+        Ok(builder.with_endpoint(self.url.to_string()).with_timeout(self.timeout).build()?)
+    }
 }
 
 #[derive(Debug)]
-struct Collector {
+struct CollectorClient {
+    timeout: Duration,
     client: Outbound,
     /// The SDK exports from a thread of its own, which may block but has no reactor.
     runtime: Runtime,
@@ -40,9 +54,10 @@ struct Collector {
 }
 
 #[async_trait]
-impl HttpClient for Collector {
+impl HttpClient for CollectorClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let result = self.runtime.block_on(self.client.send(request, TIMEOUT, RESPONSE_BYTES_MAX));
+        let result =
+            self.runtime.block_on(self.client.send(request, self.timeout, RESPONSE_BYTES_MAX));
         let error = match &result {
             Ok(response) if response.status().is_success() => None,
             Ok(response) => Some(format!("status {}", response.status())),

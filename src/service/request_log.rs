@@ -12,7 +12,7 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use http::{HeaderMap, Method};
-use opentelemetry::trace::{Status, TraceContextExt, TraceId};
+use opentelemetry::trace::{TraceContextExt, TraceId};
 use protocol::{Record, RecordName};
 use tokio::sync::Semaphore;
 use tracing::{Instrument, Span};
@@ -58,6 +58,7 @@ struct Entry {
     span: Span,
     trace_id: Option<TraceId>,
     client: Option<IpAddr>,
+    is_secure: bool,
     method: Method,
     path: String,
     notes: Notes,
@@ -147,6 +148,7 @@ async fn serve(
         span: span.clone(),
         trace_id,
         client: request.extensions().get::<Client>().map(|client| client.address.ip()),
+        is_secure: request.extensions().get::<Client>().is_some_and(|client| client.secure),
         method: request.method().clone(),
         path: truncate(request.uri().path()),
         notes: Notes::default(),
@@ -232,14 +234,18 @@ impl Entry {
     }
 
     fn describe_span(&self) {
-        let (span, notes, method) = (&self.span, &self.notes, truncate(self.method.as_str()));
+        let (span, notes, method) = (&self.span, &self.notes, trace::method_name(&self.method));
+        let is_other = method == trace::OTHER_METHOD;
+        let verb = if is_other { "HTTP" } else { method };
         // Span names must have a low cardinality. API paths have no parameters.
         let is_api_route = self.listener == Listener::Api && notes.code != Some(Code::NotFound);
         let route = if is_api_route { Some(&self.path) } else { notes.route.as_ref() };
-        let name = route.map_or_else(|| method.clone(), |route| format!("{method} {route}"));
+        let name = route.map_or_else(|| verb.to_owned(), |route| format!("{verb} {route}"));
         span.context().span().update_name(name);
         let attributes = [
-            ("http.request.method", Some(method)),
+            ("http.request.method", Some(method.to_owned())),
+            ("http.request.method_original", is_other.then(|| truncate(self.method.as_str()))),
+            ("url.scheme", Some(if self.is_secure { "https" } else { "http" }.to_owned())),
             ("http.route", route.cloned()),
             ("url.path", Some(self.path.clone())),
             ("client.address", self.client.map(|ip| ip.to_string())),
@@ -254,10 +260,7 @@ impl Entry {
         }
         span.set_attribute("oncegate.replayed", notes.replayed);
         if let Some(status) = notes.status {
-            span.set_attribute("http.response.status_code", i64::from(status));
-            if status >= 500 {
-                span.set_status(Status::error(""));
-            }
+            trace::set_status(span, status, 500);
         }
     }
 }

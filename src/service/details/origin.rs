@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::{LazyLock, OnceLock};
 
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
 
 use crate::telemetry::request_id::RequestId;
-
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+use crate::telemetry::trace_parent::TraceParent;
 
 static HOST: LazyLock<String> =
     LazyLock::new(|| nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned());
@@ -43,14 +42,7 @@ impl Origin {
 
 impl TraceContext {
     fn of(headers: &HeaderMap) -> Option<Self> {
-        let mut fields = headers.get(TRACEPARENT)?.to_str().ok()?.split('-');
-        let mut hex = |digits: usize| {
-            let field = fields.next().filter(|it| it.len() == digits && !it.starts_with('+'))?;
-            u128::from_str_radix(field, 16).ok()
-        };
-        let (version, trace, span, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
-        let (trace_id, span_id) = (trace.to_be_bytes(), u64::try_from(span).ok()?.to_be_bytes());
-        (version != 0xff && trace != 0 && span != 0).then_some(Self { trace_id, span_id })
+        TraceParent::of(headers).map(|it| Self { trace_id: it.trace_id, span_id: it.span_id })
     }
 
     /// The trace ID as tracing systems display it.

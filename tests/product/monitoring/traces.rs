@@ -5,17 +5,18 @@ use std::process::Command;
 use super::*;
 use crate::encryption::{ENCRYPTION, KEY_ID, write_keys};
 use crate::record_details::records;
-use crate::support::cluster::Setup;
-use crate::support::http::Order;
-use crate::support::policy::{admin, policy};
-use crate::support::run;
+use crate::support::cluster::{Cluster, Setup};
+use crate::support::http::{Order, send};
+use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::Upstream;
+use crate::support::{fresh_key, run};
 
 // Field numbers of the OTLP `Span` message. The first two are also those of its `Link`.
 const TRACE_ID: u64 = 1;
 const SPAN_ID: u64 = 2;
 const PARENT_ID: u64 = 4;
 const NAME: u64 = 5;
+const ATTRIBUTES: u64 = 9;
 const LINKS: u64 = 13;
 
 fn varint(bytes: &mut Bytes) -> u64 {
@@ -139,5 +140,65 @@ fn links_and_log_ids_use_the_stored_name_under_key_digests() {
         until("the access log names the record", async || cluster.log(0).contains(log_id)).await;
         let replay = span(&collector, "a link", |it| !field(it, LINKS).is_empty()).await;
         assert_eq!(record["trace_id"], id(&field(&replay, LINKS)[0], TRACE_ID));
+    });
+}
+
+/// Starts a node with environment variables.
+async fn start_with_env(upstream: &Upstream, variables: &[(&str, &str)]) -> Cluster {
+    let mut cluster = Setup::single(policy(&["a"], ""), upstream.address).prepare();
+    let log = std::fs::File::create(cluster.folder.path().join("1.log")).unwrap();
+    let mut serve = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+    serve.args(["serve", "--config=1.toml", "--policy=policy.toml"]).stderr(log);
+    cluster.start_command(0, serve.envs(variables.iter().copied()));
+    cluster.ready().await;
+    cluster
+}
+
+#[test]
+fn grpc_style_endpoint_from_the_platform_is_a_warning() {
+    run(async {
+        let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4317")];
+        let cluster = start_with_env(&Upstream::start().await, &variables).await;
+        assert!(cluster.log(0).contains("traces are off: OTEL_EXPORTER_OTLP_ENDPOINT"));
+    });
+}
+
+#[test]
+fn trace_context_is_propagated_as_w3c_specifies() {
+    run(async {
+        let (upstream, collector) = (Upstream::start().await, Receiver::start("/v1/traces").await);
+        let endpoint = format!("http://{}", collector.address);
+        let variables = [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+            ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+            ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+            ("OTEL_BSP_SCHEDULE_DELAY", "50"),
+        ];
+        let cluster = start_with_env(&upstream, &variables).await;
+        let (valid, authorization) =
+            (traceparent("a").replace("-01", "-03"), format!("Bearer {}", api_key("a")));
+        for (parents, is_continued) in
+            [(vec![&valid[..]], true), (vec![&valid, &valid], false), (vec![&valid[1..]], false)]
+        {
+            for key in [Some(fresh_key()), None] {
+                let mut headers = vec![("authorization", &authorization[..])];
+                headers.extend([("tracestate", "a=1"), ("tracestate", "b=2")]);
+                headers.extend(parents.iter().map(|it| ("traceparent", *it)));
+                headers.extend(key.as_deref().map(|it| ("idempotency-key", it)));
+                let post = || send(cluster.gateway(0), Method::POST, "/orders", &headers, "");
+                until("it executes", async || post().await.unwrap().status == 201).await;
+                let received = upstream.ledger().pop().unwrap().headers;
+                let parent: Vec<_> = received["traceparent"].to_str().unwrap().split('-').collect();
+                let states = received.get_all("tracestate").iter().count();
+                let expected = if is_continued { (true, "03", 2) } else { (false, "01", 0) };
+                assert_eq!((parent[1] == "a".repeat(32), parent[3], states), expected);
+            }
+        }
+        let attribute = |span: &Bytes, name: &str| {
+            field(span, ATTRIBUTES).iter().any(|it| field(it, 1) == [name])
+        };
+        let client = span(&collector, "upstream", |it| field(it, NAME) == ["upstream"]).await;
+        assert!(attribute(&client, "http.response.status_code"));
+        span(&collector, "a server span", |it| attribute(it, "url.scheme")).await;
     });
 }
