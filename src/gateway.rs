@@ -21,6 +21,7 @@ mod prepare;
 mod refresh;
 mod request;
 mod response;
+mod rpc;
 mod shadow;
 mod store_policy;
 mod streaming_body;

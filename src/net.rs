@@ -9,6 +9,7 @@ pub mod listener;
 pub(crate) mod offload;
 pub(crate) mod otlp;
 pub(crate) mod outbound;
+pub(crate) mod rpc;
 pub mod shutdown;
 pub(crate) mod text_file;
 pub mod tls;

@@ -16,7 +16,7 @@ pub(crate) use browser::Audience;
 pub use code::{Code, Executed};
 pub use page::{PAGES, page};
 pub use style::{ErrorBody, PROBLEM, Style};
-pub(crate) use style::{SHOULD_RETRY, TRANSIENT_ERROR, read_problem_header};
+pub(crate) use style::{SHOULD_RETRY, Summary, TRANSIENT_ERROR, read_problem_header};
 
 mod body;
 mod browser;

@@ -13,6 +13,7 @@ use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 mod evidence;
 mod graphql;
+mod rpc;
 #[cfg(test)]
 mod tests;
 
@@ -48,6 +49,8 @@ pub(crate) struct StorageRules {
     derived_key: bool,
     /// Whether every downstream recognizes a retry that follows a release.
     deduplicated: bool,
+    /// Whether the request is a unary Connect call.
+    is_connect: bool,
 }
 
 impl RouteMatch<'_> {
@@ -59,8 +62,18 @@ impl RouteMatch<'_> {
     /// Whether a worker or an operator may store this status. Reporting a response declares it
     /// final, which has the same effect for every kind of caller.
     pub(crate) fn can_store(&self, status: u16) -> bool {
-        let headers = HeaderMap::from_iter([(OUTCOME, HeaderValue::from_static("final"))]);
-        let response = ResponseParts { status, headers: &headers, body: None, attempt_no: 1 };
+        self.can_store_response(status, HeaderMap::new(), None)
+    }
+
+    /// Like [`Self::can_store`], but also considers an RPC status in the headers or the body.
+    pub(crate) fn can_store_response(
+        &self,
+        status: u16,
+        mut headers: HeaderMap,
+        body: Option<&[u8]>,
+    ) -> bool {
+        headers.insert(OUTCOME, HeaderValue::from_static("final"));
+        let response = ResponseParts { status, headers: &headers, body, attempt_no: 1 };
         let rules = self.storage_rules(CallerKind::Verified, ResponseSource::Application);
         rules.effect(&response) == Effect::Store
     }
@@ -89,11 +102,16 @@ impl StorageRules {
             ),
             derived_key,
             deduplicated: operation.idempotent_downstream && !derived_key,
+            is_connect: false,
         }
     }
 
     /// The effect of a response on its key.
     pub(crate) fn effect(&self, response: &ResponseParts<'_>) -> Effect {
+        self.effect_of_rpc(response).unwrap_or_else(|| self.effect_of_http(response))
+    }
+
+    fn effect_of_http(&self, response: &ResponseParts<'_>) -> Effect {
         // After a takeover, these may only report that the earlier attempt is still running.
         if response.attempt_no > 1 && matches!(response.status, 409 | 425) {
             return Effect::Unknown;

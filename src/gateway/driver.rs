@@ -445,7 +445,7 @@ impl<B: ClaimStore> Driver<B> {
                 UpstreamEvent::Broken
             }
             ExchangeEvent::Answered(upstream_reply) => {
-                let status = upstream_reply.head.status.as_u16();
+                let status = self.job.store_policy.status(&upstream_reply);
                 let disposition = self.job.store_policy.disposition(&upstream_reply);
                 self.cause = Cause::UpstreamStatus(status);
                 self.upstream_reply = Some(upstream_reply);

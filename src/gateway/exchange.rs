@@ -13,10 +13,10 @@ use tracing::Instrument;
 
 use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::live_stream::StreamWriter;
-use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{Connection, Reply, SendError, Upstream};
+use super::{metrics, rpc};
 use crate::net::body::budget::Reservation;
 use crate::net::tls::is_certificate_rejection;
 use crate::telemetry::trace;
@@ -95,7 +95,7 @@ pub(crate) enum UpstreamBody {
 }
 
 impl UpstreamBody {
-    fn whole(&self) -> Option<&[u8]> {
+    pub(super) fn whole(&self) -> Option<&[u8]> {
         match self {
             Self::Whole(bytes) => Some(bytes),
             Self::Flowing(_) => None,
@@ -216,17 +216,21 @@ async fn receive(
     waiting: &ClientPresence,
     ends: Instant,
 ) -> ExchangeEvent {
-    let (head, body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
     if let Some(why) = headers::unusable(&head) {
         tracing::warn!("{why}");
         return ExchangeEvent::Broken;
     }
+    let is_bare_status = match rpc::receive(&mut head, &mut body).await {
+        Ok(is_bare_status) => is_bare_status,
+        Err(error) => return lost_body(&error),
+    };
     // The body can show that a response must not be stored, but never the opposite.
     let stored = store_policy.effect(&head, None, attempt_no) == Effect::Store;
     let limit = if stored { store_policy.max_snapshot } else { UNSTORED_BYTES_MAX };
     // Without a body to abort, the head alone would acknowledge the outcome.
-    let is_live =
-        stored && store_policy.may_stream(&head) && !http_body::Body::is_end_stream(&body);
+    let has_body = !is_bare_status && !http_body::Body::is_end_stream(&body);
+    let is_live = stored && store_policy.may_stream(&head) && has_body;
     let stream = store_policy.stream.as_ref().filter(|_| is_live).inspect(|it| it.start(&head));
     let body_deadline = stored.then(|| {
         let now = Instant::now();
@@ -249,21 +253,23 @@ async fn receive(
     let body = match buffered {
         Ok(BufferOutcome::Whole(bytes)) => UpstreamBody::Whole(bytes),
         Ok(BufferOutcome::More(bytes, reply)) => UpstreamBody::Flowing(Box::new(
-            StreamingBody::new(bytes, reply, store_policy.max_execution),
+            StreamingBody::new(bytes, reply.map(|reply| *reply), store_policy.max_execution),
         )),
-        Err(error) => {
-            tracing::warn!(%error, "upstream connection lost during the response body");
-            return ExchangeEvent::Broken;
-        }
+        Err(error) => return lost_body(&error),
     };
     let effect = store_policy.effect(&head, body.whole(), attempt_no);
     ExchangeEvent::Answered(Box::new(UpstreamResponse { head, effect, body }))
 }
 
+fn lost_body(error: &axum::Error) -> ExchangeEvent {
+    tracing::warn!(%error, "upstream connection lost during the response body");
+    ExchangeEvent::Broken
+}
+
 enum BufferOutcome {
     Whole(Bytes),
     /// The buffered prefix, and the remainder unless the connection failed.
-    More(Bytes, Option<Reply>),
+    More(Bytes, Option<Box<Reply>>),
 }
 
 /// The deadline for buffering a storable body. After it, only the head is stored.
@@ -307,10 +313,10 @@ async fn buffer(
     mut beyond: ExtraMemory,
     mut body_deadline: Option<BodyDeadline<'_>>,
     stream: Option<&StreamWriter>,
-) -> Result<BufferOutcome, hyper::Error> {
+) -> Result<BufferOutcome, axum::Error> {
     let mut bytes = BytesMut::new();
     if http_body::Body::size_hint(&body).lower() > limit {
-        return Ok(BufferOutcome::More(bytes.freeze(), Some(body)));
+        return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body))));
     }
     loop {
         let frame = match &mut body_deadline {
@@ -321,7 +327,7 @@ async fn buffer(
                 }
                 Ok(frame) => frame,
                 Err(_) if body_deadline.goes_on() => continue,
-                Err(_) => return Ok(BufferOutcome::More(bytes.freeze(), Some(body))),
+                Err(_) => return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body)))),
             },
         };
         let Some(frame) = frame else {
@@ -336,7 +342,7 @@ async fn buffer(
         }
         let length = bytes.len() as u64;
         if length > limit || !beyond.has_capacity(before, length) {
-            return Ok(BufferOutcome::More(bytes.freeze(), Some(body)));
+            return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body))));
         }
     }
 }

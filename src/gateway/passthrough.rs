@@ -19,7 +19,7 @@ use super::upstream::{ConnectError, Reply, SendError, Upstream};
 use super::websocket::Handshake;
 use super::{metrics, request};
 use crate::net::idle::IdleTimer;
-use crate::net::listener::BodyFault;
+use crate::net::listener::{BodyFault, StreamTimeout};
 use crate::problem::{Code, Executed, Problem, Style};
 
 const CHUNKED: HeaderValue = HeaderValue::from_static("chunked");
@@ -27,8 +27,8 @@ const CHUNKED: HeaderValue = HeaderValue::from_static("chunked");
 /// Why there is no usable upstream response.
 enum Failure {
     Unreachable(ConnectError),
-    Unsent(hyper::Error),
-    Lost(hyper::Error),
+    Unsent(axum::Error),
+    Lost(axum::Error),
     Unusable(&'static str),
     TimedOut,
 }
@@ -44,6 +44,7 @@ pub(crate) async fn pass(
     mut watch: Option<OutcomeReporter>,
 ) -> Response {
     metrics::passed();
+    StreamTimeout::enable(&head);
     let body = match head.method {
         Method::GET | Method::HEAD => peek_empty_body(body).await,
         _ => body,
@@ -129,6 +130,7 @@ async fn respond(
     upstream: &Upstream,
     request: Request<Body>,
 ) -> Result<http::Response<Reply>, Failure> {
+    let upstream = &upstream.for_request(request.headers());
     let timer = IdleTimer::new(upstream.response_timeout());
     let progress = timer.clone();
     let mut request =

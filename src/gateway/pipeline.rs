@@ -10,7 +10,7 @@
 //! | 6. Buffer the body; reserve capacity for the response | `admission`, `net::body` |
 //! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
 //! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
-//! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
+//! | 9. Call the upstream | `exchange`, `headers`, `rpc`, `upstream` |
 //! | 10. Classify the response and commit the outcome | `config::storage`, `driver` |
 //! | 11. Render the response | `response`, `live_stream`, `compression`, `service::replay` |
 //!
@@ -34,10 +34,11 @@ use super::metrics::InFlight;
 use super::response::ResponseOptions;
 use super::store_policy::StorePolicy;
 use super::waiting::{self, Resumed};
-use super::{Gateway, grant_proof, live_stream, passthrough, request, shadow};
+use super::{Gateway, grant_proof, live_stream, passthrough, request, rpc, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, Operation, RouteMatch};
 use crate::net::listener::{Client, validate};
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::backend::ClaimStore;
 use crate::service::claim::PreparedClaim;
@@ -130,8 +131,12 @@ impl<B: ClaimStore> Gateway<B> {
         let ignored = request::ignores_key(&head.headers, matched.operation);
         let echoed = request::echoed_key(&head.headers, matched.operation);
         let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
+        let (call, version) = (RpcProtocol::of_body(&head.headers), head.version);
         let response = self.protect_or_wait(head, body, (matched, is_protected), client).await;
         let mut response = response.unwrap_or_else(|it| matched.operation.style.render(it));
+        if let Some(protocol) = call {
+            response = rpc::deliver(protocol, version, response);
+        }
         if let Some(encodings) = encodings {
             response = Box::pin(encodings.compress(response)).await;
         }
@@ -159,8 +164,8 @@ impl<B: ClaimStore> Gateway<B> {
             None => (self.admit(&head, matched).await?, operation.answer_within),
         };
         let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
-        let (body, slot, reservation) =
-            self.reserve(&identity.tenant, &memory, body, operation).await?;
+        let reserve = |body| self.reserve(&identity.tenant, &memory, body, operation);
+        let (body, slot, reservation) = rpc::buffer_unless_open(&head, body, reserve).await?;
         let subject = Subject::Request(self.decode(&head, &body, &memory).await?);
         let search = self.search(&head, Ok(&identity), Mode::Enforce);
         let located = search.locate_if(is_protected, subject).await;
@@ -175,20 +180,21 @@ impl<B: ClaimStore> Gateway<B> {
         let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
         let source = self.shared.settings.answers_from;
         let rules = matched.storage_rules(matched.caller_kind(&identity.credential), source);
-        let store_policy = StorePolicy::new(operation, rules, memory)
+        let store_policy = StorePolicy::new(operation, rules.for_request(&head.headers), memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let (target, mut headers) =
             (request::target(&head), headers::request_headers(&head.headers, &caller));
         origin.request_id.add_to(&mut headers);
         headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
+        rpc::adapt_headers(&mut headers, operation.max_execution);
         let method = head.method.clone();
         let buffered = BufferedRequest::new(head, body.clone());
         // Dropped with this future, on response or client disconnect.
         let (_waits, waiting) = ClientPresence::new();
         let job = Job {
             backend,
-            upstream: self.upstream(matched).clone(),
+            upstream: self.upstream(matched).for_request(&headers),
             claim,
             input,
             answer_within,

@@ -36,6 +36,7 @@ use crate::config::{Mode, Operation, ReplayMode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener::validate;
 use crate::net::offload;
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::backend::ClaimStore;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
@@ -143,9 +144,11 @@ impl OutcomeReporter {
     /// Reports a response, and returns the body to forward.
     pub(crate) fn on_response(self, head: &response::Parts, mut body: Body) -> Body {
         let mut copied = None;
-        if self.reads_success || !head.status.is_success() {
+        let protocol = RpcProtocol::of_body(&head.headers);
+        if self.reads_success || !head.status.is_success() || protocol.is_some() {
             let (copy, receiver) = oneshot::channel();
-            body = tee::tee(body, UNSTORED_BYTES_MAX, self.memory.for_new_work(), copy);
+            let tee = if protocol == Some(RpcProtocol::Grpc) { tee::tee_grpc } else { tee::tee };
+            body = tee(body, UNSTORED_BYTES_MAX, self.memory.for_new_work(), copy);
             copied = Some(receiver);
         }
         let (status, headers) = (head.status.as_u16(), head.headers.clone());
@@ -226,7 +229,9 @@ impl<B: ClaimStore> Observer<B> {
 
     fn storage_rules(&self, identity: &Identity) -> StorageRules {
         let (matched, source) = (self.matched(), self.gateway.shared.settings.answers_from);
-        matched.storage_rules(matched.caller_kind(&identity.credential), source)
+        matched
+            .storage_rules(matched.caller_kind(&identity.credential), source)
+            .for_request(&self.head.headers)
     }
 
     /// Returns the verdict, and the grant if the request would have executed under a key.

@@ -12,6 +12,7 @@ use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::live_stream::StreamWriter;
+use super::rpc;
 use crate::config::storage::{ResponseParts, StorageRules};
 use crate::config::{Operation, is_always_stored};
 use crate::net::body::budget::BodyMemory;
@@ -88,6 +89,12 @@ impl StorePolicy {
         head.status.is_success() && !self.rules.depends_on_body(&head.headers)
     }
 
+    /// The HTTP status that a response counts as. That of an RPC follows from its own status.
+    pub(crate) fn status(&self, UpstreamResponse { head, body, .. }: &UpstreamResponse) -> u16 {
+        let (status, headers) = (head.status.as_u16(), &head.headers);
+        self.rules.status(&ResponseParts { status, headers, body: body.whole(), attempt_no: 1 })
+    }
+
     /// Converts a response to its state machine representation.
     pub(crate) fn disposition(&self, upstream_reply: &UpstreamResponse) -> Disposition {
         match upstream_reply.effect {
@@ -106,7 +113,11 @@ impl StorePolicy {
 
     /// The headers to store for replay, preserving duplicates.
     fn kept_headers(&self, headers: &HeaderMap) -> Vec<StoredHeader> {
-        let kept = |name: &HeaderName| is_always_stored(name) || self.store_headers.contains(name);
+        let kept = |name: &HeaderName| {
+            is_always_stored(name)
+                || self.store_headers.contains(name)
+                || rpc::is_stored_trailer(name, headers, self.rules.is_connect())
+        };
         let lines = response_headers(headers.clone());
         let lines = lines.iter().filter(|(name, _)| kept(name));
         lines

@@ -55,12 +55,12 @@ impl StreamingBody {
 
 impl HttpBody for StreamingBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = axum::Error;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
         if !this.buffered.is_empty() {
             let buffered = std::mem::take(&mut this.buffered);
@@ -118,7 +118,7 @@ impl Drop for StreamingBody {
 /// Digests a frame and checks for the end eagerly: a reader that knows the length may not poll
 /// again.
 fn see(
-    frame: &Option<Result<Frame<Bytes>, hyper::Error>>,
+    frame: &Option<Result<Frame<Bytes>, axum::Error>>,
     reply: &Reply,
     digester: &mut BodyDigester,
 ) {

@@ -1,6 +1,7 @@
 //! Black-box gateway tests, with real sockets and a backend that runs the real state machine.
 
 pub(in crate::gateway) mod backend;
+pub(in crate::gateway) mod http2_stub;
 pub(in crate::gateway) mod stub;
 
 mod account_scope;
@@ -16,6 +17,7 @@ mod fairness;
 mod field_keys;
 mod fingerprint;
 mod graphql;
+mod grpc;
 mod http2;
 mod lifecycle;
 mod limits;

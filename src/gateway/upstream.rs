@@ -3,14 +3,18 @@
 
 mod balancer;
 mod dial;
+mod frames;
 mod health;
 mod health_check;
+mod http2;
 mod pool;
 mod registry;
 mod replica;
 mod reply;
 mod rewrite;
 mod send_guard;
+mod sender;
+mod version;
 
 pub(crate) use balancer::Upstream;
 pub(crate) use dial::ConnectError;

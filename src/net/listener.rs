@@ -28,11 +28,12 @@ use tokio::task::JoinSet;
 use tokio::time::{self, Sleep};
 use tower::Service;
 
+use crate::net::rpc::ErrorFormat;
 use crate::net::shutdown::Stop;
 use crate::net::tls::{ServerFiles, ServerTls, TlsError};
 use crate::problem::{self, Code, Problem};
-pub(crate) use body_timeout::BodyFault;
 use body_timeout::TimeoutBody;
+pub(crate) use body_timeout::{BodyFault, StreamTimeout};
 use detect::HttpVersion;
 use handshake::{Connection, negotiate};
 use linger::LingerBody;
@@ -272,8 +273,24 @@ fn tls_only(router: Router) -> Router {
     Router::new().fallback(refuse).with_state(router)
 }
 
-/// Validates a request and passes it to the router.
+/// Serves a request. RPC clients get errors in their own protocol.
 async fn respond(
+    router: Router,
+    client: Client,
+    request: Request<Incoming>,
+    ambiguous: bool,
+    rules: Rules,
+) -> Response {
+    let format = ErrorFormat::of(request.headers());
+    let response = route(router, client, request, ambiguous, rules).await;
+    match format {
+        Some(format) => format.apply(response),
+        None => response,
+    }
+}
+
+/// Validates a request and passes it to the router.
+async fn route(
     mut router: Router,
     client: Client,
     request: Request<Incoming>,
@@ -302,7 +319,8 @@ async fn respond(
         return local_response::with_cors(&mut router, client, origin, page).await;
     }
     head.extensions.insert(client.clone());
-    let body = Body::new(TimeoutBody::new(body, version, rules.timeouts.body));
+    let body = TimeoutBody::new(body, version, rules.timeouts.body);
+    let body = Body::new(body.with_stream_timeout(&mut head, rules.timeouts.websocket));
     let call = router.call(Request::from_parts(head, body));
     match AssertUnwindSafe(call).catch_unwind().await {
         Ok(Ok(response)) => response,

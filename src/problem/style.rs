@@ -22,6 +22,14 @@ pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("stripe-shou
 /// Tells Adyen clients that the request can be retried with the same key.
 pub(crate) const TRANSIENT_ERROR: HeaderName = HeaderName::from_static("transient-error");
 
+/// A response extension that describes a rendered problem, for protocols with their own errors.
+#[derive(Clone)]
+pub(crate) struct Summary {
+    pub(crate) detail: String,
+    pub(crate) retryable: bool,
+    pub(crate) executed: Executed,
+}
+
 /// How an operation's problems are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
@@ -69,6 +77,8 @@ impl Style {
         let item = problem.item();
         let (code, retryable) = (problem.code, problem.retryable);
         response.extensions_mut().insert(code);
+        let (detail, executed) = (problem.detail, problem.executed);
+        response.extensions_mut().insert(Summary { detail, retryable, executed });
         let headers = response.headers_mut();
         *headers = *problem.headers;
         headers.insert(CONTENT_TYPE, self.errors.media_type());

@@ -81,8 +81,27 @@ pub(in crate::api) fn stored(
         let detail = format!("the response's headers have more than {HEADER_BYTES_MAX} bytes");
         return Err(Problem::invalid(detail));
     }
+    check_rpc_status(route, body, &whole)?;
     let kept = if body.body_omitted { StoredBody::Omitted } else { StoredBody::Whole(whole) };
     Ok(StoredResponse { status: body.status, headers, body: kept })
+}
+
+fn check_rpc_status(
+    route: &RouteMatch<'_>,
+    body: &ResponseBody<'_>,
+    whole: &[u8],
+) -> Result<(), Problem> {
+    let headers = body.headers.iter();
+    let headers =
+        headers.filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?)));
+    let whole = (!body.body_omitted).then_some(whole);
+    if route.can_store_response(body.status, headers.collect(), whole) {
+        return Ok(());
+    }
+    Err(Problem::invalid(
+        "the response's RPC status is missing or is not stored for this operation: release the \
+         grant or report the outcome as unknown",
+    ))
 }
 
 /// Explains why a status cannot be stored.

@@ -9,6 +9,7 @@ use super::lint::Draft;
 use crate::config::Operation;
 use crate::config::storage::may_follow_execution;
 use crate::config::syntax::section::Section;
+use crate::net::rpc;
 
 /// Maximum number of additional stored headers.
 const HEADERS_MAX: usize = 32;
@@ -38,7 +39,11 @@ const BROWSER_HEADERS: [&str; 14] = [
 
 /// Whether a header is stored regardless of `store_headers`.
 pub(crate) fn is_always_stored(name: &HeaderName) -> bool {
-    is_stored_header(name.as_str()) || BROWSER_HEADERS.contains(&name.as_str())
+    let rpc = [rpc::STATUS, rpc::MESSAGE, rpc::DETAILS];
+    rpc.contains(name)
+        || rpc::ENCODINGS.contains(name)
+        || is_stored_header(name.as_str())
+        || BROWSER_HEADERS.contains(&name.as_str())
 }
 
 impl Operation {

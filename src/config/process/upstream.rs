@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::Address;
 use http::uri::{Authority, Scheme};
-use http::{HeaderValue, Uri};
+use http::{HeaderValue, Uri, Version};
 use protocol::Millis;
 
 use super::tls;
@@ -35,6 +35,8 @@ pub(crate) struct UpstreamSettings {
     pub(crate) urls: Vec<Uri>,
     /// Verifies the `https` replicas.
     pub(crate) tls: Option<ClientTls>,
+    /// `None` chooses the HTTP version for each request.
+    pub(crate) version: Option<Version>,
     pub(crate) host: UpstreamHost,
     /// Whether the headers that describe clients and proxies are removed.
     pub(crate) hides_addresses: bool,
@@ -135,6 +137,7 @@ impl UpstreamSettings {
         Self {
             tls: tls::with_client_cert(section, trusted.flatten()),
             hides_addresses: section.flag("forwarded_headers").is_some_and(|it| !it.value),
+            version: version(section),
             host: host(section).unwrap_or_default(),
             strip_prefix: services::prefix(section, "strip_prefix").to_owned(),
             health_check: section.table("health_check").and_then(|table| health_check(&table)),
@@ -175,6 +178,18 @@ fn urls(section: &Section<'_>, listen: Option<&Address>) -> Vec<Uri> {
         }
     }
     urls
+}
+
+fn version(section: &Section<'_>) -> Option<Version> {
+    match section.text("upstream_protocol")?.value {
+        "auto" => None,
+        "http1" => Some(Version::HTTP_11),
+        "http2" => Some(Version::HTTP_2),
+        _ => {
+            section.wrong_value("upstream_protocol", "must be \"auto\", \"http1\" or \"http2\"");
+            None
+        }
+    }
 }
 
 fn host(section: &Section<'_>) -> Option<UpstreamHost> {

@@ -97,7 +97,7 @@ fn text(settings: &str) -> String {
 }
 
 /// Reads a policy as an active one, which may break rules that `policy apply` enforces.
-fn policy(settings: &str) -> Policy {
+pub(super) fn policy(settings: &str) -> Policy {
     Policy::parse_accepted(Path::new("policy.toml"), &text(settings)).unwrap().0
 }
 

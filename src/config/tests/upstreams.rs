@@ -13,6 +13,7 @@ fn invalid_upstream_settings_are_explained() {
         ("'http://a/v1?x'", "must have a plain path"),
         ("'http://a/../v1'", "must have a plain path"),
         ("'http://a'\nupstream_host = 'http://a'", "a host with an optional port"),
+        ("'http://a'\nupstream_protocol = 'h2c'", "\"http1\" or \"http2\""),
         ("'http://a'\nstrip_prefix = '/v1/*'", "a literal path prefix"),
         ("'http://a'\nhealth_check = { path = 'up' }", "must be a path"),
         ("'http://a'\nclient_idle_timeout = '0s'", "must be 10ms to"),

@@ -9,6 +9,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tokio::sync::oneshot;
 
 use crate::net::body::budget::Reservation;
+use crate::net::rpc::trailer_frame;
 
 /// The result of capturing a body.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,6 +26,7 @@ struct Tee {
     body: Body,
     limit: u64,
     length: u64,
+    keeps_trailers: bool,
     /// The frames so far, shared with the reader by reference count.
     parts: Vec<Bytes>,
     /// Memory for `parts`; `None` once capture is abandoned.
@@ -40,13 +42,33 @@ pub(super) fn tee(
     reservation: Reservation,
     copy: oneshot::Sender<BodyCopy>,
 ) -> Body {
-    let (parts, copy) = (Vec::new(), Some(copy));
-    let mut tee = Tee { body, limit, length: 0, parts, reservation: Some(reservation), copy };
-    tee.check_end();
-    Body::new(tee)
+    Body::new(Tee::new(body, limit, reservation, copy))
+}
+
+/// Like [`tee`], but the copy ends with the trailers, as in gRPC-Web.
+pub(super) fn tee_grpc(
+    body: Body,
+    limit: u64,
+    reservation: Reservation,
+    copy: oneshot::Sender<BodyCopy>,
+) -> Body {
+    Body::new(Tee { keeps_trailers: true, ..Tee::new(body, limit, reservation, copy) })
 }
 
 impl Tee {
+    fn new(
+        body: Body,
+        limit: u64,
+        reservation: Reservation,
+        copy: oneshot::Sender<BodyCopy>,
+    ) -> Self {
+        let (parts, reservation, copy) = (Vec::new(), Some(reservation), Some(copy));
+        let mut tee =
+            Self { body, limit, length: 0, keeps_trailers: false, parts, reservation, copy };
+        tee.check_end();
+        tee
+    }
+
     fn keep(&mut self, data: &Bytes) {
         self.length += data.len() as u64;
         let fits = self.length <= self.limit;
@@ -106,6 +128,10 @@ impl http_body::Body for Tee {
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
                     self.keep(data);
+                }
+                if let Some(trailers) = frame.trailers_ref().filter(|_| self.keeps_trailers) {
+                    self.keep(&trailer_frame(trailers));
+                    self.end();
                 }
                 self.check_end();
             }

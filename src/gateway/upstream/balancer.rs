@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -12,6 +12,7 @@ use super::dial::{ConnectError, race};
 use super::health_check;
 use super::pool::{Connection, Pool};
 use super::replica::Replica;
+use super::version::RequestKind;
 use crate::config::process::upstream::UpstreamSettings;
 
 /// How long a replica may take to connect before the next is tried as well.
@@ -22,6 +23,8 @@ const FAILOVER_DELAY: Duration = Duration::from_millis(750);
 pub(crate) struct Upstream {
     pub(super) replicas: Arc<[Arc<Replica>]>,
     pub(super) pool: Arc<Pool>,
+    /// The requests that this handle opens connections for.
+    pub(super) kind: RequestKind,
 }
 
 impl Upstream {
@@ -34,7 +37,12 @@ impl Upstream {
             }
             replica
         });
-        Self { replicas: replicas.collect(), pool: Arc::clone(pool) }
+        Self { replicas: replicas.collect(), pool: Arc::clone(pool), kind: RequestKind::Plain }
+    }
+
+    /// A handle whose connections suit a request with these upstream headers.
+    pub(crate) fn for_request(&self, headers: &HeaderMap) -> Self {
+        Self { kind: RequestKind::of(headers), ..self.clone() }
     }
 
     /// A single replica with its own pool.
@@ -114,11 +122,11 @@ impl Upstream {
     ) -> Result<Connection, ConnectError> {
         let request = replica.health.begin();
         let fresh = fresh || (request.reconnect && self.can_fail_over());
-        let idle = if fresh { None } else { self.pool.reuse(replica).await };
+        let idle = if fresh { None } else { self.pool.reuse(replica, self.kind).await };
         let result = match idle {
             Some(connection) => Ok(connection),
             // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
-            None => Box::pin(self.pool.open(replica, deadline)).await,
+            None => Box::pin(self.pool.open(replica, self.kind, deadline)).await,
         };
         let mut connection = result.inspect_err(|error| match error {
             ConnectError::Exhausted => {}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use http::Version;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -28,7 +29,10 @@ pub(crate) enum ConnectError {
     Exhausted,
     /// The connection was closed as soon as it was open.
     #[error("the upstream closed the connection immediately: {0}")]
-    Handshake(#[from] hyper::Error),
+    Handshake(axum::Error),
+    /// The upstream speaks another version of HTTP.
+    #[error("the upstream does not speak {0:?}; check \"upstream_protocol\"")]
+    WrongVersion(Version),
 }
 
 /// Returns the first of `count` attempts to succeed. The next attempt starts when one fails or

@@ -4,14 +4,24 @@ use std::error::Error;
 use std::sync::{Arc, Weak};
 
 use axum::body::Body;
-use http::Request;
-use http::header::{CONNECTION, HOST, USER_AGENT};
+use http::header::{CONNECTION, CONTENT_TYPE, HOST, TE, USER_AGENT};
+use http::{Method, Request};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::pool::Pool;
 use super::replica::Replica;
+use super::version::RequestKind;
 use crate::config::process::upstream::HealthCheck;
+
+/// The method of gRPC's standard health service.
+const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
+
+/// The frame of an empty `HealthCheckRequest`, which asks about the whole server.
+const GRPC_REQUEST: &[u8] = &[0; 5];
+
+/// The frame of a `HealthCheckResponse` with the status `SERVING`.
+const GRPC_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 
 /// Checks a replica until its gateway is dropped.
 pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Pool>) {
@@ -42,14 +52,33 @@ async fn probe(
     pool: &Pool,
     deadline: Instant,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let is_grpc = check.path.path() == GRPC_PATH;
     let request = Request::get(&check.path)
         .header(HOST, replica.rewrite.host())
         .header(USER_AGENT, "oncegate-health-check")
-        .header(CONNECTION, "close")
-        .body(Body::empty())?;
-    let mut connection = pool.open(replica, deadline).await?;
-    let (head, mut body) = connection.sender.send_request(request).await?.into_parts();
+        .header(CONNECTION, "close");
+    let request = match is_grpc {
+        false => request.body(Body::empty())?,
+        true => request
+            .method(Method::POST)
+            .header(CONTENT_TYPE, "application/grpc")
+            .header(TE, "trailers")
+            .body(Body::from(GRPC_REQUEST))?,
+    };
+    let mut connection = pool.open(replica, RequestKind::of(request.headers()), deadline).await?;
+    let response = connection.sender.send(request).await.map_err(|failure| {
+        connection.has_wrong_version();
+        failure.source
+    });
+    let (head, mut body) = response?.into_parts();
+    let mut start = Vec::<u8>::new();
     // Closing with unread data would show up as a reset in the replica's log.
-    while body.frame().await.transpose()?.is_some() {}
-    if head.status.is_success() { Ok(()) } else { Err(format!("status {}", head.status).into()) }
+    while let Some(frame) = body.frame().await.transpose()? {
+        let data = frame.into_data().unwrap_or_default();
+        start.extend(data.iter().take(GRPC_SERVING.len() - start.len()));
+    }
+    if !head.status.is_success() {
+        return Err(format!("status {}", head.status).into());
+    }
+    if is_grpc && start != GRPC_SERVING { Err("not SERVING".into()) } else { Ok(()) }
 }

@@ -4,18 +4,16 @@
 //! keep-alive connection, some *because* the request has an idempotency key. This pool sends each
 //! request once and reports whether a failure definitely sent nothing.
 //!
-//! It uses HTTP/1.1 with optional TLS, and handles neither redirects nor cookies. An upstream that
-//! fails certificate verification counts as unreachable.
+//! It uses HTTP/1.1 or HTTP/2 with optional TLS, and handles neither redirects nor cookies. An
+//! upstream that fails certificate verification counts as unreachable.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
-use http::header::{CONNECTION, HOST};
-use http::{HeaderName, Request, Response, StatusCode, Version};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use http::header::{CONNECTION, HOST, TE};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -24,6 +22,8 @@ use super::health::InFlight;
 use super::replica::Replica;
 use super::reply::Reply;
 use super::send_guard::{GuardedSocket, SendGuard};
+use super::sender::{Failure, Fault, Sender};
+use super::version::RequestKind;
 use super::{ConnectError, Upstream};
 use crate::config::process::upstream::UpstreamTimeouts;
 use crate::gateway::headers::elements;
@@ -35,15 +35,6 @@ const IDLE_MAX: usize = 256;
 
 /// How long to wait for a pooled connection to be ready. Only a closing connection is not.
 const READY_WAIT: Duration = Duration::from_millis(100);
-
-/// Maximum size of a response head or of its trailers, matching common servers.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-
-/// Maximum number of response headers.
-const HEAD_LINES_MAX: usize = 1024;
-
-/// Maximum read buffer size per connection.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// The connections to all replicas of all upstreams.
 pub(super) struct Pool {
@@ -74,7 +65,7 @@ struct Idle {
 
 /// A connection checked out for one request.
 pub(crate) struct Connection {
-    pub(super) sender: SendRequest<Body>,
+    pub(super) sender: Sender,
     pub(super) replica: Arc<Replica>,
     watch: Arc<SendGuard>,
     /// Whether it was reused from the pool.
@@ -92,19 +83,20 @@ pub(crate) struct Connection {
 /// Why a request got no response.
 #[derive(Debug, Error)]
 pub(crate) enum SendError {
-    /// The request was definitely not sent.
+    /// The request was definitely not sent, or the server refused it unprocessed.
     #[error("the upstream connection failed before the request was sent: {source}")]
     Unsent {
-        /// The request, if hyper returned it.
+        /// The request, if its body is still unread.
         request: Option<Box<Request<Body>>>,
-        /// Whether a new connection may succeed: this one was reused, or there are other replicas.
+        /// Whether a new connection may succeed: this one was reused or refused the request, or
+        /// there are other replicas.
         pooled: bool,
         /// The underlying error.
-        source: hyper::Error,
+        source: axum::Error,
     },
     /// The request may have been sent.
     #[error("no response from the upstream: {0}")]
-    Lost(hyper::Error),
+    Lost(axum::Error),
 }
 
 impl Pool {
@@ -139,29 +131,44 @@ impl Pool {
         acquire(&self.sockets, deadline).await
     }
 
+    /// Opens a connection for a `kind` of request, with the other HTTP version if necessary.
     pub(super) async fn open(
         &self,
         replica: &Arc<Replica>,
+        kind: RequestKind,
         deadline: Instant,
     ) -> Result<Connection, ConnectError> {
-        let (socket, permit) = replica.connect(self, deadline).await?;
-        let (wire, watch) = GuardedSocket::new(socket, self.clock.clone());
-        let (mut sender, connection) = http1::Builder::new()
-            .max_headers(HEAD_LINES_MAX)
-            .max_header_size(HEAD_BYTES_MAX)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .handshake(TokioIo::new(wire))
-            .await?;
-        let permit = Arc::new(permit);
-        let socket = Arc::clone(&permit);
-        tokio::spawn(async move {
-            // Any in-flight request receives this error too.
-            if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "a connection to the upstream ended");
+        let version = replica.versions.choose(kind);
+        let result = self.open_with(replica, version, deadline).await;
+        if !matches!(result, Err(ConnectError::WrongVersion(_))) {
+            return result;
+        }
+        replica.versions.rejected(version);
+        match replica.versions.choose(kind) {
+            other if other != version => self.open_with(replica, other, deadline).await,
+            _ => result,
+        }
+    }
+
+    async fn open_with(
+        &self,
+        replica: &Arc<Replica>,
+        version: Version,
+        deadline: Instant,
+    ) -> Result<Connection, ConnectError> {
+        let (socket, permit) = replica.connect(self, version, deadline).await?;
+        let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
+        let socket = Arc::new(permit);
+        let sender = Sender::handshake(wire, (version, replica.scheme()), Arc::clone(&socket));
+        let sender = sender.await.map_err(|error| {
+            let speaks_http2 = version == Version::HTTP_2;
+            // Some HTTP/1.1 servers close the connection without a response.
+            match watch.greets_in_http2().unwrap_or(speaks_http2 && replica.versions.has_http2()) {
+                found if found == speaks_http2 => ConnectError::Handshake(error),
+                _ => ConnectError::WrongVersion(version),
             }
-            drop(permit);
-        });
-        sender.ready().await?;
+        })?;
+        replica.versions.accepted(version);
         Ok(Connection {
             sender,
             replica: Arc::clone(replica),
@@ -175,10 +182,15 @@ impl Pool {
     }
 
     /// Returns a ready idle connection to `replica`, if there is one.
-    pub(super) async fn reuse(&self, replica: &Arc<Replica>) -> Option<Connection> {
+    pub(super) async fn reuse(
+        &self,
+        replica: &Arc<Replica>,
+        kind: RequestKind,
+    ) -> Option<Connection> {
+        let version = replica.versions.choose(kind);
         loop {
-            let mut connection = self.take_idle(replica)?;
-            if matches!(timeout(READY_WAIT, connection.sender.ready()).await, Ok(Ok(()))) {
+            let mut connection = self.take_idle(replica, version)?;
+            if matches!(timeout(READY_WAIT, connection.sender.is_ready()).await, Ok(true)) {
                 return Some(connection);
             }
         }
@@ -205,9 +217,13 @@ impl Pool {
     }
 
     /// Takes the most recently used connection, which is the least likely to be stale.
-    fn take_idle(&self, replica: &Arc<Replica>) -> Option<Connection> {
+    fn take_idle(&self, replica: &Arc<Replica>, version: Version) -> Option<Connection> {
         let (mut idle, now) = (self.idle(), Instant::now());
-        let fits = |it: &Idle| Arc::ptr_eq(&it.connection.replica, replica) && now < it.expires;
+        let fits = |Idle { connection, expires }: &Idle| {
+            Arc::ptr_eq(&connection.replica, replica)
+                && connection.sender.version() == version
+                && now < *expires
+        };
         let index = idle.entries.iter().rposition(fits)?;
         idle.entries.remove(index).map(|idle| idle.connection)
     }
@@ -262,7 +278,12 @@ impl Connection {
         let (target, host) = (request.uri().clone(), request.headers().get(HOST).cloned());
         self.replica.rewrite.request(&mut request);
         self.watch.arm(limit);
-        let mut error = match self.sender.try_send_request(request).await {
+        if upstream.kind == RequestKind::Grpc {
+            // gRPC servers require it, to detect proxies that drop trailers.
+            request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+            request.headers_mut().insert(CONNECTION, HeaderValue::from_static("te"));
+        }
+        let Failure { source, fault } = match self.sender.send(request).await {
             Ok(mut response) => {
                 self.watch.on_response();
                 in_flight.succeeded();
@@ -275,29 +296,46 @@ impl Connection {
                 }
                 return Ok(response.map(|body| Reply::new(body, (self, upstream.clone()))));
             }
-            Err(error) => error,
+            Err(failure) => failure,
         };
-        let mut request = error.take_message().map(Box::new);
-        let source = error.into_error();
-        // A returned request was never written. Otherwise it may still have been only buffered,
-        // which the send guard can tell.
-        if let Some(request) = &mut request {
+        let is_refused = self.has_wrong_version() || matches!(fault, Fault::Refused);
+        let pooled = is_refused || self.pooled || upstream.can_fail_over();
+        let mut request = match fault {
+            Fault::Returned(request) => Some(request),
+            // The request may have been only buffered, which the send guard can tell.
+            _ if is_refused || !self.watch.touched() => None,
+            Fault::Client => return Err(SendError::Lost(source)),
+            Fault::Upstream | Fault::Refused => {
+                in_flight.failed(&source);
+                return Err(SendError::Lost(source));
+            }
+        };
+        if is_refused || request.is_some() {
             self.replica.health.closed_idle();
+        }
+        if let Some(request) = &mut request {
             // Undo the rewrite, because the next replica applies its own.
             *request.uri_mut() = target;
             request.headers_mut().remove(HOST);
             request.headers_mut().extend(host.map(|host| (HOST, host)));
-        } else if self.watch.touched() {
-            // A broken request body is the client's fault.
-            if !source.is_user() {
-                in_flight.failed(&source);
-            }
-            return Err(SendError::Lost(source));
         }
-        Err(SendError::Unsent { request, pooled: self.pooled || upstream.can_fail_over(), source })
+        Err(SendError::Unsent { request, pooled, source })
     }
 
-    pub(super) fn return_to_pool(self, upstream: &Upstream) {
+    /// Checks whether an HTTP/2 server has answered HTTP/1.1, which it cannot have executed, and
+    /// remembers that for the next connection.
+    pub(super) fn has_wrong_version(&self) -> bool {
+        let version = self.sender.version();
+        let is_wrong = version == Version::HTTP_11 && self.watch.greets_in_http2() == Some(true);
+        if is_wrong {
+            tracing::warn!("{}", ConnectError::WrongVersion(version));
+            self.replica.versions.rejected(version);
+        }
+        is_wrong
+    }
+
+    pub(super) fn return_to_pool(mut self, upstream: &Upstream) {
+        self.sender.end_request();
         let is_wanted = !upstream.can_fail_over() || self.replica.health.is_healthy();
         if is_wanted && !self.keep_alive.is_zero() && !self.sender.is_closed() {
             upstream.pool.check_in(self);

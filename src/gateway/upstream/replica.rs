@@ -1,10 +1,12 @@
 //! One URL of an upstream, and how to connect to it.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
 use http::uri::Scheme;
+use http::{Uri, Version};
+use rustls::AlertDescription::NoApplicationProtocol;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,11 +17,14 @@ use super::dial::{ConnectError, race};
 use super::health::Health;
 use super::pool::Pool;
 use super::rewrite::Rewrite;
+use super::version::Versions;
 use crate::config::process::upstream::UpstreamSettings;
 use crate::net::tls::{Socket, server_name};
 
 /// How long an address may stay silent before the next is tried as well (RFC 8305, 8).
 const ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+const ALPN_HTTP2: &[u8] = b"h2";
 
 pub(super) struct Replica {
     pub(super) host: String,
@@ -28,6 +33,7 @@ pub(super) struct Replica {
     tls: Option<(TlsConnector, ServerName<'static>)>,
     pub(super) rewrite: Rewrite,
     pub(super) health: Arc<Health>,
+    pub(super) versions: Versions,
 }
 
 impl Replica {
@@ -44,13 +50,19 @@ impl Replica {
             tls,
             rewrite: Rewrite::new(url, settings),
             health: Health::new(service.to_owned(), url.to_string()),
+            versions: Versions::new(settings.version),
         }
+    }
+
+    pub(super) fn scheme(&self) -> Scheme {
+        if self.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP }
     }
 
     /// Resolves the host and connects to any of its addresses.
     pub(super) async fn connect(
         &self,
         pool: &Pool,
+        version: Version,
         deadline: Instant,
     ) -> Result<(Socket<TcpStream>, OwnedSemaphorePermit), ConnectError> {
         let addresses: &Vec<_> = &lookup_host((self.host.as_str(), self.port)).await?.collect();
@@ -61,10 +73,27 @@ impl Replica {
             let Some((connector, name)) = &self.tls else {
                 return Ok((Socket::Clear(socket), permit));
             };
-            let stream =
-                connector.connect(name.clone(), socket).await.map_err(ConnectError::Tls)?;
+            let stream = match version {
+                Version::HTTP_2 => {
+                    connector.with_alpn(vec![ALPN_HTTP2.to_vec()]).connect(name.clone(), socket)
+                }
+                _ => connector.connect(name.clone(), socket),
+            };
+            let stream = stream.await.map_err(|error| tls_error(error, version))?;
+            if version == Version::HTTP_2 && stream.get_ref().1.alpn_protocol().is_none() {
+                return Err(ConnectError::WrongVersion(version));
+            }
             Ok((Socket::Tls(Box::new(stream.into())), permit))
         };
         race(addresses.len(), ADDRESS_DELAY, deadline, attempt).await
+    }
+}
+
+fn tls_error(error: io::Error, version: Version) -> ConnectError {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(NoApplicationProtocol)) => {
+            ConnectError::WrongVersion(version)
+        }
+        _ => ConnectError::Tls(error),
     }
 }

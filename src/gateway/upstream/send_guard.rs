@@ -6,15 +6,17 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use http::Version;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::frames::{OutgoingFrames, is_server_preface};
 use crate::net::tls::Socket;
 use crate::service::backend::BootClock;
 
@@ -30,8 +32,8 @@ const INTERIM_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct GuardedSocket {
     socket: Socket<TcpStream>,
     watch: Arc<SendGuard>,
-    /// Whether any response data has arrived on this connection.
-    used: bool,
+    /// Present for HTTP/2, where a request begins only with the frame that opens its stream.
+    frames: Option<OutgoingFrames>,
 }
 
 /// The send state of the current request, shared by a [`GuardedSocket`] and the sender.
@@ -45,18 +47,26 @@ pub(super) struct SendGuard {
     first_byte_before: AtomicU64,
     /// Bytes received since the last [`SendGuard::arm`]; [`NEVER`] once the response head arrives.
     unanswered: AtomicU64,
+    /// Whether the server's first bytes were HTTP/2, once it has sent any.
+    greets_in_http2: OnceLock<bool>,
 }
 
 impl GuardedSocket {
-    pub(super) fn new(socket: Socket<TcpStream>, clock: BootClock) -> (Self, Arc<SendGuard>) {
+    pub(super) fn new(
+        socket: Socket<TcpStream>,
+        version: Version,
+        clock: BootClock,
+    ) -> (Self, Arc<SendGuard>) {
         let watch = Arc::new(SendGuard {
             clock,
             hides_writes: matches!(socket, Socket::Tls(_)),
             touched: AtomicBool::new(false),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
+            greets_in_http2: OnceLock::new(),
         });
-        (Self { socket, watch: watch.clone(), used: false }, watch)
+        let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
+        (Self { socket, watch: watch.clone(), frames }, watch)
     }
 
     /// Asks the kernel whether the peer has closed an idle connection. The runtime only finds out
@@ -67,8 +77,10 @@ impl GuardedSocket {
             Socket::Tls(stream) => stream.get_ref().0,
         };
         match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
-            // Data after a response is a TLS close alert or a 408; before it, a session ticket.
-            Ok(bytes) => bytes == 0 || self.used,
+            Ok(0) => true,
+            // Data after an HTTP/1.1 response is a TLS close alert or a 408; before it, a session
+            // ticket. HTTP/2 servers may send frames at any time.
+            Ok(_) => self.frames.is_none() && self.watch.greets_in_http2().is_some(),
             Err(error) => error.kind() != io::ErrorKind::WouldBlock,
         }
     }
@@ -108,6 +120,10 @@ impl SendGuard {
         self.touched.load(Ordering::Acquire)
     }
 
+    pub(super) fn greets_in_http2(&self) -> Option<bool> {
+        self.greets_in_http2.get().copied()
+    }
+
     fn may_write(&self) -> bool {
         if self.touched() {
             return true;
@@ -141,8 +157,12 @@ impl AsyncRead for GuardedSocket {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         ready!(read)?;
-        self.used = true;
-        Poll::Ready(self.watch.read(buffer.filled().len() - before))
+        let bytes = &buffer.filled()[before..];
+        if !bytes.is_empty() {
+            self.watch.greets_in_http2.get_or_init(|| is_server_preface(bytes));
+        }
+        // HTTP/2 discards interim responses, and acknowledges an upload for as long as it lasts.
+        Poll::Ready(if self.frames.is_some() { Ok(()) } else { self.watch.read(bytes.len()) })
     }
 }
 
@@ -156,6 +176,11 @@ impl AsyncWrite for GuardedSocket {
             return Poll::Ready(Err(too_late()));
         }
         let result = Pin::new(&mut self.socket).poll_write(cx, bytes);
+        if let (Some(frames), Poll::Ready(Ok(count))) = (&mut self.frames, &result)
+            && !frames.opens_stream(&bytes[..*count])
+        {
+            return result;
+        }
         self.watch.written(&result);
         result
     }
@@ -165,6 +190,10 @@ impl AsyncWrite for GuardedSocket {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.frames.is_some() {
+            let first = slices.iter().find(|slice| !slice.is_empty());
+            return self.poll_write(cx, first.map_or(&[], |slice| slice));
+        }
         if !self.watch.may_write() {
             return Poll::Ready(Err(too_late()));
         }
@@ -174,7 +203,7 @@ impl AsyncWrite for GuardedSocket {
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
+        self.frames.is_none() && self.socket.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -210,7 +239,7 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (peer, _) = listener.accept().await.unwrap();
-        let (wire, watch) = GuardedSocket::new(Socket::Clear(socket), clock);
+        let (wire, watch) = GuardedSocket::new(Socket::Clear(socket), Version::HTTP_11, clock);
         (wire, watch, peer)
     }
 
@@ -239,6 +268,7 @@ mod tests {
             touched: AtomicBool::new(false),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
+            greets_in_http2: OnceLock::new(),
         }
     }
 

@@ -117,6 +117,11 @@ impl Encoding {
     }
 }
 
+/// Decodes one encoding. Returns `None` if it is unknown, or the result is invalid or too large.
+pub(crate) fn decode(encoding: &str, bytes: &[u8], limit: usize) -> Option<Vec<u8>> {
+    Encoding::named(&encoding.to_ascii_lowercase())?.decode(bytes, limit).ok()
+}
+
 /// The `Content-Encoding` values in the order applied, excluding empty values and `identity`.
 fn encodings(headers: &HeaderMap) -> Vec<String> {
     let lines = headers.get_all(CONTENT_ENCODING).iter();

@@ -1,13 +1,18 @@
 //! Detects stalled and cancelled request bodies.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::Version;
+use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use thiserror::Error;
 use tokio::time::{Sleep, sleep};
+
+use crate::net::rpc::RpcProtocol;
 
 /// Default idle timeout for a request body.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(45);
@@ -20,7 +25,22 @@ pub(super) struct TimeoutBody<B> {
     /// reports a stream reset with `NO_ERROR` as a normal end.
     says_end: bool,
     timeout: Duration,
+    /// Replaces `timeout` once it is enabled.
+    stream_timeout: Option<(StreamTimeout, Duration)>,
     deadline: Option<Pin<Box<Sleep>>>,
+}
+
+/// A request extension that lets the body of a streaming RPC be idle for as long as a WebSocket.
+#[derive(Clone, Default)]
+pub(crate) struct StreamTimeout(Arc<AtomicBool>);
+
+impl StreamTimeout {
+    /// Only for a body that is forwarded as it arrives; a buffered one holds shared memory.
+    pub(crate) fn enable(head: &Parts) {
+        if let Some(Self(is_on)) = head.extensions.get() {
+            is_on.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Why a request body is incomplete.
@@ -60,7 +80,22 @@ impl BodyFault {
 impl<B> TimeoutBody<B> {
     /// Wraps a body received over HTTP `version`.
     pub(super) fn new(body: B, version: Version, timeout: Duration) -> Self {
-        Self { body, says_end: version == Version::HTTP_2, timeout, deadline: None }
+        Self {
+            body,
+            says_end: version == Version::HTTP_2,
+            timeout,
+            stream_timeout: None,
+            deadline: None,
+        }
+    }
+
+    /// Adds a [`StreamTimeout`] to `head` if the request may be a streaming RPC.
+    pub(super) fn with_stream_timeout(mut self, head: &mut Parts, timeout: Duration) -> Self {
+        if RpcProtocol::of_body(&head.headers).is_some_and(RpcProtocol::allows_request_streams) {
+            let switch = head.extensions.get_or_insert_default::<StreamTimeout>();
+            self.stream_timeout = Some((switch.clone(), timeout));
+        }
+        self
     }
 }
 
@@ -79,7 +114,10 @@ impl<B: Body + Unpin> Body for TimeoutBody<B> {
             }
             return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::Broken)));
         }
-        let timeout = self.timeout;
+        let timeout = match &self.stream_timeout {
+            Some((StreamTimeout(is_on), timeout)) if is_on.load(Ordering::Relaxed) => *timeout,
+            _ => self.timeout,
+        };
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(timeout)));
         ready!(deadline.as_mut().poll(cx));
         Poll::Ready(Some(Err(BodyError::Stalled)))

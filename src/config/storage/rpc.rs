@@ -1,0 +1,204 @@
+//! Classifies a gRPC, gRPC-Web or Connect response like the equivalent HTTP response.
+//!
+//! RPC libraries and proxies also generate statuses, sometimes after the handler has run. Those
+//! leave the outcome unknown.
+
+use http::header::RETRY_AFTER;
+use http::{HeaderMap, HeaderValue};
+use protocol::policy::Effect;
+
+use super::{ResponseParts, StorageRules, declared_outcome, evidence, exact_rule};
+use crate::net::rpc::{PUSHBACK, RpcCode, RpcProtocol, RpcStatus};
+
+/// How libraries report a connection that broke during a call. Any fragment is enough, because a
+/// wrong match only blocks a key.
+const INTERRUPTED: [&str; 18] = [
+    "bad gateway",
+    "broken pipe",
+    "cancelling all calls",
+    "closed",
+    "connection dropped",
+    "connection termination",
+    "eof",
+    "error reading from server",
+    "goaway",
+    "hang up",
+    "http status code",
+    "io exception",
+    "keepalive",
+    "reset",
+    "rst_stream",
+    "timed out",
+    "timeout",
+    "transport is closing",
+];
+
+/// How libraries report an oversized message, which may be the response.
+const OVERSIZED: [&str; 6] =
+    ["exceeds max", "exceeds the max", "larger than", "message size", "metadata size", "too large"];
+
+impl StorageRules {
+    /// The rules for a request with these headers. Only the request identifies unary Connect.
+    pub(crate) fn for_request(self, headers: &HeaderMap) -> Self {
+        let is_connect = RpcProtocol::of_request(headers) == Some(RpcProtocol::ConnectUnary);
+        Self { is_connect, ..self }
+    }
+
+    pub(crate) fn is_connect(&self) -> bool {
+        self.is_connect
+    }
+
+    /// The HTTP status by which a response is classified.
+    pub(crate) fn status(&self, response: &ResponseParts<'_>) -> u16 {
+        self.rpc_status(response).map_or(response.status, |rpc| http_status(rpc.code))
+    }
+
+    /// Returns `None` if the HTTP status decides.
+    pub(super) fn effect_of_rpc(&self, response: &ResponseParts<'_>) -> Option<Effect> {
+        let Some(mut rpc) = self.rpc_status(response) else {
+            return lacks_status(response).then_some(Effect::Unknown);
+        };
+        if rpc.metadata.get(PUSHBACK).is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit))
+        {
+            rpc.metadata.insert(RETRY_AFTER, HeaderValue::from(0));
+        }
+        let (status, body) = (http_status(rpc.code), response.body.map(|_| rpc.message.as_bytes()));
+        let equivalent = ResponseParts { status, headers: &rpc.metadata, body, ..*response };
+        let effect = self.effect_of_http(&equivalent);
+        let is_sound = match effect {
+            _ if declared_outcome(&rpc.metadata) == Some(effect) => true,
+            Effect::Release if rpc.follows_message => false,
+            Effect::Store if exact_rule(&self.statuses, status) == Some(Effect::Store) => true,
+            _ => !may_hide_execution(&rpc) || evidence::of(&equivalent).is_some(),
+        };
+        Some(if is_sound { effect } else { self.without_proof(status, effect) })
+    }
+
+    fn rpc_status(&self, response: &ResponseParts<'_>) -> Option<RpcStatus> {
+        let read = |it| RpcStatus::read(it, response.headers, response.body.unwrap_or_default());
+        match RpcProtocol::of_body(response.headers) {
+            Some(protocol) => read(protocol),
+            None if self.is_connect && response.status >= 400 => read(RpcProtocol::ConnectUnary)
+                .filter(|rpc| rpc.code.http_status() == response.status),
+            None => None,
+        }
+    }
+}
+
+fn http_status(code: RpcCode) -> u16 {
+    match code {
+        // Servers report an unknown method this way.
+        RpcCode::Unimplemented => 404,
+        code => code.http_status(),
+    }
+}
+
+/// Whether a complete response should have ended with a status. Middleware does not report the
+/// trailers of gRPC, so their absence shows nothing.
+fn lacks_status(response: &ResponseParts<'_>) -> bool {
+    let protocol = RpcProtocol::of_body(response.headers);
+    protocol.is_some_and(|it| it != RpcProtocol::Grpc)
+        && response.status == 200
+        && response.body.is_some()
+}
+
+fn may_hide_execution(rpc: &RpcStatus) -> bool {
+    let mentions = |fragments: &[&str]| {
+        let message = rpc.message.to_ascii_lowercase();
+        fragments.iter().any(|fragment| message.contains(fragment))
+    };
+    match rpc.code {
+        RpcCode::Cancelled
+        | RpcCode::Unknown
+        | RpcCode::DeadlineExceeded
+        | RpcCode::Internal
+        | RpcCode::DataLoss => true,
+        RpcCode::Unavailable => !rpc.metadata.contains_key(RETRY_AFTER) && mentions(&INTERRUPTED),
+        RpcCode::ResourceExhausted => mentions(&OVERSIZED),
+        // tonic's code for an oversized message.
+        RpcCode::OutOfRange => mentions(&["message length too large"]),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::policy::Effect::{Release, Store, Unknown};
+    use protocol::policy::ResponseSource::{Application, Proxy};
+
+    use super::super::tests::{policy, rules};
+    use super::*;
+    use crate::net::rpc::{parse_trailers, trailer_frame};
+
+    /// The effect of these trailers, which must be the same in headers and in the body.
+    fn effect(rules: &StorageRules, trailers: &str, attempt_no: u32) -> Effect {
+        let content_type = "content-type: application/grpc-web\n";
+        let frame = trailer_frame(&parse_trailers(trailers.as_bytes()));
+        let [first, second] = [(trailers, &[][..]), ("", &frame[..])].map(|(lines, body)| {
+            let headers = &parse_trailers([content_type, lines].concat().as_bytes());
+            rules.effect(&ResponseParts { status: 200, headers, body: Some(body), attempt_no })
+        });
+        assert_eq!(first, second, "{trailers}");
+        first
+    }
+
+    #[test]
+    fn codes_follow_the_rules_of_their_http_status() {
+        let natural = "natural_key = ['/id']";
+        for (settings, source, attempt_no, stored, released) in [
+            ("", Application, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12][..], &[8, 14, 16][..]),
+            ("", Application, 2, &[0, 3, 5, 7, 9, 11, 12], &[8, 14, 16]),
+            ("", Proxy, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12], &[8, 16]),
+            ("money = true", Application, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12], &[8, 16]),
+            (natural, Application, 1, &[0], &[3, 5, 6, 7, 8, 9, 10, 11, 12, 14, 16]),
+            (
+                "store = { '500' = 'store', '4xx' = 'release', '429' = 'unknown' }",
+                Application,
+                1,
+                &[0, 2, 13, 15, 17],
+                &[3, 5, 6, 7, 9, 10, 11, 12, 14, 16],
+            ),
+        ] {
+            let rules = rules(settings, source);
+            let codes = |wanted| -> Vec<_> {
+                let of = |code: &i32| effect(&rules, &format!("grpc-status: {code}"), attempt_no);
+                (0..=17).filter(|code| of(code) == wanted).collect()
+            };
+            assert_eq!([codes(Store), codes(Release)], [stored, released], "{settings} {source:?}");
+        }
+    }
+
+    #[test]
+    fn workers_and_operators_cannot_store_a_transient_status() {
+        let policy = policy("");
+        let route = policy.matching(&http::Method::POST, "/x");
+        for (code, expected) in [(0, true), (13, true), (8, false), (14, false), (16, false)] {
+            let lines = format!("content-type: application/grpc\ngrpc-status: {code}");
+            let headers = parse_trailers(lines.as_bytes());
+            assert_eq!(route.can_store_response(200, headers, Some(&[])), expected, "{code}");
+        }
+    }
+
+    #[test]
+    fn generated_statuses_release_a_key_only_with_proof() {
+        let reset = "14\ngrpc-message: upstream connect error or disconnect/reset before headers. \
+            reset reason:%20connection";
+        for (source, trailers, expected) in [
+            (Application, "14\ngrpc-message: Socket closed", Unknown),
+            (Application, "14\nserver: envoy", Unknown),
+            (Application, &format!("{reset} termination"), Unknown),
+            (Proxy, &format!("{reset} failure"), Release),
+            (Proxy, "14\ngrpc-retry-pushback-ms: 50", Release),
+            (Proxy, "14\ngrpc-retry-pushback-ms: -1", Unknown),
+            (Proxy, "14\nidempotency-outcome: retryable", Release),
+            (Application, "14\nidempotency-problem: outcome-unknown; executed=unknown", Unknown),
+            (Application, "8\ngrpc-message: Sent message larger than max (9 vs. 4)", Unknown),
+            (Application, "13\nidempotency-outcome: final", Store),
+            (Application, "16\ngrpc-status: 0", Unknown),
+            (Application, "ok", Unknown),
+        ] {
+            let trailers = format!("grpc-status: {trailers}");
+            assert_eq!(effect(&rules("", source), &trailers, 1), expected, "{trailers}");
+        }
+    }
+}

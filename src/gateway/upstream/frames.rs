@@ -1,0 +1,81 @@
+//! Reads just enough of HTTP/2's framing (RFC 9113, 4.1) for the send guard.
+
+const HEADER_BYTES: usize = 9;
+
+/// The length of the text with which a client opens a connection.
+const PREFACE_BYTES: usize = 24;
+
+const HEADERS: u8 = 1;
+const SETTINGS: u8 = 4;
+
+/// Follows the frames that a client writes, to tell requests from pings and acknowledgements.
+pub(super) struct OutgoingFrames {
+    header: [u8; HEADER_BYTES],
+    filled: usize,
+    /// Bytes until the next frame header.
+    skip: usize,
+    last_stream: u32,
+}
+
+impl OutgoingFrames {
+    pub(super) fn new() -> Self {
+        Self { header: [0; HEADER_BYTES], filled: 0, skip: PREFACE_BYTES, last_stream: 0 }
+    }
+
+    /// Consumes written bytes, and returns whether they open a stream.
+    pub(super) fn opens_stream(&mut self, mut bytes: &[u8]) -> bool {
+        let before = self.last_stream;
+        loop {
+            let skipped = self.skip.min(bytes.len());
+            self.skip -= skipped;
+            let Some((&byte, rest)) = bytes[skipped..].split_first() else {
+                return self.last_stream > before;
+            };
+            bytes = rest;
+            self.header[self.filled] = byte;
+            self.filled = (self.filled + 1) % HEADER_BYTES;
+            if self.filled == 0 {
+                let [high, middle, low, kind, _flags, stream @ ..] = self.header;
+                self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
+                if kind == HEADERS {
+                    self.last_stream = self.last_stream.max(u32::from_be_bytes(stream));
+                }
+            }
+        }
+    }
+}
+
+/// Whether a server's first bytes are the `SETTINGS` frame that begins HTTP/2.
+pub(super) fn is_server_preface(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, _, _, SETTINGS, 0, 0, 0, 0, 0, ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_header_of_a_new_stream_counts_however_writes_are_split() {
+        let frame = |kind, stream, payload: &[u8]| {
+            [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, stream], payload].concat()
+        };
+        let before = [
+            vec![b'P'; PREFACE_BYTES],
+            frame(SETTINGS, 0, b""),
+            frame(HEADERS, 1, b"first"),
+            frame(0, 1, &frame(HEADERS, 9, b"data")),
+            frame(HEADERS, 1, b"trailers"),
+            frame(6, 0, b"pingpong"),
+        ]
+        .concat();
+        let all = [&before[..], &frame(HEADERS, 3, b"second")].concat();
+        let ends = [PREFACE_BYTES + 2 * HEADER_BYTES - 1, before.len() + HEADER_BYTES - 1];
+        for size in 1..=all.len() {
+            let mut frames = OutgoingFrames::new();
+            for (index, chunk) in all.chunks(size).enumerate() {
+                let expected = ends.iter().any(|end| end / size == index);
+                assert_eq!(frames.opens_stream(chunk), expected, "chunk {index} of {size} bytes");
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Sends requests over an established connection of either HTTP version.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::uri::Scheme;
+use http::{Request, Response, Version};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::http2;
+use super::send_guard::GuardedSocket;
+
+/// Maximum size of a response head or of its trailers, matching common servers.
+pub(super) const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum number of response headers in HTTP/1.1.
+const HEAD_LINES_MAX: usize = 1024;
+
+/// Maximum buffer size per connection.
+pub(super) const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+pub(super) enum Sender {
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::Sender),
+}
+
+/// Why a request got no response.
+pub(super) struct Failure {
+    pub(super) source: axum::Error,
+    pub(super) fault: Fault,
+}
+
+pub(super) enum Fault {
+    /// The connection did not take the request.
+    Returned(Box<Request<Body>>),
+    /// The server reports that it has not processed the request.
+    Refused,
+    /// The request body failed.
+    Client,
+    /// The connection or stream failed.
+    Upstream,
+}
+
+impl Sender {
+    /// `permit` is held until the socket closes.
+    pub(super) async fn handshake(
+        socket: GuardedSocket,
+        (version, scheme): (Version, Scheme),
+        permit: Arc<OwnedSemaphorePermit>,
+    ) -> Result<Self, axum::Error> {
+        if version == Version::HTTP_2 {
+            let sender = http2::Sender::handshake(socket, scheme, permit).await;
+            return sender.map(Self::Http2).map_err(axum::Error::new);
+        }
+        let (mut sender, connection) = http1::Builder::new()
+            .max_headers(HEAD_LINES_MAX)
+            .max_header_size(HEAD_BYTES_MAX)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .handshake(TokioIo::new(socket))
+            .await
+            .map_err(axum::Error::new)?;
+        tokio::spawn(async move {
+            // Any in-flight request receives this error too.
+            if let Err(error) = connection.with_upgrades().await {
+                tracing::debug!(%error, "a connection to the upstream ended");
+            }
+            drop(permit);
+        });
+        sender.ready().await.map_err(axum::Error::new)?;
+        Ok(Self::Http1(sender))
+    }
+
+    pub(super) fn version(&self) -> Version {
+        match self {
+            Self::Http1(_) => Version::HTTP_11,
+            Self::Http2(_) => Version::HTTP_2,
+        }
+    }
+
+    pub(super) async fn is_ready(&mut self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.ready().await.is_ok(),
+            Self::Http2(sender) => sender.is_ready().await,
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender) => sender.is_closed(),
+        }
+    }
+
+    /// Called when the response has ended.
+    pub(super) fn end_request(&mut self) {
+        if let Self::Http2(sender) = self {
+            sender.end_request();
+        }
+    }
+
+    /// Sends a request in its HTTP/1.1 form, and waits for the response head.
+    pub(super) async fn send(&mut self, request: Request<Body>) -> Result<Response<Body>, Failure> {
+        let mut error = match self {
+            // Boxed to keep the future of HTTP/1.1 requests small.
+            Self::Http2(sender) => return Box::pin(sender.send(request)).await,
+            Self::Http1(sender) => match sender.try_send_request(request).await {
+                Ok(response) => return Ok(response.map(Body::new)),
+                Err(error) => error,
+            },
+        };
+        let (request, source) = (error.take_message(), error.into_error());
+        let fault = match request {
+            Some(request) => Fault::Returned(Box::new(request)),
+            None if source.is_user() => Fault::Client,
+            None => Fault::Upstream,
+        };
+        Err(Failure { source: axum::Error::new(source), fault })
+    }
+}
