@@ -29,6 +29,7 @@ mod files;
 mod fingerprint_rules;
 mod full_disk;
 mod graphql;
+mod grpc;
 mod homes;
 mod incident;
 mod keys;
