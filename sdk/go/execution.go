@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -25,6 +26,8 @@ type execution struct {
 	header, written http.Header
 	status          int
 	body            []byte
+	// mayBeRunning is set if the response does not show that the handler has ended.
+	mayBeRunning bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
 }
@@ -63,6 +66,23 @@ func (e *execution) Header() http.Header { return e.header }
 func (e *execution) WriteHeader(status int) {
 	if e.status == 0 && status >= http.StatusOK {
 		e.status, e.written = status, e.header.Clone()
+		e.mayBeRunning = status == http.StatusServiceUnavailable && isCalledByTimeoutHandler()
+	}
+}
+
+// isCalledByTimeoutHandler reports whether an inner [http.TimeoutHandler] is responding. Its 503
+// would release the key while the handler still runs, and nothing else distinguishes it.
+func isCalledByTimeoutHandler() bool {
+	callers := make([]uintptr, 128)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for {
+		frame, more := frames.Next()
+		if frame.Function == "net/http.(*timeoutHandler).ServeHTTP" {
+			return true
+		}
+		if !more {
+			return false
+		}
 	}
 }
 
@@ -98,7 +118,7 @@ func (e *execution) finish(hasReturned bool) {
 	case hasReturned && nothingSent && e.written.Get("Idempotency-Outcome") == "retryable":
 		e.lease.release()
 		e.response().send(e.writer)
-	case !hasReturned || nothingSent || len(e.body) < declared:
+	case !hasReturned || nothingSent || e.mayBeRunning || len(e.body) < declared:
 		e.report(nil)
 	default:
 		e.report(e.response())
