@@ -95,8 +95,10 @@ fn mac<const N: usize>(key: &hmac::Key, message: &[u8]) -> [u8; N] {
     *hmac::sign(key, message).as_ref().first_chunk().expect("at most 32 bytes are used")
 }
 
-fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+/// Parses exactly `N` bytes of hexadecimal digits, in either case.
+pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let digits = text.chars().take(2 * N + 1).map(|digit| digit.to_digit(16));
+    let digits: Vec<u32> = digits.collect::<Option<_>>()?;
     (digits.len() == 2 * N)
         .then(|| std::array::from_fn(|at| (digits[2 * at] * 16 + digits[2 * at + 1]) as u8))
 }

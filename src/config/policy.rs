@@ -436,7 +436,7 @@ fn checked_digest(
     setting: &'static str,
     text: Located<&str>,
 ) -> Option<Located<[u8; DIGEST_BYTES]>> {
-    let Some(digest) = parse_digest(text.value) else {
+    let Some(digest) = super::keyring::from_hex(text.value) else {
         let message = "must be 64 hexadecimal digits; generate it with `oncegate hash-key`";
         section.wrong_value(setting, message);
         return None;
@@ -447,17 +447,6 @@ fn checked_digest(
         return None;
     }
     Some(text.map(|_| digest))
-}
-
-fn parse_digest(text: &str) -> Option<[u8; DIGEST_BYTES]> {
-    if text.len() != 2 * DIGEST_BYTES || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut digest = [0; DIGEST_BYTES];
-    for (byte, at) in digest.iter_mut().zip((0..text.len()).step_by(2)) {
-        *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
-    }
-    Some(digest)
 }
 
 /// Whether a credential may be used for the gateway, and for the claims API.

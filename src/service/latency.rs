@@ -72,7 +72,7 @@ struct Windows {
 
 impl LatencyTrackers {
     pub(crate) fn new(policy: &Policy, clock: &BootClock, bound: &'static LatencyLimit) -> Self {
-        let operations = policy.operations().iter().chain([policy.unlisted()]);
+        let operations = policy.with_unlisted();
         let tracker =
             |name: &String| Arc::new(LatencyTracker::new(name.clone(), bound, Arc::clone(clock)));
         let latencies = operations.map(|it| (it.name.clone(), tracker(&it.name)));

@@ -8,9 +8,9 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::meta::{Change, Quarantine};
 use futures_util::future::try_join_all;
+use protocol::Timestamp;
 use protocol::command::ShardCommand;
 use protocol::lease::DRAIN_MARGIN;
-use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -172,8 +172,6 @@ async fn note<B: Backend>(
 
 /// The time by which every execution started before the restore has ended.
 fn drained_at(policy: &Policy, since: Timestamp) -> Timestamp {
-    let longest = policy.operations().iter().map(|it| it.lease.plus(it.max_execution));
-    let unlisted = policy.unlisted().lease.plus(policy.unlisted().max_execution);
-    let longest: Millis = longest.max().unwrap_or_default().max(unlisted);
-    since.plus(longest).plus(DRAIN_MARGIN)
+    let longest = policy.with_unlisted().map(|it| it.lease.plus(it.max_execution)).max();
+    since.plus(longest.unwrap_or_default()).plus(DRAIN_MARGIN)
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use crate::config::keyring::from_hex;
 use crate::config::parse_duration;
 use crate::problem::Problem;
 
@@ -172,7 +173,7 @@ pub(in crate::api) struct ResponseBody<'a> {
 ///
 /// Fails if the token is malformed.
 pub(super) fn grant(fence: u64, token: &str) -> Result<Grant, Problem> {
-    let token = parse_token(token).ok_or_else(|| {
+    let token = from_hex(token).map(Token::new).ok_or_else(|| {
         Problem::invalid("\"token\" must be the 32 hexadecimal digits that came with the grant")
     })?;
     Ok(Grant { fence: Fence::from_number(fence), token })
@@ -206,20 +207,4 @@ pub(super) fn base64_bytes(name: &str, text: &str) -> Result<Vec<u8>, Problem> {
 /// Treats an explicit `null` as present.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
-}
-
-fn parse_token(text: &str) -> Option<Token> {
-    let digits = text.as_bytes();
-    if digits.len() != 32 {
-        return None;
-    }
-    let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
-    }
-    Some(Token::new(bytes))
-}
-
-fn nibble(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).map(|value| value as u8)
 }

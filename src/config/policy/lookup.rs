@@ -72,16 +72,7 @@ impl Policy {
     }
 
     fn of_unlisted(&self, name: String) -> RouteMatch<'_> {
-        RouteMatch {
-            operation: &self.unlisted,
-            settings: &self.unlisted,
-            name: name.into(),
-            listed: false,
-            auth: &self.auth_options,
-            service: None,
-            at_home: &self.at_home,
-            sets: &self.sets,
-        }
+        RouteMatch { name: name.into(), listed: false, ..self.of_listed(&self.unlisted) }
     }
 
     /// Looks up an operation for the claims API: a listed name, `METHOD /path`, or a custom name,

@@ -79,9 +79,7 @@ pub(in crate::gateway) fn register_metrics(policy: &Policy) {
         Verdict::KeylessTwin,
         Verdict::Unobserved,
     ];
-    let listed = policy.operations().iter().map(|it| (it.name.as_str(), it.mode));
-    for (name, _) in listed.chain([("", policy.unlisted().mode)]).filter(|it| it.1 == Mode::Shadow)
-    {
+    for name in policy.with_unlisted().filter(|it| it.mode == Mode::Shadow).map(|it| &*it.name) {
         for verdict in refusals.iter().chain(&others) {
             metrics::shadowed(name.to_owned(), verdict.label()).increment(0);
         }
