@@ -1,8 +1,10 @@
-//! Draws sequences of policies, and retries every request through its entry point after each one.
+//! Draws sequences of policies and shard sets, and retries every request through its entry point
+//! after each change.
 //!
 //! `NAMING_SEEDS=FIRST..END` selects other seeds.
 
 mod clients;
+mod layouts;
 mod policies;
 
 use std::ops::Range;
@@ -13,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use self::clients::{Client, Outcome, Request, World};
 use self::policies::Settings;
-use super::{apply, metric};
+use super::metric;
 use crate::support::{run, until};
 
 const STEPS: usize = 7;
@@ -117,6 +119,7 @@ impl Run {
 
 async fn enforce(seed: u64, arguments: &[&str]) -> Run {
     let (mut random, mut run) = (StdRng::seed_from_u64(seed), Run::default());
+    let mut layout_random = StdRng::seed_from_u64(!seed);
     let mut settings = Settings::draw(&mut random);
     let world = World::start(&settings, "enforce", arguments).await;
     for _ in 0..STEPS {
@@ -128,11 +131,13 @@ async fn enforce(seed: u64, arguments: &[&str]) -> Run {
         if !run.violations.is_empty() {
             break;
         }
+        let layout = settings.layout.changed(&mut layout_random);
         settings = match random.random_bool(0.2) {
             true => run.log.choose(&mut random).unwrap().0.clone(),
             false => settings.changed(&mut random),
         };
-        apply(&world.cluster, &world.policy(&settings, "enforce")).await;
+        settings.layout = layout;
+        world.change(&settings, "enforce").await;
     }
     run
 }
@@ -156,7 +161,7 @@ fn shadow_verdicts_equal_enforcement() {
             let log = enforce(seed, &[]).await.log;
             let world = World::start(&log[0].0, "shadow", &[]).await;
             for (settings, requests) in &log {
-                apply(&world.cluster, &world.policy(settings, "shadow")).await;
+                world.change(settings, "shadow").await;
                 for (request, outcome) in requests.iter().filter(|(it, _)| !it.is_lost) {
                     let verdict = format!("verdict=\"{}\"", outcome.verdict());
                     let count = async |selector| metric(&world.cluster, selector).await;
@@ -172,8 +177,8 @@ fn shadow_verdicts_equal_enforcement() {
 }
 
 #[test]
-fn skipping_a_former_naming_is_detected() {
-    for bug in ["NewestNamingSkipped:0", "OldestNamingSkipped:0"] {
+fn skipping_a_former_naming_or_a_draining_set_is_detected() {
+    for bug in ["NewestNamingSkipped:0", "OldestNamingSkipped:0", "DrainingSetSkipped:0"] {
         run(async {
             for seed in seeds() {
                 if enforce(seed, &["--failpoint", bug]).await.repeats > 0 {

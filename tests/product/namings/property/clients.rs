@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 
 use super::policies::Settings;
 use crate::encryption::ENCRYPTION;
-use crate::namings::{imports, start_prepared};
+use crate::namings::{apply, imports, start_prepared};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::fresh_key;
 use crate::support::http::{HttpResponse, send};
@@ -197,8 +197,13 @@ impl World {
         }
     }
 
-    pub(super) fn policy(&self, settings: &Settings, mode: &str) -> String {
-        settings.render(mode, self.auth_endpoint)
+    /// Reshards, and applies the policy.
+    pub(super) async fn change(&self, settings: &Settings, mode: &str) {
+        for request in &settings.layout.reshards {
+            let response = imports::post(&self.cluster, "cluster/reshard", request).await;
+            assert!(response.status.is_success(), "{request}: {}", response.text());
+        }
+        apply(&self.cluster, &settings.render(mode, self.auth_endpoint)).await;
     }
 
     pub(super) fn executions(&self) -> usize {

@@ -6,6 +6,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::clients::Client;
+use super::layouts::Layout;
 use crate::encryption::KEY_ID;
 use crate::support::policy::{admin, digest};
 
@@ -62,6 +63,7 @@ pub(super) struct Settings {
     /// The tenant of the workers and the middleware.
     pub(super) application: &'static str,
     digests: bool,
+    pub(super) layout: Layout,
 }
 
 fn pick<T: Copy>(random: &mut StdRng, all: &[T]) -> T {
@@ -82,6 +84,7 @@ impl Settings {
             service: pick(random, &SERVICE),
             application: pick(random, &APPLICATION),
             digests: random.random(),
+            layout: Layout::default(),
         }
     }
 
@@ -101,6 +104,7 @@ impl Settings {
             service: either(self, &other).service,
             application: either(self, &other).application,
             digests: either(self, &other).digests,
+            layout: self.layout.clone(),
         }
     }
 
@@ -155,7 +159,7 @@ impl Settings {
                  scope_by = [{scope_by}]\n{key}\n{guests}\n"
             );
         }
-        text
+        self.layout.render(text)
     }
 
     fn auth(&self, endpoint: SocketAddr) -> String {
