@@ -58,6 +58,7 @@ mod reconciler;
 mod reconciler_identity;
 mod record_details;
 mod released;
+mod resharding;
 mod resolution;
 mod response_timing;
 mod responses;
