@@ -62,6 +62,7 @@ FirstRunForgotten w3 nothing,pause-one
 AttemptForgotten w1,w2 flapping,isolate-leader
 SnapshotWithoutRecords w5 nothing
 NewestNamingSkipped w5 mix,nothing
+DrainingSetSkipped w5 mix,nothing
 END
 }
 

@@ -66,7 +66,7 @@ pub struct Cluster {
     pub scripts: Scripts,
     /// Number of nodes and gateways.
     pub size: Size,
-    /// Number of shards.
+    /// Initial number of shards.
     pub shards: u16,
     /// Path of the oncegate binary.
     pub binary: PathBuf,
@@ -328,7 +328,7 @@ impl Cluster {
                 views.push(format!("node {node} did not respond"));
                 continue;
             };
-            let leader = &document["shards"][usize::from(shard)]["leader"];
+            let leader = &shard_status(&document, shard)["leader"];
             views.push(format!("node {node} reports {leader}"));
             if let Some(leader) = leader.as_u64().and_then(|leader| u8::try_from(leader).ok()) {
                 *votes.entry(leader).or_insert(0) += 1;
@@ -338,11 +338,39 @@ impl Cluster {
         majority.map(|(leader, _)| leader).ok_or_else(|| views.join(", "))
     }
 
-    /// The replicas of a shard according to the first node that responds.
+    /// The status according to the first node that responds.
+    async fn any_status(&self) -> Option<Value> {
+        for node in self.nodes() {
+            if let Some(status) = self.status(node).await {
+                return Some(status);
+            }
+        }
+        None
+    }
+
+    /// The IDs of the active and draining shards, or the initial ones if no node responds.
+    pub(crate) async fn shard_ids(&self) -> Vec<u16> {
+        let Some(status) = self.any_status().await else { return (0..self.shards).collect() };
+        let shards = status["shards"].as_array().into_iter().flatten();
+        shards.filter_map(|shard| shard_id(&shard["id"])).collect()
+    }
+
+    /// The first shard that takes new keys of the tenants without a home.
+    pub(crate) async fn first_shard(&self) -> u16 {
+        let status = self.any_status().await.unwrap_or_default();
+        active_shards(&status, None).first().copied().unwrap_or(0)
+    }
+
+    /// The replicas of a shard according to the first node that responds. A shard that has been
+    /// dropped has none.
     pub async fn replicas(&self, shard: u16) -> Vec<u8> {
         for node in self.nodes() {
             let Some(document) = self.status(node).await else { continue };
-            let replicas = nodes_of(&document["shards"][usize::from(shard)]["replicas"]);
+            let entry = shard_status(&document, shard);
+            if entry.is_null() {
+                return Vec::new();
+            }
+            let replicas = nodes_of(&entry["replicas"]);
             if !replicas.is_empty() {
                 return replicas;
             }
@@ -383,6 +411,24 @@ impl Drop for Cluster {
 pub fn nodes_of(list: &Value) -> Vec<u8> {
     let nodes = list.as_array().into_iter().flatten().filter_map(Value::as_u64);
     nodes.filter_map(|node| u8::try_from(node).ok()).collect()
+}
+
+/// Parses a shard ID.
+pub(crate) fn shard_id(id: &Value) -> Option<u16> {
+    u16::try_from(id.as_u64()?).ok()
+}
+
+/// A shard's entry in a cluster status, or null if there is none. IDs are not dense.
+pub(crate) fn shard_status(status: &Value, shard: u16) -> &Value {
+    let mut shards = status["shards"].as_array().into_iter().flatten();
+    shards.find(|entry| entry["id"] == shard).unwrap_or(&Value::Null)
+}
+
+/// The shards that take new keys of a home, or of the tenants without one.
+pub(crate) fn active_shards(status: &Value, home: Option<&str>) -> Vec<u16> {
+    let sets = status["shard_sets"].as_array().into_iter().flatten();
+    let active = sets.filter(|set| set["state"] == "active" && set["home"].as_str() == home);
+    active.filter_map(|set| set["shards"].as_array()).flatten().filter_map(shard_id).collect()
 }
 
 /// The last lines of a text.

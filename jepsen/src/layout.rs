@@ -65,6 +65,12 @@ pub fn region(id: u8) -> &'static str {
     REGIONS[usize::from(id.saturating_sub(1)) % REGIONS.len()]
 }
 
+/// The zone of a node. The nodes of a region take turns among its three zones.
+pub(crate) fn zone(id: u8) -> String {
+    let turn = usize::from(id.saturating_sub(1)) / REGIONS.len();
+    format!("{}-{}", region(id), turn % 3 + 1)
+}
+
 /// Settings shared by all configuration files.
 pub struct Common<'a> {
     /// The cluster's directory.
@@ -147,8 +153,8 @@ impl Common<'_> {
                 address = listener.local_addr()?;
                 tokio::spawn(links.clone().serve(listener, id, *peer, *target));
             }
-            let region = region(*peer);
-            text += &format!("{{ id = {peer}, addr = \"{address}\", region = \"{region}\" }}, ");
+            let place = format!("region = \"{}\", zone = \"{}\"", region(*peer), zone(*peer));
+            text += &format!("{{ id = {peer}, addr = \"{address}\", {place} }}, ");
         }
         Ok(text)
     }

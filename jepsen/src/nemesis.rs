@@ -248,13 +248,13 @@ impl Context {
         nodes.choose(&mut self.random).copied().unwrap_or(1)
     }
 
-    /// The leader of shard 0. If the operator is adding, restarting or removing that node, waits
-    /// for the change to finish.
+    /// The leader of the first active shard. If the operator is adding, restarting or removing that
+    /// node, waits for the change to finish.
     async fn leader(&mut self) -> Result<u8, Installation> {
         let begin = Instant::now();
         let mut disagreed = 0;
         while begin.elapsed() < RECOVERY_TIMEOUT {
-            match self.cluster.leader(0).await {
+            match self.cluster.leader(self.cluster.first_shard().await).await {
                 Ok(leader) if self.cluster.nodes().contains(&leader) => return Ok(leader),
                 Ok(_) => disagreed = 0,
                 Err(description) if disagreed == 19 => {
@@ -365,6 +365,10 @@ fn mixed(context: &mut Context) -> Fault {
 
 /// Injects one fault, heals it and waits for recovery. Returns whether to continue.
 async fn inject_and_heal(context: &mut Context, fault: Fault) -> Result<bool, String> {
+    if let Some(mut operator) = context.operator.take() {
+        operator.before_fault(context).await;
+        context.operator = Some(operator);
+    }
     let id = context.recorder.next_id();
     let span = span(context, fault);
     context.recorder.record(0, id, EventKind::Break(fault.to_string()));
@@ -427,10 +431,7 @@ async fn inject(
         Fault::Reorder => packets::reorder(context, span).await,
         Fault::RegionCut | Fault::RegionLost => region::inject(context, fault).await,
         Fault::Wiped => wiped::inject(context, healing).await,
-        Fault::Restore => {
-            let output = backup::take(&context.cluster, &context.recorder).await;
-            output.map(Installation::Installed).map_err(Installation::Indeterminate)
-        }
+        Fault::Restore => backup::inject(context).await,
         _ => network::inject(context, fault, span).await,
     }
 }

@@ -1,5 +1,6 @@
 //! The operator reconfigures the cluster during load and faults. It adds, removes and restarts
-//! nodes, moves replicas, transfers leadership, and applies policies that rename records.
+//! nodes, moves replicas, transfers leadership, reshards, and applies policies that rename records
+//! and change homes.
 //!
 //! The cluster carries out accepted changes asynchronously, so the operator polls for completion.
 //! It retries a request whose outcome is unknown.
@@ -8,6 +9,7 @@ mod change;
 mod command;
 mod guests;
 mod planner;
+mod shard_sets;
 
 use std::time::{Duration, Instant};
 
@@ -20,9 +22,11 @@ pub use self::change::{Change, ChangeResponse};
 pub use self::guests::FOLLOWED_WITHIN;
 use self::guests::Guests;
 pub(crate) use self::planner::placement_errors;
+use self::shard_sets::ShardSets;
 use crate::cluster::Cluster;
 use crate::history::EventKind;
 use crate::nemesis::Context;
+use crate::policy::renamed_policy;
 
 // Former name, kept for compatibility.
 #[doc(hidden)]
@@ -34,6 +38,9 @@ const PENDING_MAX: usize = 3;
 /// Delay between steps, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 100..500;
 
+/// Time from the start of a reshard to the fault that interrupts it, in milliseconds.
+const HEAD_START_MS: std::ops::Range<u64> = 0..400;
+
 /// Time allowed for pending changes to complete after the last fault.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -41,6 +48,7 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Operator {
     pending: Vec<PendingChange>,
     guests: Guests,
+    sets: ShardSets,
     /// The next spare node, and the last process restarted.
     next: u8,
     restarted: u8,
@@ -53,6 +61,8 @@ struct PendingChange {
     id: u64,
     change: Change,
     accepted: bool,
+    /// Whether it has been submitted before.
+    is_retry: bool,
     /// Whether a concurrent change may have moved the shard again.
     superseded: bool,
     /// For a restart, whether the new process has been started.
@@ -63,7 +73,8 @@ impl Operator {
     /// Creates an operator for `cluster`.
     pub fn new(cluster: &Cluster) -> Self {
         let next = cluster.size.first + 1;
-        Self { pending: Vec::new(), guests: Guests::default(), next, restarted: 0, policies: 0 }
+        let (guests, sets) = (Guests::default(), ShardSets::new(cluster.shards));
+        Self { pending: Vec::new(), guests, sets, next, restarted: 0, policies: 0 }
     }
 
     /// Subscribes to the current guest tenant.
@@ -89,7 +100,22 @@ impl Operator {
         Ok(())
     }
 
-    /// Completes all pending changes, reinstates every guest and verifies shard placement.
+    /// Starts a reshard before half of the faults, so that they interrupt it at a random step.
+    pub(crate) async fn before_fault(&mut self, context: &mut Context) {
+        if context.random.random_bool(0.5) {
+            self.reshard(context);
+            let head_start = context.random.random_range(HEAD_START_MS);
+            tokio::time::sleep(Duration::from_millis(head_start)).await;
+        }
+    }
+
+    /// Whether a reshard has yet to succeed.
+    pub(crate) fn is_resharding(&self) -> bool {
+        self.sets.is_resharding()
+    }
+
+    /// Completes all pending changes, reinstates every guest and verifies the shard sets and their
+    /// placement.
     ///
     /// # Errors
     /// Returns an error if the harness itself fails.
@@ -101,6 +127,12 @@ impl Operator {
             self.begin(context, Change::Policy(all)).await?;
             self.drain(context, begin + COMPLETION_TIMEOUT).await?;
         }
+        self.sets.repeat_reshard(context);
+        self.drain(context, begin + COMPLETION_TIMEOUT).await?;
+        if self.is_resharding() {
+            let message = "a reshard did not succeed after healing".to_owned();
+            context.recorder.record(0, 0, EventKind::Amiss(message));
+        }
         self.guests.wait_for_probes().await;
         // Let the last policy propagate.
         tokio::time::sleep(FOLLOWED_WITHIN).await;
@@ -109,14 +141,32 @@ impl Operator {
             context.recorder.record(0, 0, EventKind::Amiss(why));
         }
         for node in context.cluster.wanted() {
-            check_placement(context, node).await;
+            self.check_placement(context, node, begin + COMPLETION_TIMEOUT).await;
         }
         Ok(())
     }
 
+    /// Records the errors in the shard sets and their placement that process `at` still reports at
+    /// `end`. Replicas may move whenever a set is added or dropped.
+    async fn check_placement(&self, context: &Context, at: u8, end: Instant) {
+        let errors = loop {
+            let errors = match context.cluster.status(at).await {
+                Some(status) => [placement_errors(&status), self.sets.errors(&status)].concat(),
+                None => vec!["the status request failed".to_owned()],
+            };
+            if errors.is_empty() || Instant::now() >= end {
+                break errors;
+            }
+            tokio::time::sleep(Duration::from_millis(PAUSE_MS.start)).await;
+        };
+        for error in errors {
+            context.recorder.record(0, 0, EventKind::Amiss(format!("according to {at}: {error}")));
+        }
+    }
+
     /// Waits until all changes have completed or `end` is reached.
     async fn drain(&mut self, context: &mut Context, end: Instant) -> Result<(), String> {
-        while !self.pending.is_empty() && Instant::now() < end {
+        while (!self.pending.is_empty() || self.is_resharding()) && Instant::now() < end {
             context.cluster.start_missing().map_err(|error| error.to_string())?;
             self.pursue(context, end).await?;
             tokio::time::sleep(Duration::from_millis(PAUSE_MS.start)).await;
@@ -144,7 +194,14 @@ impl Operator {
         }
         // An earlier change may still be moving shards.
         let superseded = self.pending.iter().any(|pending| pending.change.moves_shards());
-        let mut pending = PendingChange { id, change, accepted: false, superseded, started: false };
+        let mut pending = PendingChange {
+            id,
+            change,
+            accepted: false,
+            is_retry: false,
+            superseded,
+            started: false,
+        };
         if !self.submit(context, &mut pending).await? {
             self.pending.push(pending);
         }
@@ -160,8 +217,17 @@ impl Operator {
         let Some(at) = random_process(context) else { return Ok(false) };
         let (id, recorder) = (pending.id, context.recorder.clone());
         recorder.record(0, id, EventKind::Ask(pending.change.clone()));
-        let response =
-            command::submit(&context.cluster, at, &pending.change, self.policies).await?;
+        let policy = |guests: &[String]| self.sets.render(&renamed_policy(guests, self.policies));
+        let response = match command::submit(&context.cluster, at, &pending.change, policy).await? {
+            // The earlier attempt may still be starting shards, and conflict with this one.
+            ChangeResponse::No(why)
+                if pending.is_retry && matches!(pending.change, Change::Policy(_)) =>
+            {
+                ChangeResponse::Unclear(why)
+            }
+            response => response,
+        };
+        pending.is_retry = true;
         recorder.record(0, id, EventKind::Said(response.clone()));
         pending.accepted = response == ChangeResponse::Yes;
         match (&pending.change, response) {
@@ -192,6 +258,10 @@ impl Operator {
     /// # Errors
     /// Returns an error if the harness itself fails.
     pub async fn pursue(&mut self, context: &mut Context, end: Instant) -> Result<(), String> {
+        if self.is_resharding() {
+            self.pending.iter_mut().for_each(|pending| pending.superseded = true);
+            self.sets.pursue(context).await;
+        }
         let status = match random_process(context) {
             Some(at) => context.cluster.status(at).await.unwrap_or(Value::Null),
             None => Value::Null,
@@ -252,15 +322,4 @@ fn random_process(context: &mut Context) -> Option<u8> {
     let mut wanted = context.cluster.wanted();
     wanted.retain(|id| context.cluster.runs(*id));
     wanted.choose(&mut context.random).copied()
-}
-
-/// Records the placement errors that process `at` reports.
-async fn check_placement(context: &Context, at: u8) {
-    let errors = match context.cluster.status(at).await {
-        Some(status) => planner::placement_errors(&status),
-        None => vec!["the status request failed".to_owned()],
-    };
-    for message in errors {
-        context.recorder.record(0, 0, EventKind::Amiss(format!("according to {at}: {message}")));
-    }
 }

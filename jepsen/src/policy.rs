@@ -7,6 +7,9 @@ use sha2::{Digest, Sha256};
 /// The tenants.
 pub const TENANTS: [&str; 4] = ["acme", "bolt", "cord", "dyne"];
 
+/// The tenant that sends only requests of the `short` operation in workload w5.
+pub(crate) const SHORT_LIVED_TENANT: &str = TENANTS[3];
+
 /// The token of the only admin.
 pub const ADMIN: &str = "admin of the fault tests";
 
@@ -99,6 +102,21 @@ pub(crate) fn renamed_policy(guests: &[String], change: u32) -> String {
         None => format!("{line}\n"),
     };
     policy(guests).replace(OPERATIONS, &OPERATIONS.lines().map(rename).collect::<String>())
+}
+
+/// Adds homes, each given as the members of its table, to a policy and assigns tenants to them.
+pub(crate) fn with_homes<'a>(
+    policy: &str,
+    homes: impl IntoIterator<Item = String>,
+    tenants: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> String {
+    let homes = Vec::from_iter(homes.into_iter().map(|home| format!("{{ {home} }}")));
+    let mut text = format!("homes = [{}]\n{policy}", homes.join(", "));
+    for (tenant, home) in tenants {
+        let table = format!("[[tenant]]\nname = \"{tenant}\"\n");
+        text = text.replace(&table, &format!("{table}home = '{home}'\n"));
+    }
+    text
 }
 
 /// The `operation` to send to the claims and admin APIs. A route is valid under any name.

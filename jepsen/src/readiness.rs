@@ -75,7 +75,7 @@ pub(crate) async fn check(
 /// the nodes that stay behind, ready or not.
 pub(crate) async fn check_replication(cluster: &Cluster, recorder: &Recorder) -> Vec<u8> {
     let mut lagging = Vec::new();
-    for shard in 0..cluster.shards {
+    for shard in cluster.shard_ids().await {
         let mut replicas = cluster.replicas(shard).await;
         replicas.retain(|node| cluster.nodes().contains(node) && !lagging.contains(node));
         let mut target = 0;
@@ -85,7 +85,7 @@ pub(crate) async fn check_replication(cluster: &Cluster, recorder: &Recorder) ->
         for node in replicas {
             let caught_up = async || match cluster.digest(node, shard).await.map(|it| it.index) {
                 Ok(index) if index >= target => Ok(()),
-                // The replica may have moved since the placement was read.
+                // The replica may have moved or been dropped since the placement was read.
                 _ if !cluster.replicas(shard).await.contains(&node) => Ok(()),
                 Ok(index) => Err(format!("shard {shard} is stuck at index {index} of {target}")),
                 Err(error) => Err(format!("shard {shard} cannot be read: {error}")),

@@ -399,7 +399,7 @@ pub(crate) fn variants(case: &Case) -> BTreeMap<Name, u32> {
 
 /// Records the digests of every shard, retrying until its replicas are at the same log index.
 async fn digests(cluster: &Cluster, recorder: &Arc<Recorder>) {
-    for shard in 0..cluster.shards {
+    for shard in cluster.shard_ids().await {
         let mut found = Vec::new();
         for _ in 0..DIGEST_TRIES {
             let replicas = cluster.replicas(shard).await;

@@ -8,6 +8,7 @@ mod clock_step;
 mod damaged_records;
 mod driver;
 mod frozen_majority;
+mod isolated_home;
 mod outdated_backup;
 mod partial_recovery;
 mod peer_address;
@@ -52,6 +53,8 @@ pub(crate) enum Scenario {
     ClockStep,
     /// Workers give up on their claims while two of three nodes are frozen
     FrozenMajority,
+    /// The region of a home that survives only a zone is cut off, and then loses a node
+    IsolatedHome,
 }
 
 impl Scenario {
@@ -65,6 +68,7 @@ impl Scenario {
             Self::Reconciler | Self::ClockStep => (Size { gateways: 1, ..Size::SMALL }, 4),
             Self::OutdatedBackup => (Size { gateways: 1, ..Size::SMALL }, 3),
             Self::PartialRecovery => (Size { first: 5, spare: 0, gateways: 1 }, 8),
+            Self::IsolatedHome => (Size { first: 5, spare: 2, gateways: 2 }, 1),
         }
     }
 
@@ -88,6 +92,7 @@ impl Scenario {
             Self::DamagedRecords => damaged_records::run(driver).await,
             Self::PeerAddress => peer_address::run(driver).await,
             Self::FrozenMajority => frozen_majority::run(driver).await,
+            Self::IsolatedHome => isolated_home::run(driver).await,
             Self::Sighup => sighup::run(driver).await,
             Self::PartialRecovery => partial_recovery::run(driver).await,
             Self::OutdatedBackup => outdated_backup::run(driver).await,

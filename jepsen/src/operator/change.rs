@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cluster::nodes_of;
+use crate::cluster::{nodes_of, shard_status};
 
 /// A cluster change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,10 +59,11 @@ impl Change {
             },
             Self::Remove(id) => nodes.all(|node| node["id"] != *id),
             Self::Move { shard, from, to } => {
-                let shard = &status["shards"][usize::from(*shard)];
+                let shard = shard_status(status, *shard);
                 let replicas = nodes_of(&shard["replicas"]);
                 let there = replicas.contains(to) && !replicas.contains(from);
-                shard["moving_to"].is_null() && (there || superseded)
+                // A shard may be dropped while it moves.
+                shard["moving_to"].is_null() && (there || superseded || shard.is_null())
             }
             // These complete with their response, or are observed on the process.
             Self::Transfer { .. } | Self::Policy(_) | Self::Restart(_) => true,
@@ -71,7 +72,7 @@ impl Change {
 
     /// Whether the change can affect shard placement.
     pub fn moves_shards(&self) -> bool {
-        matches!(self, Self::Add(_) | Self::Remove(_) | Self::Move { .. })
+        matches!(self, Self::Add(_) | Self::Remove(_) | Self::Move { .. } | Self::Policy(_))
     }
 
     /// The process that the change starts or stops.
@@ -109,18 +110,19 @@ mod tests {
         let status = json!({
             "nodes": [{ "id": 1, "standing": "active" }, { "id": 6, "standing": "joining" }],
             "shards": [
-                { "replicas": [1, 2, 3] },
-                { "replicas": [1, 2, 3], "moving_to": [4, 2, 3] },
-                { "replicas": [4, 2, 3] },
+                { "id": 0, "replicas": [1, 2, 3] },
+                { "id": 4, "replicas": [1, 2, 3], "moving_to": [4, 2, 3] },
+                { "id": 5, "replicas": [4, 2, 3] },
             ],
         });
         let done = |change: Change| change.is_done(&status, false);
         assert!(done(Change::Add(1)) && !done(Change::Add(6)) && !done(Change::Add(7)));
         assert!(done(Change::Remove(7)) && !done(Change::Remove(6)));
         let replica_move = |shard| Change::Move { shard, from: 1, to: 4 };
-        assert_eq!([0, 1, 2].map(|shard| done(replica_move(shard))), [false, false, true]);
+        assert_eq!([0, 4, 5].map(|shard| done(replica_move(shard))), [false, false, true]);
+        assert!(done(replica_move(1)), "the shard has been dropped");
         assert_eq!(
-            [0, 1, 2].map(|it| replica_move(it).is_done(&status, true)),
+            [0, 4, 5].map(|it| replica_move(it).is_done(&status, true)),
             [true, false, true]
         );
     }

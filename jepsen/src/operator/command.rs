@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::{Change, ChangeResponse};
 use crate::cluster::Cluster;
-use crate::layout::region;
-use crate::policy::renamed_policy;
+use crate::layout::{region, zone};
 use crate::tool;
 
 /// Command timeout, after which the outcome is unknown.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Submits a change to process `at`. A restart needs no request.
+/// Submits a change to process `at`. A restart needs no request. `policy` renders the next
+/// policy with the given guests.
 ///
 /// # Errors
 /// Returns an error if the harness itself fails.
@@ -22,13 +22,14 @@ pub(super) async fn submit(
     cluster: &Cluster,
     at: u8,
     change: &Change,
-    policy_number: u32,
+    policy: impl FnOnce(&[String]) -> String,
 ) -> Result<ChangeResponse, String> {
     let (call, arguments) = match change {
         Change::Add(id) => {
             let address =
                 cluster.doors.get(id).ok_or_else(|| format!("{id} is not a spare node"))?;
-            ("add-node", format!("--id {id} --addr {address} --region {}", region(*id)))
+            let (region, zone) = (region(*id), zone(*id));
+            ("add-node", format!("--id {id} --addr {address} --region {region} --zone {zone}"))
         }
         Change::Remove(id) => ("remove-node", format!("--id {id}")),
         Change::Move { shard, from, to } => {
@@ -38,7 +39,7 @@ pub(super) async fn submit(
         Change::Restart(_) => return Ok(ChangeResponse::Yes),
         Change::Policy(guests) => {
             let file = cluster.folder.join("next-policy.toml");
-            let written = std::fs::write(&file, renamed_policy(guests, policy_number));
+            let written = std::fs::write(&file, policy(guests));
             written.map_err(|error| format!("{}: {error}", file.display()))?;
             return run(cluster, at, &["policy", "apply", &file.display().to_string()]).await;
         }

@@ -7,7 +7,8 @@ use rand::seq::IndexedRandom;
 use serde_json::Value;
 
 use super::{Change, Operator, random_process};
-use crate::cluster::nodes_of;
+use crate::cluster::{nodes_of, shard_id};
+use crate::history::EventKind;
 use crate::layout::region;
 use crate::nemesis::Context;
 
@@ -22,18 +23,30 @@ const NODES_MAX: usize = 6;
 const REPLICAS: usize = 3;
 
 impl Operator {
-    /// Picks a random change, or `None` if the chosen kind is not possible now.
+    /// Picks a random change, or `None` if the chosen kind is not possible now or is a reshard,
+    /// which starts at once.
     pub(super) async fn next_change(&mut self, context: &mut Context) -> Option<Change> {
         let at = random_process(context)?;
         let status = context.cluster.status(at).await?;
-        let kind = context.random.random_range(0..100);
+        let kind = context.random.random_range(0..115);
         match kind {
             0..20 => self.addition(context),
             20..40 => self.removal(context),
             40..60 => replica_move(context, &status),
             60..70 => leader_transfer(context, &status),
             70..85 => self.restart(context),
-            _ => self.policy(context),
+            85..107 => self.policy(context),
+            _ => {
+                self.reshard(context);
+                None
+            }
+        }
+    }
+
+    /// Starts a reshard, unless the policy is changing. Each would conflict with the other.
+    pub(super) fn reshard(&mut self, context: &mut Context) {
+        if !self.is_pending(|change| matches!(change, Change::Policy(_))) {
+            self.sets.begin_reshard(context);
         }
     }
 
@@ -83,10 +96,14 @@ impl Operator {
         Some(Change::Restart(next))
     }
 
-    fn policy(&self, context: &mut Context) -> Option<Change> {
-        let changes = self.is_pending(|change| matches!(change, Change::Policy(_)));
+    fn policy(&mut self, context: &mut Context) -> Option<Change> {
+        if self.sets.is_resharding() || self.is_pending(|it| matches!(it, Change::Policy(_))) {
+            return None;
+        }
+        let description = self.sets.change_home(&mut context.random);
+        context.recorder.record(0, 0, EventKind::Note(format!("next policy: {description}")));
         let returns = context.random.random_bool(0.3);
-        (!changes).then(|| Change::Policy(self.guests.next(returns)))
+        Some(Change::Policy(self.guests.next(returns)))
     }
 }
 
@@ -95,9 +112,8 @@ fn shards(status: &Value) -> &[Value] {
 }
 
 fn random_shard(context: &mut Context, status: &Value) -> Option<(u16, Vec<u8>)> {
-    let shard = context.random.random_range(0..shards(status).len().max(1));
-    let replicas = nodes_of(&shards(status).get(shard)?["replicas"]);
-    Some((u16::try_from(shard).ok()?, replicas))
+    let shard = shards(status).choose(&mut context.random)?;
+    Some((shard_id(&shard["id"])?, nodes_of(&shard["replicas"])))
 }
 
 /// Moves a replica to another node in its region.

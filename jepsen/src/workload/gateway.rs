@@ -4,16 +4,16 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::Worker;
+use super::{Worker, Workload};
 use crate::generator::{how, one_of};
-use crate::operation::{Name, Verb};
-use crate::policy::TENANTS;
+use crate::operation::{Behavior, Name, Verb};
+use crate::policy::{SHORT_LIVED_TENANT, TENANTS};
 
 pub(super) async fn step(worker: &mut Worker<'_>, random: &mut StdRng) {
     let keys = &worker.load.gateway_keys;
     let old = if random.random_bool(0.1) { keys.old(random) } else { None };
     let guest = if random.random_bool(0.1) { worker.guest() } else { None };
-    let name = match old {
+    let mut name = match old {
         Some(old) => old,
         None => keys.draw(random, |random, key| Name {
             tenant: guest.unwrap_or_else(|| one_of(random, &TENANTS)),
@@ -24,6 +24,11 @@ pub(super) async fn step(worker: &mut Worker<'_>, random: &mut StdRng) {
         }),
     };
     let variant = u32::from(random.random_bool(0.05));
-    let verb = Verb::Post { variant, how: how(random) };
+    let mut how = how(random);
+    if worker.load.workload == Workload::Members && name.tenant == SHORT_LIVED_TENANT {
+        // An indeterminate record would keep the tenant's former shards forever.
+        (name.operation, how) = ("short".to_owned(), Behavior::After(0));
+    }
+    let verb = Verb::Post { variant, how };
     worker.call(worker.random_target(random), &name, verb, "").await;
 }
