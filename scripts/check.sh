@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The static checks, cheapest first, and the tests. Reads the tree, changes nothing in it.
+# Every gate that CI runs, cheapest first. Reads the tree, changes nothing in it.
 #
-# usage: scripts/check.sh [static | tests]     (default: both)
+# usage: scripts/check.sh
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -14,20 +14,7 @@ step() {
 }
 
 # The README's own test command is what is run, so that the README cannot promise another.
-run_tests() {
-    local command
-    read -ra command < <(grep -om 1 'cargo test --workspace[^`]*' README.md)
-    step "tests" "${command[@]}"
-}
-
-case ${1-} in
-'' | static) ;;
-tests)
-    run_tests
-    exit
-    ;;
-*) echo "usage: $0 [static | tests]" >&2 && exit 2 ;;
-esac
+readme_test=$(grep -o 'cargo test --workspace[^`]*' README.md | head -n 1)
 
 step "format" cargo fmt --all --check
 # It stands on the standard library alone, so that it can speak before anything is compiled; it is among the tests, too.
@@ -60,4 +47,5 @@ else
     echo "dependencies: cargo-deny is not installed (cargo install --locked cargo-deny)" >&2
     exit 1
 fi
-[[ ${1-} == static ]] || run_tests
+# shellcheck disable=SC2086 # the command is split into its words on purpose
+step "tests" $readme_test
