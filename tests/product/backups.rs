@@ -162,7 +162,7 @@ async fn end_quarantine(restored: &Cluster, never: &Order, upstream: &Upstream) 
 }
 
 #[test]
-fn a_backup_with_homes_closes_no_cluster_that_has_none() {
+fn restore_adds_the_homes_of_the_backup() {
     run(async {
         let upstream = Upstream::start().await;
         let without = policy(&["a"], &admin("ops", "operator"));
@@ -171,9 +171,11 @@ fn a_backup_with_homes_closes_no_cluster_that_has_none() {
         let backups = tempfile::tempdir().unwrap();
         fine(&cluster("backup", backups.path(), &lost, 0).await);
         let other = Setup::single(without, upstream.address).start().await;
-        let output = cluster("restore", backups.path(), &other, 0).await;
-        refused(&output, "this cluster has none, and the policy \"h\" of 4 shards");
-        assert_eq!(Order::new(&fresh_key()).post(other.gateway(0)).await.status.as_u16(), 201);
+        fine(&cluster("restore", backups.path(), &other, 0).await);
+        let api = other.api(0).to_string();
+        let status = fine(&oncegate(&["cluster", "status", "--api", &api, "--json"]).await);
+        let home = status["shard_sets"].as_array().unwrap().iter().find(|set| set["home"] == "h");
+        assert_eq!(home.unwrap()["shards"].as_array().unwrap().len(), 4, "{status}");
     });
 }
 

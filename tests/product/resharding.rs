@@ -118,7 +118,11 @@ async fn wait_for_sets(cluster: &Cluster, node: usize, expected: &[&str]) {
 fn stored_shards(cluster: &Cluster, node: usize) -> BTreeSet<u64> {
     let trees = cluster.folder.path().join(format!("data/{}/records/shards", node + 1));
     let shard = |tree: fs::DirEntry| tree.file_name().to_str()?.split('-').next()?.parse().ok();
-    let shards = fs::read_dir(trees).unwrap().flatten().filter_map(shard);
+    // A dropped shard keeps an empty tree.
+    let has_tables = |tree: &fs::DirEntry| {
+        fs::read_dir(tree.path().join("tables")).is_ok_and(|mut tables| tables.next().is_some())
+    };
+    let shards = fs::read_dir(trees).unwrap().flatten().filter(has_tables).filter_map(shard);
     shards.filter(|shard| *shard != METADATA_GROUP).collect()
 }
 
