@@ -171,7 +171,10 @@ fn restore_adds_the_homes_of_the_backup() {
         let backups = tempfile::tempdir().unwrap();
         fine(&cluster("backup", backups.path(), &lost, 0).await);
         let other = Setup::single(without, upstream.address).start().await;
-        fine(&cluster("restore", backups.path(), &other, 0).await);
+        let config = other.folder.path().join("1.toml");
+        let (dir, config) = (backups.path().to_str().unwrap(), config.to_str().unwrap());
+        let restore = ["cluster", "restore", dir, "--config", config, "--use-backup-policy"];
+        fine(&oncegate(&restore).await);
         let api = other.api(0).to_string();
         let status = fine(&oncegate(&["cluster", "status", "--api", &api, "--json"]).await);
         let home = status["shard_sets"].as_array().unwrap().iter().find(|set| set["home"] == "h");

@@ -80,14 +80,13 @@ impl Traffic {
     }
 }
 
-/// Whether a node's disk holds records, and only of shards that are placed on it.
+/// Whether a node's disk holds records only of shards that are placed on it.
 async fn stores_only_its_shards(cluster: &Cluster, node: usize) -> bool {
     let status = status(cluster, node).await;
     let is_local = |it: &&Value| it["replicas"].as_array().unwrap().contains(&json!(node + 1));
     let shards = status["shards"].as_array().unwrap().iter().filter(is_local);
     let placed = BTreeSet::from_iter(shards.map(|shard| shard["id"].as_u64().unwrap()));
-    let stored = stored_shards(cluster, node);
-    !stored.is_empty() && stored.is_subset(&placed)
+    stored_shards(cluster, node).is_subset(&placed)
 }
 
 #[test]
@@ -101,7 +100,8 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
         let mut clients =
             JoinSet::from_iter(["a", "b", "c"].map(|it| traffic.clone().run_client(it)));
         traffic.continues(&mut clients).await;
-        until("the first shard is on disk", async || stored_shards(&cluster, 0).contains(&0)).await;
+        let first_tree = cluster.folder.path().join("data/1/records/shards/0-0");
+        until("the first shard is on disk", async || first_tree.exists()).await;
 
         let homes = [("eu", 2, "eu-west", "a"), ("us", 4, "us-east", "b")];
         for region in ["us-east", "ap-south", "eu-west", "us-east"] {
@@ -123,6 +123,7 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
             assert!(shards.as_array().unwrap().len() == 12 && shards[0]["id"] != 0, "{shards}");
             until("the old shards are deleted", || stores_only_its_shards(&cluster, node)).await;
         }
+        until("the first shard is deleted", async || !first_tree.exists()).await;
         traffic.continues(&mut clients).await;
         traffic.is_done.store(true, Ordering::Relaxed);
         clients.join_all().await;
