@@ -114,15 +114,12 @@ async fn wait_for_sets(cluster: &Cluster, node: usize, expected: &[&str]) {
     until(&what, async || shard_sets(&status(cluster, node).await) == expected).await;
 }
 
-/// The shards whose records are on a node's disk.
+/// The shards that have their first tree on a node's disk. Removing a replica replaces its tree
+/// with an empty one of the next generation.
 fn stored_shards(cluster: &Cluster, node: usize) -> BTreeSet<u64> {
     let trees = cluster.folder.path().join(format!("data/{}/records/shards", node + 1));
-    let shard = |tree: fs::DirEntry| tree.file_name().to_str()?.split('-').next()?.parse().ok();
-    // A dropped shard keeps an empty tree.
-    let has_tables = |tree: &fs::DirEntry| {
-        fs::read_dir(tree.path().join("tables")).is_ok_and(|mut tables| tables.next().is_some())
-    };
-    let shards = fs::read_dir(trees).unwrap().flatten().filter(has_tables).filter_map(shard);
+    let shard = |tree: fs::DirEntry| tree.file_name().to_str()?.strip_suffix("-0")?.parse().ok();
+    let shards = fs::read_dir(trees).unwrap().flatten().filter_map(shard);
     shards.filter(|shard| *shard != METADATA_GROUP).collect()
 }
 

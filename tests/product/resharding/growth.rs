@@ -100,8 +100,7 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
         let mut clients =
             JoinSet::from_iter(["a", "b", "c"].map(|it| traffic.clone().run_client(it)));
         traffic.continues(&mut clients).await;
-        let first_tree = cluster.folder.path().join("data/1/records/shards/0-0");
-        until("the first shard is on disk", async || first_tree.exists()).await;
+        until("the first shard is on disk", async || stored_shards(&cluster, 0).contains(&0)).await;
 
         let homes = [("eu", 2, "eu-west", "a"), ("us", 4, "us-east", "b")];
         for region in ["us-east", "ap-south", "eu-west", "us-east"] {
@@ -123,7 +122,6 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
             assert!(shards.as_array().unwrap().len() == 12 && shards[0]["id"] != 0, "{shards}");
             until("the old shards are deleted", || stores_only_its_shards(&cluster, node)).await;
         }
-        until("the first shard is deleted", async || !first_tree.exists()).await;
         traffic.continues(&mut clients).await;
         traffic.is_done.store(true, Ordering::Relaxed);
         clients.join_all().await;
