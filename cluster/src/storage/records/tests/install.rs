@@ -368,27 +368,24 @@ fn readers_find_a_record_that_is_in_the_old_and_the_new_records_at_all_times() {
     let shard = fixture.shard();
     fill(&shard, 20, 1, "sent");
     let done = AtomicBool::new(false);
+    let started = std::sync::Barrier::new(3);
     std::thread::scope(|scope| {
-        let readers: Vec<_> = (0..2)
-            .map(|_| {
-                scope.spawn(|| {
-                    let mut reads = 0;
-                    while !done.load(Ordering::Relaxed) {
-                        assert_eq!(get(&shard, "n-0007").unwrap(), b"7");
-                        assert!(due(&shard, 30, 3).len() <= 3);
-                        reads += 1;
-                    }
-                    reads
-                })
-            })
-            .collect();
+        for _ in 0..2 {
+            scope.spawn(|| {
+                started.wait();
+                while !done.load(Ordering::Relaxed) {
+                    assert_eq!(get(&shard, "n-0007").unwrap(), b"7");
+                    assert!(due(&shard, 30, 3).len() <= 3);
+                }
+            });
+        }
+        started.wait();
         for _ in 0..20 {
             let view = shard.view().unwrap();
             receive(&view, &shard, 64).finish(view.meta().unwrap()).unwrap();
             fixture.records.sweep().unwrap();
         }
         done.store(true, Ordering::Relaxed);
-        assert!(readers.into_iter().all(|reader| reader.join().unwrap() > 0));
     });
     assert_filled(&shard, 20, 1, "sent");
     sweep_to(&fixture.records, 2 * 20);

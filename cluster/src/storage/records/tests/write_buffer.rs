@@ -1,7 +1,5 @@
 //! Buffered changes are as visible as those in the tree.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use futures_util::FutureExt;
 
 use super::*;
@@ -71,29 +69,25 @@ fn an_index_entry_needs_a_tombstone_only_if_the_tree_has_it() {
 fn changes_are_seen_at_every_moment_of_a_flush() {
     let fixture = Fixture::new();
     let shard = fixture.shard();
-    let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let flushes = scope.spawn(|| {
-            let mut flushes = 0;
-            while !done.load(Ordering::Relaxed) {
-                shard.flush().unwrap();
-                flushes += 1;
+        // Each flush starts just before a round of commits. The commits continue until it ends.
+        let mut number = 0_u64;
+        for _ in 0..20 {
+            let flush = scope.spawn(|| shard.flush().unwrap());
+            let last = number + 100;
+            while number < last || !flush.is_finished() {
+                number += 1;
+                commit(&shard, |batch| {
+                    batch.put(b"counter", number.to_be_bytes().to_vec());
+                    batch.put_index(Index::Due, number, b"x");
+                    batch.remove_index(Index::Due, number - 1, b"x");
+                    batch.set_meta(number.to_be_bytes().to_vec());
+                });
+                assert_eq!(get(&shard, "counter").unwrap(), number.to_be_bytes());
+                assert_eq!(shard.meta().unwrap().unwrap(), number.to_be_bytes()[..]);
+                assert_eq!(due(&shard, u64::MAX, 10), [(number, "x".to_owned())]);
             }
-            flushes
-        });
-        for number in 1..=2000_u64 {
-            commit(&shard, |batch| {
-                batch.put(b"counter", number.to_be_bytes().to_vec());
-                batch.put_index(Index::Due, number, b"x");
-                batch.remove_index(Index::Due, number - 1, b"x");
-                batch.set_meta(number.to_be_bytes().to_vec());
-            });
-            assert_eq!(get(&shard, "counter").unwrap(), number.to_be_bytes());
-            assert_eq!(shard.meta().unwrap().unwrap(), number.to_be_bytes()[..]);
-            assert_eq!(due(&shard, u64::MAX, 10), [(number, "x".to_owned())]);
         }
-        done.store(true, Ordering::Relaxed);
-        assert!(flushes.join().unwrap() > 0);
     });
 }
 
