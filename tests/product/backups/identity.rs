@@ -132,6 +132,7 @@ fn url_is_rejected_as_a_backup_location() {
         for arguments in [
             "backup s3://bucket/x",
             "restore gs://bucket/x",
+            "restore s3://bucket/x --check",
             "recover file:///x",
             "recover dir --fill-from s3://bucket/x",
         ] {
