@@ -2,6 +2,7 @@
 //!
 //! Exit status: 0 on success, 1 on failure, 2 on a usage error. Errors go to stderr.
 
+use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -238,6 +239,11 @@ fn peer_tls(
     let tls = files.map(PeerFiles::start).transpose();
     let tls = tls.map_err(|error| CliError::Message(format!("\"peer_tls\" {error}")))?;
     Ok(tls.map(|tls| tls.allow_plaintext(options.network.allow_plaintext)))
+}
+
+/// An environment variable, unless it is unset or empty.
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// Prints non-fatal diagnostics.

@@ -11,8 +11,8 @@ use serde_json::{Map, Value, json};
 use thiserror::Error;
 use tokio::time::timeout;
 
-use super::CliError;
 use super::tls_args::TlsArgs;
+use super::{CliError, variable};
 use crate::api::health;
 use crate::config::parse_upstream;
 use crate::net::client::Client;
@@ -21,6 +21,9 @@ use crate::net::tls::ClientTls;
 
 /// Holds the token if there is no `--token-file`. An argument would show in process lists.
 const TOKEN: &str = "ONCEGATE_TOKEN";
+const TOKEN_FILE: &str = "ONCEGATE_TOKEN_FILE";
+const API: &str = "ONCEGATE_API";
+const API_DEFAULT: &str = "127.0.0.1:7201";
 
 /// The read timeout. It is longer than an election, so waiting further would not help.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,12 +32,15 @@ pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Flags for connecting to the admin API.
 #[derive(Debug, Args)]
 pub(super) struct ApiArgs {
-    /// API address of any node; use https://HOST:PORT for TLS
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7201")]
-    api: String,
+    /// API address of any node; use https://HOST:PORT for TLS. It and the TLS flags default to
+    /// ONCEGATE_API, ONCEGATE_CA_FILE, ONCEGATE_CERT_FILE and ONCEGATE_KEY_FILE [default:
+    /// 127.0.0.1:7201]
+    #[arg(long, value_name = "HOST:PORT")]
+    api: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
-    /// File containing an admin token [default: the token in ONCEGATE_TOKEN]
+    /// File containing an admin token [default: the token in ONCEGATE_TOKEN, or the file in
+    /// ONCEGATE_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Print JSON
@@ -173,7 +179,7 @@ impl ApiArgs {
                 let within = within.as_secs();
                 Err(format!(
                     "{}: no response within {within} s; try another node with --api",
-                    self.api
+                    self.address().1
                 ))
             })
         });
@@ -202,26 +208,35 @@ impl ApiArgs {
     /// Resolves the address, TLS settings and token.
     pub(super) fn access(&self) -> Result<Access, CliError> {
         let token = format!("Bearer {}", self.token()?);
-        let server = self.server()?;
-        let tls = self.tls.tls(&server)?;
+        let (source, address) = self.address();
+        // An explicit http:// overrides the TLS files of the environment.
+        let is_plain = address.starts_with("http://");
+        let files = if is_plain { self.tls.clone() } else { self.tls.or_environment()? };
+        let url = match (address.contains("://"), files.are_given()) {
+            (true, _) => address.clone(),
+            (false, true) => format!("https://{address}"),
+            (false, false) => format!("http://{address}"),
+        };
+        let server = parse_upstream(&url).ok().filter(|uri| uri.port().is_some());
+        let server = server.ok_or_else(|| {
+            CliError::Message(format!("{source} {address}: use HOST:PORT or https://HOST:PORT"))
+        })?;
+        let tls = files.tls(&server)?;
         Ok(Access { server, tls, token })
     }
 
-    /// The API's URL. Any TLS flag makes `https` the default scheme.
-    fn server(&self) -> Result<Uri, CliError> {
-        let text = match (self.api.contains("://"), self.tls.are_given()) {
-            (true, _) => self.api.clone(),
-            (false, true) => format!("https://{}", self.api),
-            (false, false) => format!("http://{}", self.api),
-        };
-        let uri = parse_upstream(&text).ok().filter(|uri| uri.port().is_some());
-        uri.ok_or_else(|| {
-            CliError::Message(format!("--api {}: use HOST:PORT or https://HOST:PORT", self.api))
-        })
+    /// The flag or variable that gives the API's address, and the address.
+    fn address(&self) -> (&'static str, String) {
+        match (&self.api, variable(API)) {
+            (None, Some(address)) => (API, address.to_string_lossy().into_owned()),
+            (flag, _) => ("--api", flag.as_deref().unwrap_or(API_DEFAULT).to_owned()),
+        }
     }
 
     fn token(&self) -> Result<String, CliError> {
-        let token = match &self.token_file {
+        let from_environment = || variable(TOKEN_FILE).filter(|_| variable(TOKEN).is_none());
+        let file = self.token_file.clone().or_else(|| from_environment().map(PathBuf::from));
+        let token = match &file {
             Some(file) => text_file::read_secret(file)
                 .map_err(|error| CliError::Message(format!("{}: {error}", file.display())))?,
             None => {
@@ -237,7 +252,7 @@ impl ApiArgs {
         // A variable that was filled from a file keeps the file's byte order mark.
         let token = token.trim_start_matches('\u{feff}').trim();
         if token.is_empty() {
-            let file = self.token_file.as_ref().map(|file| file.display().to_string());
+            let file = file.map(|file| file.display().to_string());
             let source = file.as_deref().unwrap_or(TOKEN);
             return Err(CliError::Message(format!("{source} is empty; expected an admin token")));
         }

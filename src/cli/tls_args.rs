@@ -6,11 +6,15 @@ use clap::Args;
 use http::Uri;
 use http::uri::Scheme;
 
-use super::CliError;
+use super::{CliError, variable};
 use crate::net::tls::{ClientTls, Identity};
 
+const CA_FILE: &str = "ONCEGATE_CA_FILE";
+const CERT_FILE: &str = "ONCEGATE_CERT_FILE";
+const KEY_FILE: &str = "ONCEGATE_KEY_FILE";
+
 /// Trusted CAs and the client certificate.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct TlsArgs {
     /// PEM file of CA certificates for verifying the server [default: system CAs]
     #[arg(long, value_name = "FILE")]
@@ -24,6 +28,21 @@ pub(super) struct TlsArgs {
 }
 
 impl TlsArgs {
+    /// Takes what the flags leave out from the environment. A certificate and its key always come
+    /// from the same source.
+    pub(super) fn or_environment(&self) -> Result<Self, CliError> {
+        let file = |name| variable(name).map(PathBuf::from);
+        let (cert_file, key_file) = match self.cert_file {
+            Some(_) => (self.cert_file.clone(), self.key_file.clone()),
+            None => (file(CERT_FILE), file(KEY_FILE)),
+        };
+        if cert_file.is_some() != key_file.is_some() {
+            let message = format!("set both {CERT_FILE} and {KEY_FILE}, or neither");
+            return Err(CliError::Message(message));
+        }
+        Ok(Self { ca_file: self.ca_file.clone().or_else(|| file(CA_FILE)), cert_file, key_file })
+    }
+
     /// Whether any TLS flag is set.
     pub(super) fn are_given(&self) -> bool {
         self.ca_file.is_some() || self.cert_file.is_some()

@@ -103,6 +103,37 @@ fn prepared(upstream: SocketAddr) -> Cluster {
     cluster
 }
 
+fn connects_with_the_environment(authority: &Authority<'_>, api: &str) {
+    fs::write(authority.path("token"), "ops\n").unwrap();
+    let plain = format!("--api=http://{api}");
+    for (changed, flags, error) in [
+        (None, &[][..], ""),
+        (Some(("ONCEGATE_API", "no port")), &[], "ONCEGATE_API no port: use HOST:PORT"),
+        (Some(("ONCEGATE_API", "no port")), &["--api", api], ""),
+        (Some(("ONCEGATE_CA_FILE", "absent")), &["--ca-file=ca.pem"], ""),
+        (Some(("ONCEGATE_KEY_FILE", "")), &[], "set both"),
+        (Some(("ONCEGATE_KEY_FILE", "")), &["--cert-file=ops.pem", "--key-file=ops.key"], ""),
+        (Some(("ONCEGATE_TOKEN", "wrong")), &[], "401"),
+        (Some(("ONCEGATE_TOKEN", "wrong")), &["--token-file=token"], ""),
+        (None, &[plain.as_str()], "requires TLS"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+            .current_dir(authority.path(""))
+            .args(["cluster", "status"])
+            .args(flags)
+            .env_clear()
+            .envs([("ONCEGATE_API", api), ("ONCEGATE_TOKEN_FILE", "token")])
+            .envs([("ONCEGATE_CERT_FILE", "ops.pem"), ("ONCEGATE_KEY_FILE", "ops.key")])
+            .env("ONCEGATE_CA_FILE", "ca.pem")
+            .envs(changed)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), error.is_empty(), "{changed:?} {flags:?}: {said}");
+        assert!(said.contains(error), "{changed:?} {flags:?}: {said}");
+    }
+}
+
 #[test]
 fn a_gateway_and_an_operator_prove_themselves_by_certificates() {
     run(async {
@@ -137,6 +168,8 @@ fn a_gateway_and_an_operator_prove_themselves_by_certificates() {
             assert_eq!(refused.status.code(), Some(1), "{error}");
             assert!(error.contains(said), "{error}");
         }
+
+        connects_with_the_environment(&authority, &api);
 
         let named = ("x-tenant", "a");
         let first = authority.order(&[named], Some("gateway")).await;
