@@ -126,6 +126,12 @@ pub(crate) fn without_policy<B: Backend>(backend: B, metrics: PrometheusHandle) 
         .fallback(|| async { Problem::policy_missing() })
 }
 
+/// The router of a node that was removed from the cluster: alive, and never ready.
+pub(crate) fn after_removal(reason: String) -> Router {
+    let unready = move || std::future::ready(health::not_ready(&reason));
+    Router::new().route(health::PATH, get(health::alive)).fallback(unready)
+}
+
 /// Serves the published terms, which also apply to claims.
 async fn published<B: Backend>(State(api): State<Arc<Api<B>>>, request: Request) -> Response {
     let (method, headers) = (request.method(), request.headers());

@@ -2,6 +2,7 @@
 
 pub(crate) mod lifecycle;
 pub(crate) mod open_files;
+mod removed;
 pub(crate) mod runtime;
 mod watchdog;
 mod webhook;
@@ -15,4 +16,6 @@ pub(crate) enum ServerError {
     Message(String),
     #[error(transparent)]
     Start(#[from] cluster::StartError),
+    #[error("{}", .0.reason)]
+    Removed(removed::Removed),
 }

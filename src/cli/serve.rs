@@ -1,6 +1,6 @@
 //! `oncegate serve`: one node of a cluster, with or without a gateway.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,8 @@ use super::{CliError, ConfigFiles, LogArgs, folder, peer_tls};
 use crate::config::{GatewaySettings, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
+use crate::net::tls::ServerFiles;
+use crate::server::ServerError;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
@@ -36,6 +38,10 @@ pub(super) struct ServeArgs {
     files: ConfigFiles,
     #[command(flatten)]
     log: LogArgs,
+    /// Once the node is removed from the cluster, idle instead of exiting with status 0; for
+    /// supervisors that restart every process that exits
+    #[arg(long)]
+    idle_when_removed: bool,
     /// Crash at a failpoint after a number of passes: NAME:PASSES (test builds only)
     #[arg(long, hide = true)]
     failpoint: Option<String>,
@@ -57,7 +63,8 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
     };
     let peers = bind_table(&options, "node", node.peer_listen)?;
     let api = bind_table(&options, "api", process.api.listen)?;
-    let api = BoundPort { listener: api, tls: process.api.tls };
+    let idle = api.local_addr().ok().filter(|_| args.idle_when_removed);
+    let api = BoundPort { listener: api, tls: process.api.tls.clone() };
     let gateway = match process.gateway {
         Some(settings) => Some((bind_table(&options, "gateway", settings.listen)?, settings)),
         None => None,
@@ -83,13 +90,25 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         Some(_) => 0,
         None => options.resources.engine_threads().get(),
     };
-    http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
+    let result = http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
         NodePlan { config, confined_homes, peers, api },
         gateway,
         folder(&args.files.config),
         BodyMemory::new(process.body_memory),
         options.into(),
-    ))
+    ));
+    conclude(result, idle.map(|addr| (addr, process.api.tls)))
+}
+
+/// A removal is not a failure, which a supervisor would answer with a restart. `idle` is where to
+/// serve the health endpoints afterwards.
+fn conclude(
+    result: Result<(), CliError>,
+    idle: Option<(SocketAddr, Option<ServerFiles>)>,
+) -> Result<(), CliError> {
+    let Err(CliError::Server(ServerError::Removed(removed))) = result else { return result };
+    tracing::warn!("{}", removed.reason);
+    idle.map_or(Ok(()), |(addr, tls)| Ok(removed.idle(addr, tls)?))
 }
 
 async fn serve(

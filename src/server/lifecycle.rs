@@ -5,8 +5,10 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use nix::sys::signal::{SigSet, Signal};
 
+use super::ServerError;
+use super::removed::Removed;
 use super::runtime::{DRAIN, HostedGateway, HostedNode, NodeExit, stop_nodes};
-use super::{ServerError, watchdog};
+use super::watchdog::{self, Watchdog};
 use crate::net::shutdown::{Signals, Stop, Stopper};
 
 /// How long a removed node keeps reporting its removal. Exceeds the CLI's poll interval.
@@ -15,17 +17,30 @@ const REMOVAL_GRACE: Duration = Duration::from_secs(2);
 /// How long a node may take, after the drain, to transfer its leaderships and close its files.
 const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(9);
 
+/// The shutdown signals, and the watchdog that bounds the shutdown.
+pub(crate) struct ShutdownSignals {
+    signals: Signals,
+    watchdog: Watchdog,
+}
+
+impl ShutdownSignals {
+    /// Resolves when the next signal arrives.
+    pub(crate) async fn next(&mut self) {
+        self.signals.next().await;
+    }
+}
+
 /// Runs until a signal or node failure. Then stops accepting requests, drains those in flight,
 /// transfers leadership and closes storage.
 ///
 /// # Errors
 ///
-/// Fails if a node failed.
+/// Fails if a node failed or was removed.
 pub(crate) async fn run_until_stopped(
     mut nodes: Vec<HostedNode>,
     front: Option<HostedGateway>,
     edge: Stopper,
-    mut signals: Signals,
+    mut signals: ShutdownSignals,
 ) -> Result<(), ServerError> {
     let ended = tokio::select! {
         () = signals.next() => None,
@@ -42,7 +57,15 @@ pub(crate) async fn run_until_stopped(
         front.drain().await;
     }
     stop_nodes(nodes);
-    ended.map_or(Ok(()), |ended| Err(ended.failure))
+    match ended {
+        None => Ok(()),
+        Some(NodeExit { failure, can_finish: false }) => Err(failure),
+        Some(NodeExit { failure, can_finish: true }) => {
+            let ShutdownSignals { signals, watchdog } = signals;
+            watchdog.disarm();
+            Err(ServerError::Removed(Removed { reason: failure.to_string(), signals }))
+        }
+    }
 }
 
 /// Resolves when any node fails. Never resolves if there are no nodes.
@@ -61,11 +84,14 @@ pub(crate) fn ignore_sighup() -> Result<(), ServerError> {
 
 /// Makes SIGTERM and SIGINT request a graceful shutdown, and bounds the time that it may take.
 /// `finish_within` is the gateway's drain timeout.
-pub(crate) fn handle_signals(edge: &Stop, finish_within: Duration) -> Result<Signals, ServerError> {
+pub(crate) fn handle_signals(
+    edge: &Stop,
+    finish_within: Duration,
+) -> Result<ShutdownSignals, ServerError> {
     let signals = Signals::install().map_err(signals_failed)?;
     let limit = finish_within.max(DRAIN) + NODE_STOP_TIMEOUT;
-    watchdog::start(edge.clone(), limit).map_err(signals_failed)?;
-    Ok(signals)
+    let watchdog = watchdog::start(edge.clone(), limit).map_err(signals_failed)?;
+    Ok(ShutdownSignals { signals, watchdog })
 }
 
 fn signals_failed(error: impl std::fmt::Display) -> ServerError {

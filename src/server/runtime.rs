@@ -425,7 +425,7 @@ pub(crate) fn http_runtime(threads: usize) -> Result<Runtime, ServerError> {
 }
 
 /// Registers a listener with the current runtime.
-fn port(bound: BoundPort, connections: usize) -> Result<Port, ServerError> {
+pub(super) fn port(bound: BoundPort, connections: usize) -> Result<Port, ServerError> {
     let cannot =
         |error: &dyn std::fmt::Display| ServerError::Message(format!("cannot listen: {error}"));
     bound.listener.set_nonblocking(true).map_err(|error| cannot(&error))?;

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::net::shutdown::{Signals, Stop};
@@ -15,8 +16,18 @@ use crate::net::shutdown::{Signals, Stop};
 /// How long the last log line may take: the log may be on the disk that hangs.
 const LOG_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The running watchdog. Dropping it leaves it armed.
+pub(super) struct Watchdog(oneshot::Sender<()>);
+
+impl Watchdog {
+    pub(super) fn disarm(self) {
+        // An error means that the process is already exiting.
+        let _ = self.0.send(());
+    }
+}
+
 /// Starts the watchdog. `limit` counts from the first signal, or from `stop` if that comes first.
-pub(super) fn start(mut stop: Stop, limit: Duration) -> io::Result<()> {
+pub(super) fn start(mut stop: Stop, limit: Duration) -> io::Result<Watchdog> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let (mut first, mut second) = {
         let _context = runtime.enter();
@@ -38,14 +49,16 @@ pub(super) fn start(mut stop: Stop, limit: Duration) -> io::Result<()> {
         second.next().await;
         second.next().await;
     };
+    let (disarm, disarmed) = oneshot::channel();
     thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
         runtime.block_on(async {
             tokio::select! {
                 () = expired => {}
                 () = repeated => {}
+                Ok(()) = disarmed => return,
             }
+            std::process::exit(1);
         });
-        std::process::exit(1);
     })?;
-    Ok(())
+    Ok(Watchdog(disarm))
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use http::Method;
+
 use crate::leadership::cluster_command;
 use crate::support::cluster::Setup;
-use crate::support::http::Order;
+use crate::support::http::{Order, send};
 use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -102,6 +104,26 @@ fn node_that_removes_itself_reports_completion() {
         assert_eq!((code, error.as_str()), (Some(0), ""));
         assert!(said.starts_with("node 3 is removed"), "{said}");
         cluster.ended(2).await;
+    });
+}
+
+#[test]
+fn removed_node_gives_its_supervisor_no_reason_to_restart_it() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = policy(&["a"], &admin("ops", "operator"));
+        let mut cluster = Setup::new(policy, upstream.address).start().await;
+        let remove = format!("cluster remove-node --id 3 --wait 60s --api {}", cluster.api(0));
+        cluster.cli(&remove).await.unwrap();
+        assert_eq!(cluster.ended(2).await.code(), Some(0));
+
+        cluster.start(2, &["--idle-when-removed"]);
+        until("it idles", async || cluster.log(2).contains("idle until stopped")).await;
+        let get = async |path| send(cluster.api(2), Method::GET, path, &[], "").await.unwrap();
+        assert_eq!(get("/healthz").await.status, 200);
+        let ready = get("/readyz/traffic").await;
+        assert!(ready.status == 503 && ready.text().contains("node 3 was removed"), "{ready:?}");
+        assert_eq!(cluster.stop(2).await, Some(0));
     });
 }
 

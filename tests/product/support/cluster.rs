@@ -295,13 +295,14 @@ impl Cluster {
     }
 
     /// Waits for a node to exit on its own.
-    pub(crate) async fn ended(&mut self, index: usize) {
+    pub(crate) async fn ended(&mut self, index: usize) -> ExitStatus {
         let process = std::sync::Mutex::new(self.nodes[index].process.take().unwrap());
         until("the node has ended", || {
             let ended = process.lock().unwrap().try_wait().unwrap().is_some();
             async move { ended }
         })
         .await;
+        process.into_inner().unwrap().wait().unwrap()
     }
 
     /// The node's exit status, if it has exited. It can then be restarted.
