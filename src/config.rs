@@ -56,6 +56,7 @@ pub use syntax::file::Kind;
 pub(crate) use syntax::time::parse_time;
 
 mod auth;
+mod certificates;
 pub(crate) mod encryption;
 pub(crate) mod jwks;
 pub(crate) mod keyring;

@@ -200,3 +200,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A request handler panicked on {{ $labels.instance }}"
+
+      - alert: OncegateCertificateExpiring
+        expr: oncegate_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} expires within three weeks"
+
+      - alert: OncegateCertificateExpiryImminent
+        expr: oncegate_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} expires within two days, or has expired"

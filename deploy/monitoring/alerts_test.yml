@@ -377,6 +377,31 @@ tests:
     alert_rule_test:
       - { alertname: OncegateQuorumLost, eval_time: 11m, exp_alerts: [] }
 
+  # The certificates expire 15 minutes after the thresholds.
+  - interval: 1m
+    input_series:
+      - series: oncegate_certificate_expiry_timestamp_seconds{job="j",instance="a",file="a.pem"}
+        values: 1815300x130
+    alert_rule_test:
+      - { alertname: OncegateCertificateExpiring, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateCertificateExpiring
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: a, file: a.pem }
+            exp_annotations: { summary: a.pem on a expires within three weeks }
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_certificate_expiry_timestamp_seconds{job="j",instance="a",file="a.pem"}
+        values: 173700x130
+    alert_rule_test:
+      - { alertname: OncegateCertificateExpiryImminent, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateCertificateExpiryImminent
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, instance: a, file: a.pem }
+            exp_annotations: { summary: "a.pem on a expires within two days, or has expired" }
+
   # Targets of other software are ignored.
   - interval: 1m
     input_series:

@@ -8,10 +8,15 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use metrics::{counter, gauge, histogram};
 use metrics_exporter_prometheus::PrometheusHandle;
+use metrics_exporter_prometheus::formatting::{
+    sanitize_label_value, write_help_line, write_type_line,
+};
 
 use super::Api;
+use crate::net::tls::expiry;
 use crate::service::backend::Backend;
 use crate::service::request_log;
+use crate::telemetry::metrics::process::CERTIFICATE_EXPIRY;
 
 pub use crate::telemetry::metrics::api::*;
 
@@ -46,5 +51,18 @@ pub(super) async fn render<B: Backend>(State(api): State<Arc<Api<B>>>) -> Respon
 /// All metrics as text.
 pub(super) fn rendered(metrics: &PrometheusHandle) -> Response {
     const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-    ([(CONTENT_TYPE, TEXT)], metrics.render()).into_response()
+    ([(CONTENT_TYPE, TEXT)], metrics.render() + &certificate_expiry()).into_response()
+}
+
+/// Bypasses the recorder, which cannot drop the series of a file that is no longer used.
+fn certificate_expiry() -> String {
+    let (name, mut text) = (CERTIFICATE_EXPIRY, String::new());
+    let help = "When the first of the certificates in use from a file expires";
+    write_help_line(&mut text, name, None, None, help);
+    write_type_line(&mut text, name, None, None, "gauge");
+    for (file, expires) in expiry::of_files_in_use() {
+        let file = sanitize_label_value(&file.to_string_lossy());
+        text += &format!("{name}{{file=\"{file}\"}} {}\n", expires.as_secs());
+    }
+    text
 }

@@ -96,6 +96,7 @@ impl Process {
             environment::expand_all(&diagnostics, &mut table)?;
             let section = Section::new(&diagnostics, "the file", at, &table, None);
             audit(&section);
+            super::certificates::warn_of_expiry(&section);
             let options = ProcessOptions::read(&section);
             let (mut gateway, mut resources) = Default::default();
             read(&section, &mut gateway, &mut resources).zip(options.map(|it| ProcessOptions {

@@ -22,7 +22,11 @@ const IDLE_CONNECTIONS_MAX: usize = 32;
 #[derive(Clone, Debug)]
 pub(crate) enum Outbound {
     Plain(Client<HttpConnector, Full<Bytes>>),
-    Tls(Client<HttpsConnector<HttpConnector>, Full<Bytes>>),
+    Tls {
+        client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+        /// Keeps the expiry of its certificates reported.
+        _tls: ClientTls,
+    },
 }
 
 impl Outbound {
@@ -38,7 +42,10 @@ impl Outbound {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
         match tls {
             None => Self::Plain(builder.build(tcp)),
-            Some(tls) => Self::Tls(builder.build(HttpsConnector::from((tcp, tls.config())))),
+            Some(tls) => Self::Tls {
+                client: builder.build(HttpsConnector::from((tcp, tls.config()))),
+                _tls: tls.clone(),
+            },
         }
     }
 
@@ -51,7 +58,7 @@ impl Outbound {
     ) -> Result<Response<Bytes>, String> {
         let response = match self {
             Self::Plain(client) => client.request(request.map(Full::new)),
-            Self::Tls(client) => client.request(request.map(Full::new)),
+            Self::Tls { client, .. } => client.request(request.map(Full::new)),
         };
         let exchange = async {
             let (head, body) = response.await.map_err(|error| error_chain(&error))?.into_parts();

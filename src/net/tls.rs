@@ -6,7 +6,6 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -18,6 +17,7 @@ use super::text_file;
 pub(crate) use client::server_name;
 pub use client::{ClientTls, Identity};
 pub(crate) use client_cert::{ClientCertFiles, is_certificate_rejection};
+pub(crate) use expiry::InUse;
 pub use peers::PeerFiles;
 pub use server::{ClientCerts, ServerFiles};
 pub(crate) use server::{HTTP_2, ServerTls, names};
@@ -25,6 +25,7 @@ pub(crate) use socket::Socket;
 
 mod client;
 mod client_cert;
+pub(crate) mod expiry;
 mod peers;
 mod server;
 mod socket;
@@ -98,14 +99,4 @@ fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     read_pem(file)
         .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
         .map_err(|error| TlsError::Unreadable { file: file.to_owned(), what: "private key", error })
-}
-
-/// Loads the CA certificates in a PEM file.
-fn authorities(file: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(file)? {
-        let refused = |error| TlsError::NotAnAuthority { file: file.to_owned(), error };
-        roots.add(certificate).map_err(refused)?;
-    }
-    Ok(roots)
 }

@@ -43,7 +43,7 @@ fn all_nodes_move_to_new_ip_addresses_under_load_with_no_failed_key() {
 
 #[test]
 fn the_deployment_guide_gives_a_cluster_with_host_names_tls_and_encryption() {
-    scenario("guide.py", &["systemd-analyze", "useradd", "setpriv"]);
+    scenario("guide.py", &["systemd-analyze", "useradd", "setpriv", "prometheus"]);
 }
 
 #[test]

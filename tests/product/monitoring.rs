@@ -1,6 +1,7 @@
 //! Metrics, alert rules, logs, traces and the webhook.
 
 mod alerts;
+mod certificates;
 mod logs;
 mod metrics;
 mod traces;

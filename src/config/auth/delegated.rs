@@ -11,6 +11,7 @@ use super::options::{
     CredentialSource, Endpoint, ForwardAuth, ForwardTenant, Passthrough, Rotation,
 };
 use super::{exactly_one, if_set, text};
+use crate::config::certificates::warn_of_expiry;
 use crate::config::operation::callers::tenant_name;
 use crate::config::operation::is_free_header;
 use crate::config::syntax::section::Section;
@@ -122,6 +123,7 @@ pub(super) fn endpoint(section: &Section<'_>, setting: &'static str) -> Option<E
         }
         path
     });
+    warn_of_expiry(section);
     let given = text(section, setting)?;
     let Some(url) = given.value.parse().ok().filter(is_http_url) else {
         section.wrong_value(setting, "must be an http:// or https:// URL without a user name");

@@ -9,7 +9,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
-use super::{ClientCertFiles, TlsError, authorities, certificates, private_key, provider};
+use super::{ClientCertFiles, InUse, TlsError, private_key, provider};
 use crate::net::file_watch::Watched;
 
 /// Outgoing connections offer only HTTP/1.1.
@@ -19,6 +19,7 @@ const ALPN: &[u8] = b"http/1.1";
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
+    in_use: InUse,
 }
 
 /// A certificate and its private key.
@@ -38,7 +39,8 @@ impl ClientTls {
     ///
     /// Fails if there are no CAs, or a file is unreadable or invalid.
     pub fn new(ca_file: Option<&Path>, identity: Option<Identity<'_>>) -> Result<Self, TlsError> {
-        let roots = ca_file.map_or_else(system_roots, authorities)?;
+        let mut in_use = InUse::default();
+        let roots = ca_file.map_or_else(system_roots, |file| in_use.authorities(file))?;
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default TLS versions")
@@ -46,14 +48,14 @@ impl ClientTls {
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some(Identity { cert_file, key_file }) => {
-                let (chain, key) = (certificates(cert_file)?, private_key(key_file)?);
+                let (chain, key) = (in_use.certificates(cert_file)?, private_key(key_file)?);
                 builder
                     .with_client_auth_cert(chain, key)
                     .map_err(|error| TlsError::KeyDiffers { file: cert_file.to_owned(), error })?
             }
         };
         config.alpn_protocols = vec![ALPN.to_vec()];
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self { config: Arc::new(config), in_use })
     }
 
     /// Presents the certificate in `files` instead, and reloads it when they change.
@@ -66,7 +68,7 @@ impl ClientTls {
         config.client_auth_cert_resolver = Arc::new(Watched::start(files)?);
         // A resumed session would keep the identity of a replaced certificate.
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self { config: Arc::new(config), in_use: self.in_use.clone() })
     }
 
     /// The rustls configuration.

@@ -9,7 +9,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, SignatureScheme};
 
-use super::{TlsError, certificates, private_key, provider};
+use super::{InUse, TlsError, private_key, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The PEM files of a certificate chain and its private key.
@@ -20,7 +20,7 @@ pub(crate) struct ClientCertFiles {
 }
 
 impl Files for ClientCertFiles {
-    type Value = CertifiedKey;
+    type Value = (Arc<CertifiedKey>, InUse);
     type Error = TlsError;
     const LABEL: &'static str = "client certificate";
 
@@ -28,16 +28,18 @@ impl Files for ClientCertFiles {
         vec![&self.cert_file, &self.key_file]
     }
 
-    fn read(&self) -> Result<CertifiedKey, TlsError> {
-        let (chain, key) = (certificates(&self.cert_file)?, private_key(&self.key_file)?);
+    fn read(&self) -> Result<Self::Value, TlsError> {
+        let mut in_use = InUse::default();
+        let (chain, key) = (in_use.certificates(&self.cert_file)?, private_key(&self.key_file)?);
         CertifiedKey::from_der(chain, key, &provider())
+            .map(|key| (Arc::new(key), in_use))
             .map_err(|error| TlsError::KeyDiffers { file: self.cert_file.clone(), error })
     }
 }
 
-impl ResolvesClientCert for Watched<CertifiedKey> {
+impl ResolvesClientCert for Watched<(Arc<CertifiedKey>, InUse)> {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.value())
+        Some(Arc::clone(&self.value().0))
     }
 
     fn has_certs(&self) -> bool {

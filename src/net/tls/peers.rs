@@ -8,7 +8,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
-use super::{TlsError, authorities, certificates, private_key, provider};
+use super::{InUse, TlsError, private_key, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The files configured in `[peer_tls]`.
@@ -30,12 +30,12 @@ impl PeerFiles {
     /// Fails if a file is unreadable or invalid.
     pub(crate) fn start(self) -> Result<PeerTls, TlsError> {
         let followed = Watched::start(self)?;
-        Ok(PeerTls::new(move || PeerCertificates::clone(&followed.value())))
+        Ok(PeerTls::new(move || PeerCertificates::clone(&followed.value().0)))
     }
 }
 
 impl Files for PeerFiles {
-    type Value = PeerCertificates;
+    type Value = (PeerCertificates, InUse);
     type Error = TlsError;
     const LABEL: &'static str = "peer certificates";
 
@@ -43,10 +43,11 @@ impl Files for PeerFiles {
         vec![&self.cert_file, &self.key_file, &self.ca_file]
     }
 
-    fn read(&self) -> Result<PeerCertificates, TlsError> {
+    fn read(&self) -> Result<Self::Value, TlsError> {
+        let mut in_use = InUse::default();
         let differs = |error| TlsError::KeyDiffers { file: self.cert_file.clone(), error };
-        let (chain, key) = (certificates(&self.cert_file)?, private_key(&self.key_file)?);
-        let roots = Arc::new(authorities(&self.ca_file)?);
+        let (chain, key) = (in_use.certificates(&self.cert_file)?, private_key(&self.key_file)?);
+        let roots = Arc::new(in_use.authorities(&self.ca_file)?);
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build()?;
         // Both ends are oncegate, so TLS 1.2 is not needed.
@@ -62,6 +63,6 @@ impl Files for PeerFiles {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(differs)?;
-        Ok(PeerCertificates { server: Arc::new(server), client: Arc::new(client) })
+        Ok((PeerCertificates { server: Arc::new(server), client: Arc::new(client) }, in_use))
     }
 }

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use webpki::EndEntityCert;
 
-use super::{TlsError, authorities, certificates, private_key, provider};
+use super::{InUse, TlsError, private_key, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The ALPN protocols that a listener offers, in order of preference.
@@ -37,7 +37,7 @@ pub struct ServerFiles {
 
 /// A listener's reloadable TLS configuration. A reload affects only new connections.
 #[derive(Debug)]
-pub(crate) struct ServerTls(Watched<ServerConfig>);
+pub(crate) struct ServerTls(Watched<(Arc<ServerConfig>, InUse)>);
 
 impl ServerTls {
     /// Loads the files and reloads them when they change.
@@ -51,12 +51,12 @@ impl ServerTls {
 
     /// The current rustls configuration.
     pub(crate) fn config(&self) -> Arc<ServerConfig> {
-        self.0.value()
+        Arc::clone(&self.0.value().0)
     }
 }
 
 impl Files for ServerFiles {
-    type Value = ServerConfig;
+    type Value = (Arc<ServerConfig>, InUse);
     type Error = TlsError;
     const LABEL: &'static str = "certificates";
 
@@ -65,11 +65,12 @@ impl Files for ServerFiles {
         [&self.cert_file, &self.key_file].into_iter().chain(client_ca).map(AsRef::as_ref).collect()
     }
 
-    fn read(&self) -> Result<ServerConfig, TlsError> {
+    fn read(&self) -> Result<Self::Value, TlsError> {
+        let mut in_use = InUse::default();
         let verifier = match &self.client_ca {
             None => WebPkiClientVerifier::no_client_auth(),
             Some((file, certs)) => {
-                let roots = Arc::new(authorities(file)?);
+                let roots = Arc::new(in_use.authorities(file)?);
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
                 match certs {
                     ClientCerts::Required => verifier.build()?,
@@ -77,7 +78,7 @@ impl Files for ServerFiles {
                 }
             }
         };
-        let (chain, key) = (certificates(&self.cert_file)?, private_key(&self.key_file)?);
+        let (chain, key) = (in_use.certificates(&self.cert_file)?, private_key(&self.key_file)?);
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default TLS versions")
@@ -87,7 +88,7 @@ impl Files for ServerFiles {
         config.alpn_protocols = vec![HTTP_2.to_vec(), HTTP_1.to_vec()];
         // Disable 0-RTT: an attacker could replay a POST sent as early data.
         config.max_early_data_size = 0;
-        Ok(config)
+        Ok((Arc::new(config), in_use))
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) const POLICY_DEGRADED: &str = "oncegate_policy_degraded";
 pub(crate) const FORMER_NAMINGS: &str = "oncegate_former_namings";
 pub(crate) const FORMER_NAMING_RECORDS: &str = "oncegate_former_naming_records";
 pub(crate) const WEBHOOKS: &str = "oncegate_webhook_deliveries_total";
+pub(crate) const CERTIFICATE_EXPIRY: &str = "oncegate_certificate_expiry_timestamp_seconds";
 const BUILD_INFO: &str = "oncegate_build_info";
 
 /// Shared with the cluster crate, which describes it and counts its own limits.

@@ -1,5 +1,7 @@
 """Runs the commands of the deployment guide unchanged. Only systemd is simulated."""
 
+import json
+import re
 import shutil
 from pathlib import Path
 
@@ -28,6 +30,28 @@ def install(host, number, block):
     start_unit(host)
 
 
+def scrape(host, nodes):
+    """Runs Prometheus with the documented configuration, at a shorter interval."""
+    page = (lab.REPOSITORY / "docs/operations/monitoring.md").read_text()
+    config = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]
+    Path("prometheus.yml").write_text("global: { scrape_interval: 1s }\n" + config)
+    shutil.copy("deploy/monitoring/alerts.yml", ".")
+    options = ["--web.listen-address=127.0.0.1:9090", "--storage.tsdb.path=/var/lib/prometheus"]
+    host.start("prometheus", "--config.file=prometheus.yml", *options)
+    query = "oncegate_certificate_expiry_timestamp_seconds - time() > 364 * 86400"
+    files = ("ca.pem", "node-{}.pem")
+    expected = {(f"{it.name}:7201", f.format(n)) for n, it in enumerate(nodes, 1) for f in files}
+
+    def reports_every_certificate():
+        assert host.process.poll() is None, "Prometheus exited"
+        curl = f"curl -fs 127.0.0.1:9090/api/v1/query --data-urlencode 'query={query}'"
+        series = json.loads(host.shell(f"{curl} || echo {{}}")).get("data", {}).get("result", [])
+        labels = [it["metric"] for it in series]
+        return {(it["instance"], Path(it["file"]).name) for it in labels} == expected
+
+    lab.until("Prometheus has scraped every node", reports_every_certificate)
+
+
 def scenario():
     workstation = lab.Host("workstation")
     nodes = [lab.Host(f"node{number}.internal") for number in (1, 2, 3)]
@@ -42,6 +66,7 @@ def scenario():
     assert output.count(lab.MARKER.decode()) == 2, output
     assert output.count("idempotent-replayed: true") == 1, output
     assert lab.executions == {"/orders": 1}
+    scrape(workstation, nodes)
     for node in nodes:
         node.assert_encrypted()
 

@@ -95,7 +95,12 @@ async fn exercise(cluster: &Cluster) {
 fn rules_dashboard_and_reference_match_the_exported_metrics() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::new(policy(&["a"], OPERATIONS), upstream.address).start().await;
+        let gateway = "[reconciler]\nca_file = 'ca.pem'\n".to_owned();
+        let setup = Setup { gateway, ..Setup::new(policy(&["a"], OPERATIONS), upstream.address) };
+        let mut cluster = setup.prepare();
+        certificates::issue(&cluster, "ca", 4000);
+        (0..3).for_each(|node| cluster.start(node, &[]));
+        cluster.ready().await;
         let (api, documented) = (cluster.api(0), documented());
         for (name, _) in documented.iter().filter(|(_, (kind, _))| *kind == "counter") {
             until(name, async || series(&scrape(api).await).any(|it| it.0 == *name)).await;
