@@ -27,6 +27,7 @@ mod admin_api;
 mod banner;
 mod bench;
 mod by_secret;
+mod chart_hook;
 mod cluster;
 mod completions;
 mod config_check;
@@ -96,6 +97,8 @@ enum Command {
     /// Benchmark a running cluster
     #[command(after_help = "Example:\n  oncegate bench claims --api 127.0.0.1:7201 --seconds 10")]
     Bench(bench::BenchArgs),
+    /// Prepare or complete a change of a Helm release; the chart's Jobs run this
+    ChartHook(chart_hook::ChartHookArgs),
     /// Print a shell completion script
     Completions(completions::CompletionsArgs),
 }
@@ -208,6 +211,7 @@ pub fn run() -> ExitCode {
         Command::Policy(args) => policy::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Records(args) => records::run(&args),
+        Command::ChartHook(args) => chart_hook::run(&args),
         Command::Probe(args) => probe::run(&args),
         Command::Completions(args) => completions::run(&args, Arguments::command()),
         Command::Bench(args) => bench::run(&args).map_err(CliError::Message),

@@ -14,13 +14,17 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra time to download a large policy from a cluster that responds.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Connects to the nodes and waits for the cluster metadata.
-pub(super) async fn reach(process: Process, options: &ProcessOptions) -> Result<Remote, CliError> {
+/// Starts connecting to the nodes.
+pub(super) fn connect(process: Process, options: &ProcessOptions) -> Result<Remote, CliError> {
     let ClusterSettings { name, peers, shards, secret, .. } = process.cluster;
     let tls = peer_tls(process.peer_tls, options)?;
     let config = RemoteConfig { cluster: name, peers, shards, secret, tls };
-    let remote =
-        Remote::start_with_addresses(config, options.network.peers.clone(), Arc::new(SystemClock));
+    Ok(Remote::start_with_addresses(config, options.network.peers.clone(), Arc::new(SystemClock)))
+}
+
+/// Connects to the nodes and waits for the cluster metadata.
+pub(super) async fn reach(process: Process, options: &ProcessOptions) -> Result<Remote, CliError> {
+    let remote = connect(process, options)?;
     let mut metadata = remote.client().meta();
     let mut waited = 0;
     for timeout in [DISCOVERY_TIMEOUT, DOWNLOAD_TIMEOUT] {

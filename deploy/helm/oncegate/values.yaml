@@ -15,7 +15,7 @@ zones: []
 
 clusterDomain: cluster.local
 
-# The initial policy: --set-file policy=policy.toml. Later changes use `oncegate policy apply`.
+# --set-file policy=policy.toml. An upgrade applies it. Empty leaves it to `oncegate policy apply`.
 policy: ""
 
 # An existing Secret, and the keys in it.
@@ -36,10 +36,14 @@ tls:
   gateway: true
 
 nodes:
-  # Pods beyond the initial members wait for `oncegate cluster add-node`.
+  # An upgrade admits new nodes, and removes surplus ones before their pods stop.
   replicas: 3
-  # A node's ID is its ordinal + 1. A pod that lost its volume needs a new one: {"1": 101}.
+  # A node's ID is its ordinal + 1. A pod whose node was lost or removed needs a new one: {"1": 101}.
   ids: {}
+  # Where added nodes are, by ordinal: {"3": { region: a, zone: a2 }}. By default they repeat
+  # `regions` and `zones`.
+  locations: {}
+  # An upgrade can raise this if the storage class allows expansion.
   storage: 20Gi
   storageClass: ""
   # Use ScheduleAnyway if machines have no zone label.
@@ -83,7 +87,20 @@ httpRoute:
     pathPrefixes: []
     attempts: 2
 
-# These apply to nodes and gateways.
+# These need the Prometheus Operator.
+monitoring:
+  serviceMonitor: false
+  # The rules cover every cluster that a Prometheus scrapes, so enable them in only one release.
+  rules: false
+  # The labels by which your Prometheus selects both.
+  labels: {}
+
+# The Jobs that run around each change. They use the gateways' resources, selector and tolerations.
+hooks:
+  # For example, to exclude a sidecar that would keep the Job from finishing.
+  podAnnotations: {}
+
+# These apply to nodes, gateways and hooks.
 podAnnotations: {}
 extraEnv: []
 extraVolumes: []

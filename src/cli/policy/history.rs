@@ -133,7 +133,7 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
 }
 
 /// The settings of `earlier` that hold the digest of a secret which `active` does not mention.
-fn revived_secrets(active: &str, earlier: &str) -> Vec<String> {
+pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String> {
     let digests = |text: &str| -> std::collections::HashSet<String> {
         let words = text.split(|it: char| !it.is_ascii_hexdigit()).filter(|word| word.len() == 64);
         words.map(str::to_ascii_lowercase).collect()

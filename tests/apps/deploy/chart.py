@@ -1,10 +1,16 @@
 """Follows the Kubernetes guide, and starts the pods that Helm renders. Kubernetes is simulated."""
 
+import http.server
+import json
 import re
+import ssl
+import subprocess
+import threading
 from pathlib import Path
 
 import kubernetes_validate
 import lab
+import pods
 import yaml
 
 CHART = "deploy/helm/oncegate"
@@ -25,23 +31,17 @@ def secret(name):
     return {source[0]: Path(source[-1]).read_text() for source in sources}
 
 
+def mount(host, resources, pod):
+    def files(kind, name):
+        return secret(name) if kind == "secrets" else resources["ConfigMap", name]["data"]
+
+    pods.mount(host, pod, files)
+
+
 def start_pod(resources, workload, name, host_name):
     pod, host = workload["spec"]["template"]["spec"], lab.Host(host_name)
-    [container], security = pod["containers"], pod["securityContext"]
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    for volume in pod["volumes"]:
-        if "secret" in volume:
-            files, mode = secret(volume["secret"]["secretName"]), volume["secret"]["defaultMode"]
-        else:
-            files, mode = resources["ConfigMap", volume["configMap"]["name"]]["data"], 0o644
-        for file, text in files.items():
-            host.write(f"{mounts[volume['name']]}/{file}", text, mode, security["fsGroup"])
-    [variable] = container["env"]
-    assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
-    arguments = [it.replace(f"$({variable['name']})", name) for it in container["args"]]
-    environment = {variable["name"]: name}
-    host.start_container(arguments, environment, security["runAsUser"], security["fsGroup"])
-    host.container = container
+    mount(host, resources, pod)
+    pods.start(host, pod, name)
     return host
 
 
@@ -61,18 +61,107 @@ def probe(host):
     assert "secret-world-readable" not in host.log()
 
 
-def replace_node(workstation, resources, lost):
+class KubernetesStub(http.server.BaseHTTPRequestHandler):
+    """Reports an up-to-date StatefulSet without pods, and accepts every patch."""
+
+    def do_GET(self):
+        body = {
+            "metadata": {"generation": 1},
+            "spec": {"replicas": 3, "resources": {"requests": {"storage": "1Ti"}}},
+            "status": {"observedGeneration": 1, "updateRevision": "a"},
+        }
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(json.dumps(body))))
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    do_PATCH = do_GET
+
+    def log_message(self, *_):
+        pass
+
+
+def serve_stub():
+    server = http.server.ThreadingHTTPServer(pods.API_SERVER, KubernetesStub)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*pods.issue_api_certificate())
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+
+
+def run_hook(resources, phase):
+    """Returns the exit status and the output."""
+    pod = resources["Job", f"oncegate-{phase}"]["spec"]["template"]["spec"]
+    host = lab.Host(phase, own_network=False)
+    Path(f"{phase}.log").write_text("")
+    mount(host, resources, pod)
+    pods.start(host, pod, phase, token="stub")
+    return host.process.wait(), host.log()
+
+
+def change_policy(gateway):
+    """Replaces the API key."""
+    first, old_key = render(), Path("api.key").read_text().strip()
+    pods.replace_api_key()
+    for phase in ("before", "after"):
+        assert gateway.status_with(old_key) != 401
+        assert run_hook(render(), phase)[0] == 0
+    lab.until("the key is revoked", lambda: gateway.status_with(old_key) == 401)
+    status, output = run_hook(first, "before")
+    assert status == 1 and "would bring back" in output, output
+
+
+def replace_node(workstation, lost):
     lost.process.kill()
-    cli = f'oncegate() {{ command oncegate "$@" {ADMIN}; }}\n'
-    remove, recreate, add = lab.shell_blocks("containers.md", "Replace a lost volume")
     # A change that is sent to the lost leader has an unknown outcome.
-    workstation.shell(f"{cli}oncegate cluster safe-to-stop --id 2 --wait 1m\n{remove}")
-    upgraded = render(*re.search(r"--set \S+", recreate)[0].split())
-    assert [key[0] for key in resources if resources[key] != upgraded[key]] == ["ConfigMap"]
+    workstation.shell(f"oncegate cluster safe-to-stop --id 2 --wait 1m {ADMIN}")
+    [block] = lab.shell_blocks("containers.md", "Replace a lost volume")
+    resources, upgraded = render(), render(*re.search(r"--set \S+", block)[0].split())
+    assert {key[0] for key in resources if resources[key] != upgraded[key]} == {"ConfigMap"}
+    status, output = run_hook(upgraded, "before")
+    assert status == 0, output
     node = start_node(upgraded, 1)
-    workstation.shell(cli + add)
     probe(node)
+
+    def is_replaced():
+        status = json.loads(workstation.shell(f"oncegate cluster status --json {ADMIN}"))
+        members = [(it["id"], it["standing"]) for it in status["nodes"]]
+        return members == [(1, "active"), (3, "active"), (101, "active")]
+
+    lab.until("node 101 has replaced node 2", is_replaced)
     return node
+
+
+def check_values():
+    for wrong, reason in (
+        ("nodes.replica=5", b"schema"),
+        ("nodes.storage=20GB", b"schema"),
+        ("nodes.ids.a=1", b"schema"),
+        ("nodes.ids.1=3", b"two pods"),
+    ):
+        command = ["helm", "template", CHART, "--set", wrong]
+        rendered = subprocess.run(command, capture_output=True, check=False)
+        assert rendered.returncode == 1 and reason in rendered.stderr, wrong
+    config = render("--set=shards=null")["ConfigMap", "oncegate-config"]["data"]["gateway.toml"]
+    assert "shards" not in config
+
+
+def check_monitoring():
+    resources = render("--set=monitoring.serviceMonitor=true,monitoring.rules=true")
+    rules = yaml.safe_load(Path("deploy/monitoring/alerts.yml").read_text())
+    assert resources["PrometheusRule", "oncegate-metrics"]["spec"] == rules
+    service = resources["Service", "oncegate-metrics"]
+    monitor = resources["ServiceMonitor", "oncegate-metrics"]["spec"]
+    assert monitor["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    for workload in (("StatefulSet", "oncegate-node"), ("Deployment", "oncegate-gateway")):
+        labels = resources[workload]["spec"]["template"]["metadata"]["labels"]
+        assert service["spec"]["selector"].items() <= labels.items()
+    [endpoint] = monitor["endpoints"]
+    assert endpoint["port"] == service["spec"]["ports"][0]["name"]
+    name, ca = endpoint["tlsConfig"]["serverName"], endpoint["tlsConfig"]["ca"]["secret"]
+    Path("scrape-ca.pem").write_text(secret(ca["name"])[ca["key"]])
+    lab.run("openssl", "verify", "-CAfile", "scrape-ca.pem", "-verify_hostname", name, "tls.pem")
 
 
 def check_http_route(resources):
@@ -102,6 +191,8 @@ def scenario():
     zoned = render("--set=regions={eu,eu,eu},zones={a,b,c}")["ConfigMap", "oncegate-config"]
     assert 'region = "eu", zone = "c" }' in zoned["data"]["oncegate-node-0.toml"]
     check_http_route(resources)
+    check_values()
+    check_monitoring()
 
     nodes = [start_node(resources, ordinal) for ordinal in range(3)]
     deployment = resources["Deployment", "oncegate-gateway"]
@@ -111,7 +202,9 @@ def scenario():
         probe(host)
     assert not gateway.order("order-1")
 
-    nodes[1] = replace_node(workstation, resources, nodes[1])
+    serve_stub()
+    change_policy(gateway)
+    nodes[1] = replace_node(workstation, nodes[1])
     workstation.shell(f"oncegate cluster safe-to-stop --wait 1m {ADMIN}")
     nodes[0].assert_encrypted()
     assert gateway.order("order-1") and not gateway.order("order-2")

@@ -81,12 +81,16 @@ def shell_blocks(page, heading):
 
 
 class Host:
-    def __init__(self, name, published=True):
+    def __init__(self, name, published=True, own_network=True):
+        """Without a network of its own, a host also reaches the scenario's loopback address."""
         self.name = name
         self.directory = Path.cwd()
-        boot = ["unshare", "--net", "--mount", "sh", "-ec", BOOT, sys.argv[1]]
+        network = ["--net"] if own_network else []
+        boot = ["unshare", *network, "--mount", "sh", "-ec", BOOT, sys.argv[1]]
         self.holder = subprocess.Popen(boot, stdout=subprocess.PIPE)
         assert self.holder.stdout.readline() == b"up\n"
+        if not own_network:
+            return
         pid = self.holder.pid
         run(*f"ip link add v{pid} type veth peer name eth0 netns {pid}".split())
         run(*f"ip link set v{pid} master lab up".split())
@@ -170,6 +174,11 @@ class Host:
         assert responses[-1].status == 201, (key, [response.body for response in responses])
         return responses[-1].getheader("Idempotent-Replayed") == "true"
 
+    def status_with(self, api_key):
+        """The gateway's status for an order with this credential and a new key."""
+        headers = {"Authorization": f"Bearer {api_key}", "Idempotency-Key": os.urandom(16).hex()}
+        return self.request(8080, "POST", "/orders", headers).status
+
     def assert_encrypted(self):
         """Stops the node, and checks its peer connections and its files."""
         self.stop()
@@ -199,7 +208,7 @@ class Upstream(http.server.BaseHTTPRequestHandler):
 
 def main(scenario):
     """Runs `scenario` with a copy of deploy/ and an upstream at api.internal:3000."""
-    assert os.getpid() == 1, "run this through `cargo test --test product deployment`"
+    assert os.getpid() == 1, "run this through `cargo test` or scripts/chart.sh"
     signal.signal(signal.SIGALRM, lambda *_: sys.exit("the scenario timed out"))
     signal.alarm(400)
     os.umask(0o022)
@@ -207,6 +216,7 @@ def main(scenario):
     ignored = shutil.ignore_patterns("secrets", ".env")
     shutil.copytree(REPOSITORY / "deploy", "deploy", ignore=ignored)
     run("mount", "-t", "tmpfs", "none", HOSTS_FILE.parent)
+    run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "lab", "address", "02:00:00:00:00:01", "up", "type", "bridge")
     run("ip", "addr", "add", f"{BRIDGE}/24", "dev", "lab")
     publish("api.internal", BRIDGE)
@@ -214,6 +224,7 @@ def main(scenario):
     threading.Thread(target=server.serve_forever, daemon=True).start()
     try:
         scenario()
-    finally:
+    except BaseException:
         for log in sorted(Path().glob("*.log")):
-            print(f"-- {log}", *log.read_text().splitlines()[-15:], sep="\n")
+            print(f"-- {log}", *log.read_text().splitlines()[-8:], sep="\n")
+        raise

@@ -10,7 +10,9 @@ tls = { cert_file = "/run/oncegate/tls/tls.crt", key_file = "/run/oncegate/tls/t
 {{- $name := include "oncegate.name" . -}}
 [cluster]
 name = {{ $name | quote }}
-shards = {{ int .Values.shards }}
+{{- with .Values.shards }}
+shards = {{ int . }}
+{{- end }}
 secret_file = "/run/oncegate/secret/{{ .Values.secret.clusterSecret }}"
 {{- with .Values.secret.previousClusterSecret }}
 previous_secret_file = "/run/oncegate/secret/{{ . }}"

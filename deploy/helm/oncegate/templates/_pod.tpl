@@ -13,16 +13,7 @@ spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ $isNode | ternary 30 (add 24 $all.gateways.finishWithinSeconds) }}
-  imagePullSecrets: {{ toJson $all.image.pullSecrets }}
-  nodeSelector: {{ toJson .values.nodeSelector }}
-  tolerations: {{ toJson .values.tolerations }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: { type: RuntimeDefault }
+  {{- include "oncegate.podSettings" . | nindent 2 }}
   topologySpreadConstraints:
     {{- range $key, $action := dict "topology.kubernetes.io/zone" .values.zoneSpread "kubernetes.io/hostname" "ScheduleAnyway" }}
     - topologyKey: {{ $key }}
@@ -34,11 +25,11 @@ spec:
     {{- end }}
   containers:
     - name: oncegate
-      image: "{{ $all.image.repository }}:{{ $all.image.tag | default .root.Chart.AppVersion }}"
-      imagePullPolicy: {{ $all.image.pullPolicy }}
+      {{- include "oncegate.containerSettings" . | nindent 6 }}
       {{- if $isNode }}
       args:
         - serve
+        - --idle-when-removed
         - --config=/etc/oncegate/$(POD_NAME).toml
         {{- if $all.policy }}
         - --policy=/etc/oncegate/policy.toml
@@ -78,33 +69,64 @@ spec:
         # Keep serving until Services have stopped routing to this pod.
         preStop:
           exec: { command: [sleep, "5"] }
-      resources: {{ toJson .values.resources }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: { drop: [ALL] }
       volumeMounts:
-        - { name: config, mountPath: /etc/oncegate, readOnly: true }
-        - { name: secret, mountPath: /run/oncegate/secret, readOnly: true }
-        {{- if $all.tls.secretName }}
-        - { name: tls, mountPath: /run/oncegate/tls, readOnly: true }
-        {{- end }}
+        {{- include "oncegate.volumeMounts" $all | nindent 8 }}
         {{- if $isNode }}
         - { name: data, mountPath: /var/lib/oncegate }
         {{- end }}
-        {{- range $all.extraVolumeMounts }}
-        - {{ toJson . }}
-        {{- end }}
   volumes:
-    - name: config
-      configMap: { name: {{ include "oncegate.name" .root }}-config }
-    - name: secret
-      secret: { secretName: {{ quote $all.secret.name }}, defaultMode: 0440 }
-    {{- with $all.tls.secretName }}
-    - name: tls
-      secret: { secretName: {{ quote . }}, defaultMode: 0440 }
-    {{- end }}
-    {{- range $all.extraVolumes }}
-    - {{ toJson . }}
-    {{- end }}
+    {{- include "oncegate.volumes" (list .root "config") | nindent 4 }}
+{{- end }}
+
+{{/* Takes root and a component's values, as does the next. */}}
+{{- define "oncegate.podSettings" -}}
+imagePullSecrets: {{ toJson .root.Values.image.pullSecrets }}
+nodeSelector: {{ toJson .values.nodeSelector }}
+tolerations: {{ toJson .values.tolerations }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{- define "oncegate.containerSettings" -}}
+{{- $image := .root.Values.image -}}
+image: "{{ $image.repository }}:{{ $image.tag | default .root.Chart.AppVersion }}"
+imagePullPolicy: {{ $image.pullPolicy }}
+resources: {{ toJson .values.resources }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* Takes the values. */}}
+{{- define "oncegate.volumeMounts" -}}
+- { name: config, mountPath: /etc/oncegate, readOnly: true }
+- { name: secret, mountPath: /run/oncegate/secret, readOnly: true }
+{{- if .tls.secretName }}
+- { name: tls, mountPath: /run/oncegate/tls, readOnly: true }
+{{- end }}
+{{- range .extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a list of the root context and the component of a ConfigMap. */}}
+{{- define "oncegate.volumes" -}}
+{{- $all := (first .).Values -}}
+- name: config
+  configMap: { name: {{ include "oncegate.name" (first .) }}-{{ last . }} }
+- name: secret
+  secret: { secretName: {{ quote $all.secret.name }}, defaultMode: 0440 }
+{{- with $all.tls.secretName }}
+- name: tls
+  secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+{{- end }}
+{{- range $all.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}

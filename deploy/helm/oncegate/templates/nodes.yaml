@@ -1,3 +1,8 @@
+{{- /* A claim template cannot change, so a hook grows the claims instead. */}}
+{{- $storage := .Values.nodes.storage }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-node" (include "oncegate.name" .)) }}
+{{- $storage = (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -7,7 +12,9 @@ spec:
   replicas: {{ int .Values.nodes.replicas }}
   # No node becomes ready until all initial members run.
   podManagementPolicy: Parallel
-  # Lets peers' DNS caches expire before a rollout stops the next pod.
+  # A hook replaces the pods, each when its node is safe to stop.
+  updateStrategy: { type: OnDelete }
+  # Lets peers' DNS caches expire before that hook stops the next pod.
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -25,7 +32,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.nodes.storage }}
+            storage: {{ quote $storage }}
 ---
 apiVersion: v1
 kind: Service

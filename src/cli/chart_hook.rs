@@ -1,0 +1,194 @@
+//! `oncegate chart-hook`: the Jobs that the Helm chart runs around a change of its release.
+//!
+//! Kubernetes knows nothing of members, quorums or policies. The first Job refuses a change that
+//! cannot work and adjusts the membership; the second applies the policy and restarts the nodes.
+//! Every step is derived from current state, so either Job can be interrupted and run again.
+
+mod kubernetes;
+mod members;
+mod policy;
+mod release;
+mod rollout;
+mod volumes;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use cluster::meta::Meta;
+use cluster::{Client, Readiness, SubmitError};
+use tokio::time::{sleep, timeout};
+
+use self::kubernetes::Kubernetes;
+use self::release::Release;
+use self::rollout::Rollout;
+use super::{CliError, by_secret, folder, print_warnings, read_policy};
+use crate::config::Process;
+use crate::service::backend::{ClusterBackend, latest_metadata};
+
+/// The pause between attempts.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The timeout of one request to the cluster.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    oncegate chart-hook before --release release.json --config node.toml --policy policy.toml")]
+pub(super) struct ChartHookArgs {
+    /// Whether Helm is about to change the release's resources, or has changed them
+    #[arg(value_enum)]
+    phase: Phase,
+    /// The chart's description of the release
+    #[arg(long, value_name = "FILE")]
+    release: PathBuf,
+    /// A process file of the release
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The release's policy
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Phase {
+    Before,
+    After,
+}
+
+/// Why a step is not complete.
+#[derive(Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// It may pass. Helm's timeout bounds the wait.
+    Wait(String),
+    /// An operator must act.
+    Refusal(String),
+}
+
+impl From<SubmitError> for Obstacle {
+    fn from(error: SubmitError) -> Self {
+        Self::Wait(format!("the cluster did not respond: {error}"))
+    }
+}
+
+/// What the steps work with.
+struct Hook<'a> {
+    phase: Phase,
+    release: Release,
+    kubernetes: Kubernetes,
+    client: &'a Client,
+    policy: Option<String>,
+    /// The base directory for paths in the policy.
+    folder: PathBuf,
+}
+
+pub(super) fn run(args: &ChartHookArgs) -> Result<(), CliError> {
+    // Nodes read both files at every start, so an invalid one must never reach them.
+    let (process, options, warnings) = Process::load_with_options(&args.config)?;
+    print_warnings(&warnings);
+    let read = |file: &Path| read_policy(file).map(|(_, text)| text);
+    let policy = args.policy.as_deref().map(read).transpose()?;
+    let release = Release::load(&args.release).map_err(CliError::Message)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
+    runtime.block_on(async {
+        let kubernetes = Kubernetes::in_pod(&release.namespace).map_err(CliError::Message)?;
+        let remote = by_secret::connect(process, &options)?;
+        let (phase, client, folder) = (args.phase, remote.client(), folder(&args.config));
+        let hook = Hook { phase, release, kubernetes, client, policy, folder };
+        let result = match phase {
+            Phase::Before => Box::pin(hook.before()).await,
+            Phase::After => Box::pin(hook.after()).await,
+        };
+        remote.stop().await;
+        result
+    })
+}
+
+impl Hook<'_> {
+    async fn before(&self) -> Result<(), CliError> {
+        // Some tools run upgrade hooks on the first installation too.
+        let Some(set) = retry(async || self.kubernetes.get(&self.release.set_path()).await).await?
+        else {
+            return Ok(());
+        };
+        retry(async || policy::note_previous(self).await).await?;
+        retry(async || volumes::grow(self).await).await?;
+        let is_shrinking = set["spec"]["replicas"].as_u64() > Some(self.release.nodes.len() as u64);
+        self.prepare_cluster(is_shrinking).await?;
+        retry(async || rollout::take_over(self, &set).await).await
+    }
+
+    async fn prepare_cluster(&self, is_shrinking: bool) -> Result<(), CliError> {
+        if let Err(Obstacle::Wait(reason)) = self.metadata().await {
+            if is_shrinking {
+                return Err(CliError::Message(format!("cannot scale down: {reason}")));
+            }
+            println!("{reason}; continuing, because this change may be the repair");
+            return Ok(());
+        }
+        // The rollout may be what the policy waits for.
+        if let Err(Obstacle::Refusal(reason)) = policy::apply(self).await {
+            return Err(CliError::Message(reason));
+        }
+        retry(async || members::adjust(self).await).await
+    }
+
+    /// No step waits for another: a stuck rollout must not delay a revocation, and a cluster that
+    /// is down may need the rollout.
+    async fn after(&self) -> Result<(), CliError> {
+        let (mut rollout, mut done) = (Rollout::default(), [false; 4]);
+        retry(async || {
+            let mut reasons = Vec::new();
+            for (step, is_done) in done.iter_mut().enumerate().filter(|(_, done)| !**done) {
+                let result = match step {
+                    0 => policy::apply(self).await,
+                    1 => members::adjust(self).await,
+                    2 => volumes::grow(self).await,
+                    _ => rollout.advance(self).await,
+                };
+                match result {
+                    Ok(()) => *is_done = true,
+                    Err(Obstacle::Wait(reason)) => reasons.push(reason),
+                    Err(refusal) => return Err(refusal),
+                }
+            }
+            reasons.dedup();
+            if reasons.is_empty() { Ok(()) } else { Err(Obstacle::Wait(reasons.join("; "))) }
+        })
+        .await
+    }
+
+    /// The latest cluster metadata.
+    async fn metadata(&self) -> Result<Arc<Meta>, Obstacle> {
+        let mut metadata = self.client.meta();
+        if timeout(TIMEOUT, metadata.wait_for(|meta| meta.version > 0)).await.is_err()
+            && let Readiness::NotReady(reason) = self.client.readiness()
+        {
+            return Err(Obstacle::Wait(format!("the cluster was not found ({reason})")));
+        }
+        Ok(latest_metadata(&self.backend(), Instant::now() + TIMEOUT).await?)
+    }
+
+    fn backend(&self) -> ClusterBackend {
+        ClusterBackend::from(self.client.clone())
+    }
+}
+
+/// Repeats a step until it is complete or refused, and prints what it waits for.
+async fn retry<T>(mut step: impl AsyncFnMut() -> Result<T, Obstacle>) -> Result<T, CliError> {
+    let mut printed = String::new();
+    loop {
+        match step().await {
+            Ok(value) => return Ok(value),
+            Err(Obstacle::Refusal(reason)) => return Err(CliError::Message(reason)),
+            Err(Obstacle::Wait(reason)) if reason != printed => {
+                println!("waiting: {reason}");
+                printed = reason;
+            }
+            Err(Obstacle::Wait(_)) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
