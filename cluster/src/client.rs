@@ -3,6 +3,7 @@
 mod backup;
 mod extension;
 pub(crate) mod gauges;
+mod healing;
 mod metadata;
 mod naming;
 mod queue;

@@ -51,6 +51,9 @@ pub const FORMER_NAMINGS: u16 = 7;
 /// Adds [shard sets](crate::meta::ShardSet) that come and go, and zones.
 pub const SHARD_SETS: u16 = 7;
 
+/// Adds dead and drained nodes to the cluster metadata.
+pub const HEALING: u16 = 7;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = 7;
 

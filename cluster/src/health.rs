@@ -5,6 +5,7 @@
 //! an older release. The safe-to-stop check (`stop_check`) treats it as a failed node. `traffic`
 //! compares this process with the others, for load balancers.
 
+mod healing;
 mod monitor;
 pub(crate) mod queue;
 mod replication;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
+pub use self::healing::HealingStatus;
 use self::monitor::Monitor;
 use self::queue::QueueWatch;
 pub use self::queue::{IndeterminateSummary, QueueGrowth};

@@ -40,7 +40,7 @@ pub use control::census::{CensusGroup, CensusPage, CensusRequest};
 pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
 pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
-pub use health::{IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
+pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
 pub use meta::placement;
 pub use node::Node;
 pub use raft::{IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, ShardDigest};

@@ -8,6 +8,7 @@
 mod change;
 pub(crate) mod chunks;
 mod extension;
+mod healing;
 mod history;
 mod layout;
 pub mod placement;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::change::{Change, NODES_MAX, Refusal};
 pub(crate) use self::change::{ChangeOutcome, Entry};
 pub(crate) use self::extension::{Constants, Extension, MemberAddress};
+pub(crate) use self::healing::{Healing, HealingChange};
 pub use self::history::{FORMER_NAMINGS_BYTES_MAX, FormerNamings, POLICY_VERSIONS_MAX};
 pub(crate) use self::history::{History, NamingsChange};
 pub use self::layout::{

@@ -6,6 +6,7 @@ mod bootstrap;
 mod feature_activation;
 mod formation;
 mod joining;
+mod liveness;
 mod membership;
 mod rename_recovery;
 mod replicas;
@@ -280,6 +281,14 @@ impl Inner {
             (false, true) => Eligibility::DiskFull,
             (false, false) => Eligibility::Fit,
         }
+    }
+
+    /// The nodes that can lead shards now, in order.
+    fn fit_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.router.fit_peers();
+        nodes.extend(self.router.is_fit().then_some(self.config.id));
+        nodes.sort_unstable();
+        nodes
     }
 
     /// The local replicas, including the meta group's.

@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum for some shards"
 
+      - alert: OncegateUnderReplicated
+        expr: min by (namespace, job) (oncegate_shards_under_replicated) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} shards are under-replicated"
+
       - alert: OncegateOverloaded
         expr: |
           rate(oncegate_overload_total[2m]) > 0

@@ -56,6 +56,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_shards_under_replicated{job="j",instance="a"}
+        values: 0x10 4x120
+      - series: oncegate_shards_under_replicated{job="j",instance="cut-off"}
+        values: 16x130
+    alert_rule_test:
+      - { alertname: OncegateUnderReplicated, eval_time: 20m, exp_alerts: [] }
+      - alertname: OncegateUnderReplicated
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j }
+            exp_annotations: { summary: 4 shards are under-replicated }
+
+  - interval: 1m
+    input_series:
       - series: oncegate_overload_total{resource="executions",job="j",instance="a"}
         values: 0x10 60+60x120
       - series: oncegate_shards_without_quorum{job="j",instance="a"}

@@ -169,6 +169,9 @@ def administration(api):
     api.get("admin/cluster")
     # A transfer conflicts with one that the cluster has started itself.
     api.post_until_accepted("admin/cluster/transfer", shard=0, to=1)
+    api.post_until_accepted("admin/cluster/drain", id=2)
+    api.post_until_accepted("admin/cluster/undrain", id=2)
+    api.post_until_accepted("admin/cluster/set-dead-after", dead_after_ms=600_000)
     api.post("admin/cluster/reshard", 400, shards=2, home="nowhere")
     api.post_until_accepted("admin/cluster/reshard", shards=2)
     api.post("admin/cluster/accept-clock", reason="checked")

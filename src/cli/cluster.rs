@@ -3,6 +3,7 @@
 mod backups;
 mod clock;
 mod coverage;
+mod healing;
 mod init;
 mod reshard;
 mod restore;
@@ -19,6 +20,7 @@ use super::CliError;
 use super::admin_api::ApiArgs;
 use backups::{BackupArgs, EndQuarantineArgs, RecoverArgs};
 use clock::AcceptClockArgs;
+use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
 use init::InitArgs;
 use reshard::ReshardArgs;
 use restore::RestoreArgs;
@@ -57,6 +59,15 @@ enum ClusterCommand {
     #[command(after_help = "Example:\n  \
         oncegate cluster transfer --token-file token --shard 3 --to 2")]
     Transfer(TransferArgs),
+    /// Keep leaders off a node for maintenance. It keeps its replicas, however long it is down
+    #[command(after_help = "Example:\n  oncegate cluster drain --id 2 --wait 1m")]
+    Drain(DrainArgs),
+    /// Let a drained node lead again
+    #[command(after_help = "Example:\n  oncegate cluster undrain --id 2")]
+    Undrain(UndrainArgs),
+    /// Set how long a node must be unreachable before its replicas are rebuilt on other nodes
+    #[command(after_help = "Example:\n  oncegate cluster set-dead-after 30m")]
+    SetDeadAfter(SetDeadAfterArgs),
     /// Back up a running cluster, skipping unchanged shards
     #[command(after_help = "Example:\n  \
         oncegate cluster backup backups/payments --config oncegate.toml")]
@@ -197,6 +208,9 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
         ClusterCommand::Status(args) => status(args),
         ClusterCommand::SafeToStop(args) => safe_to_stop::run(args),
         ClusterCommand::Transfer(args) => transfer(args),
+        ClusterCommand::Drain(args) => healing::drain(args),
+        ClusterCommand::Undrain(args) => healing::undrain(args),
+        ClusterCommand::SetDeadAfter(args) => healing::set_dead_after(args),
         ClusterCommand::Backup(args) => backups::take(args),
         ClusterCommand::Restore(args) => restore::run(args),
         ClusterCommand::Recover(args) => backups::recover(args),

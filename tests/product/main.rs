@@ -30,6 +30,7 @@ mod fingerprint_rules;
 mod full_disk;
 mod graphql;
 mod grpc;
+mod healing;
 mod homes;
 mod incident;
 mod keys;

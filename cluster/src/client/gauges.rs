@@ -57,6 +57,7 @@ fn sample_availability(client: &Client, node: &str) {
     };
     set(names::SHARDS, node, status.shards.len() as f64);
     set(names::WITHOUT_QUORUM, node, router.shard_ids().filter(lacks_quorum).count() as f64);
+    set(names::UNDER_REPLICATED, node, client.health().under_replicated().len() as f64);
     let sets = client.shard_sets();
     let draining = sets.iter().filter(|set| set.state == SetState::Draining);
     set(names::DRAINING_SHARDS, node, draining.map(|set| set.shards.len()).sum::<usize>() as f64);

@@ -52,6 +52,11 @@ impl Report {
         Self { fault: Some(fault.to_owned()), ..Self::default() }
     }
 
+    /// Whether the node sent this report, which then lists at least its metadata replica.
+    pub(super) fn was_received(&self) -> bool {
+        !self.replicas.is_empty()
+    }
+
     pub(super) fn replica(&self, shard: ShardId) -> Option<&ReplicaReport> {
         self.replicas.iter().find(|replica| replica.shard == shard.0)
     }

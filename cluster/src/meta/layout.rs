@@ -15,7 +15,9 @@ use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::plan::{DRAINING_SETS_MAX, SetError, SetPlan, SetSpec};
-use super::{Change, MemberAddress, Meta, NamingsChange, Placement, Refusal, Zones};
+use super::{
+    Change, Healing, HealingChange, MemberAddress, Meta, NamingsChange, Placement, Refusal, Zones,
+};
 use crate::types::{NodeId, RecordCount, ShardId};
 
 /// The number of shard IDs that a cluster can use in its lifetime.
@@ -27,6 +29,7 @@ pub(crate) struct Layout {
     pub(crate) zones: Zones,
     /// Oldest first. Empty while the cluster has only the sets that it was created with.
     pub(crate) sets: Vec<ShardSet>,
+    pub(crate) healing: Healing,
 }
 
 /// A fixed list of shards that stores the records with one set name.
@@ -96,6 +99,8 @@ pub(crate) enum LayoutChange {
     Found { zones: Zones, confined: BTreeSet<String>, placements: Vec<Vec<NodeId>> },
     /// Gives zones to the members that have none, after making the [`Change::Add`], if any.
     Zones { zones: Zones, addition: Option<(Box<Change>, Option<MemberAddress>)> },
+    /// Leaves the sets and zones alone.
+    Healing(HealingChange),
 }
 
 /// The settings of a set that is to be added.
@@ -213,6 +218,7 @@ impl Layout {
                 self.add_zones(meta, zones);
             }
             LayoutChange::Zones { zones, .. } => self.add_zones(meta, zones),
+            LayoutChange::Healing(change) => self.healing.apply(meta, base, change)?,
         }
         Ok(())
     }

@@ -36,7 +36,13 @@ impl MetaState {
     /// The nodes that can host replicas: those that have joined and are not leaving.
     fn hosts(&self) -> impl Iterator<Item = Host<'_>> {
         let joined = self.staying().filter(|(_, member)| member.instance.is_some());
-        joined.map(|(id, member)| Host { id, region: &member.region, zone: self.zone(id) })
+        joined.map(|(id, member)| Host {
+            id,
+            region: &member.region,
+            zone: self.zone(id),
+            is_dead: self.healing().dead.contains(&id),
+            is_drained: self.healing().drained.contains(&id),
+        })
     }
 
     /// The hosts that have a replica of a group already, or could take one now.
@@ -63,27 +69,31 @@ impl MetaState {
         shards.map(|shard| (shard.0, &self.shards[usize::from(shard.0)]))
     }
 
-    /// The meta group's target voters and learners, given its current `voters`. A leaving node
-    /// stays until it is drained.
+    /// The meta group's target voters and learners, given its current `voters`. A leaving or dead
+    /// node stays until it has no replica left.
     pub(crate) fn meta_members(
         &self,
         voters: &[NodeId],
         reached: &BTreeSet<NodeId>,
     ) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
-        let hosts = self.able_hosts(voters, reached);
+        let mut hosts = self.able_hosts(voters, reached);
+        hosts.retain(|host| !self.is_replaced(host.id));
         let chosen = choose(&hosts, META_VOTERS, Rule::Spread(None), voters, &Loads::default());
-        let missing = META_VOTERS.min(self.staying().count()).saturating_sub(chosen.len());
-        let leaves = |node: &&NodeId| self.nodes.contains_key(node) && !self.is_drained(**node);
+        let staying = self.staying().filter(|(id, _)| !self.is_replaced(*id)).count();
+        let missing = META_VOTERS.min(staying).saturating_sub(chosen.len());
+        let leaves = |node: &&NodeId| {
+            self.nodes.contains_key(node) && !self.has_left(**node) && !self.is_replaced(**node)
+        };
         let leaving = voters.iter().filter(|node| !chosen.contains(node)).filter(leaves);
         let voters: BTreeSet<_> = chosen.iter().chain(leaving.take(missing)).copied().collect();
         let joined = self.nodes.iter().filter(|(_, member)| member.instance.is_some());
         let others = joined.map(|(id, _)| *id).filter(|id| !voters.contains(id));
-        let learners = others.filter(|id| !self.is_drained(*id)).collect();
+        let learners = others.filter(|id| !self.has_left(*id)).collect();
         (voters, learners)
     }
 
     /// Whether a leaving node has no replica left.
-    fn is_drained(&self, node: NodeId) -> bool {
+    fn has_left(&self, node: NodeId) -> bool {
         let leaves = self.nodes.get(&node).is_some_and(|it| it.standing == MemberState::Leaving);
         leaves && !self.shards.iter().any(|shard| shard.has(node))
     }
@@ -135,7 +145,7 @@ impl MetaState {
 
     /// The next topology change, if one is due. Only nodes in `reached` receive replicas.
     pub(crate) fn next_step(&self, reached: &BTreeSet<NodeId>) -> Option<Change> {
-        if let Some(node) = self.nodes.keys().find(|node| self.is_drained(**node)) {
+        if let Some(node) = self.nodes.keys().find(|node| self.has_left(**node)) {
             return Some(Change::Remove { node: *node });
         }
         let moving = self.shards.iter().filter(|placement| placement.next.is_some()).count();
@@ -145,10 +155,20 @@ impl MetaState {
             // for a slot.
             let is_host = |node: &NodeId| self.hosts().any(|host| host.id == *node);
             let is_valid = |next: &Vec<_>| next.iter().all(is_host) && self.may_host(shard, next);
-            if placement.next.as_ref().map_or(moving >= MOVES_MAX, is_valid) {
-                return None;
-            }
-            let replicas = self.desired(shard, reached, &loads);
+            let may_start = || {
+                // A move without a majority would hold its slot until the dead nodes return.
+                moving < MOVES_MAX
+                    && (self.count_dead(&placement.replicas) == 0
+                        || has_majority(&placement.replicas, reached))
+            };
+            let desired = || self.desired(shard, reached, &loads);
+            let replicas = match &placement.next {
+                None => may_start().then(desired)?,
+                Some(next) if !is_valid(next) => desired(),
+                Some(next) => (self.count_dead(next) > 0)
+                    .then(desired)
+                    .filter(|desired| self.is_overtaken(placement, desired))?,
+            };
             // Keep a replica until its replacement is reachable, to preserve fault tolerance.
             let enough = match self.rule(shard) {
                 Rule::Spread(_) => placement.replicas.len().min(self.staying().count()),
@@ -163,6 +183,17 @@ impl MetaState {
             return due;
         }
         self.share_with_joining(reached, &loads)
+    }
+
+    fn count_dead(&self, nodes: &[NodeId]) -> usize {
+        nodes.iter().filter(|node| self.healing().dead.contains(node)).count()
+    }
+
+    /// Whether a move waits for a dead node, or keeps one that `desired` does without.
+    fn is_overtaken(&self, placement: &Placement, desired: &[NodeId]) -> bool {
+        let mut newcomers = placement.goal().iter().filter(|it| !placement.replicas.contains(it));
+        newcomers.any(|node| self.healing().dead.contains(node))
+            || self.count_dead(desired) < self.count_dead(placement.goal())
     }
 
     /// The placement that the scheduler would choose now.

@@ -289,8 +289,10 @@ impl MetaState {
         };
         let is_behind_barrier = self.renaming.is_some() && state.renaming.is_none();
         let mut summary = Summary::clone(&state.summary);
-        // A home that the new policy removes keeps the region that the old one preferred.
-        summary.layout.sets = self.sets.to_vec();
+        if !matches!(new.change, LayoutChange::Healing(_)) {
+            // A home that the new policy removes keeps the region that the old one preferred.
+            summary.layout.sets = self.sets.to_vec();
+        }
         summary.layout.apply(&mut summary.meta, (at, base), new.change, is_behind_barrier)?;
         state.assemble(summary, state.chunks.clone()).map_err(|_| Refusal::State)
     }
@@ -371,7 +373,10 @@ impl MetaState {
             {
                 return Err(Refusal::State);
             }
-            Change::Remove { node } => drop(summary.layout.zones.remove(node)),
+            Change::Remove { node } => {
+                summary.layout.zones.remove(node);
+                summary.layout.healing.forget(*node);
+            }
             _ => {}
         }
         summary.extension.set_address(&entry.change, None);

@@ -10,8 +10,8 @@ use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
-    Inner, Node, balance, feature_activation, formation, joining, membership, rename_recovery,
-    saved_time, shard_sets, witness,
+    Inner, Node, balance, feature_activation, formation, joining, liveness, membership,
+    rename_recovery, saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
 use crate::error::StartError;
@@ -75,6 +75,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(count_elsewhere(inner())),
         Box::pin(joining::run(inner())),
         Box::pin(membership::run(inner())),
+        Box::pin(liveness::run(inner())),
     ];
     let mut running = node.inner.tasks.lock().expect("no holder panics");
     for task in tasks {
@@ -178,14 +179,18 @@ async fn rounds(inner: Arc<Inner>) {
 
 /// The peers that should take over the shards that this node cannot serve. That is all of them with
 /// stalled storage, an untrusted clock or a full disk. If only its own region confirms its clock,
-/// it is those that span regions.
+/// it is those that span regions. A node that can serve yields to peers that are less avoided.
 fn successors(inner: &Inner) -> Vec<NodeId> {
     let has_storage = !inner.client.health().monitor.is_storage_stalled() && !inner.disk.is_low();
     let (mut peers, metadata) = (inner.router.fit_peers(), inner.router.metadata());
     match inner.guard.entry_time() {
-        Ok(time) if has_storage => peers.retain(|peer| {
-            time.is_regional && metadata.region(*peer) != metadata.region(inner.config.id)
-        }),
+        Ok(time) if has_storage && time.is_regional => {
+            peers.retain(|peer| metadata.region(*peer) != metadata.region(inner.config.id));
+        }
+        Ok(_) if has_storage => {
+            let avoided = inner.client.health().avoided();
+            peers.retain(|peer| avoided.get(peer) < avoided.get(&inner.config.id));
+        }
         _ => {}
     }
     peers
@@ -252,12 +257,14 @@ async fn give_up_leaderships(inner: &Inner, peers: &[NodeId]) -> usize {
     let mut led = inner.router.shards();
     led.retain(|(_, shard)| shard.replica().leads());
     let metadata = inner.router.meta_state();
-    let count = led.len();
+    let (count, avoided) = (led.len(), inner.client.health().avoided());
     // A random offset avoids retrying the same failing target.
     let turn: usize = random::rng().random_range(0..peers.len());
     let moves = led.into_iter().enumerate().filter_map(|(index, (shard, handle))| {
         let mut able: Vec<NodeId> = peers.to_vec();
         able.retain(|peer| handle.replica().is_voter(*peer));
+        let least = able.iter().map(|peer| avoided.get(peer)).min()?;
+        able.retain(|peer| avoided.get(peer) == least);
         let candidates = metadata.leader_candidates(shard.0, &able);
         let to = candidates.get((index + turn) % candidates.len().max(1)).copied()?;
         Some((shard, handle, to))

@@ -85,14 +85,17 @@ pub(super) async fn run(inner: Arc<Inner>) {
         // The functions below number the shards by their position in this list.
         let shards: Vec<_> = inner.router.shard_ids().collect();
         let leaders: Vec<_> = shards.iter().map(|id| inner.router.leader(*id)).collect();
-        let mut fit = inner.router.fit_peers();
-        fit.extend(inner.router.is_fit().then_some(inner.config.id));
-        fit.sort_unstable();
+        let (mut fit, avoided) = (inner.fit_nodes(), inner.client.health().avoided());
+        fit.retain(|node| !avoided.contains_key(node));
         let metadata = inner.router.meta_state();
         let is_stable =
             metadata.version > 0 && metadata.shards.iter().all(|shard| shard.next.is_none());
-        // Even out the load only when all nodes are up, or a returning node would undo it.
-        let spreads = fit.len() >= metadata.nodes.len();
+        // Even out the load only when no node is expected back soon, which would undo it.
+        let spreads = metadata.nodes.keys().all(|node| {
+            fit.contains(node)
+                || avoided.contains_key(node)
+                || metadata.healing().dead.contains(node)
+        });
         let candidates: Vec<_> =
             shards.iter().map(|shard| metadata.leader_candidates(shard.0, &fit)).collect();
         let next = |leaders: &[Option<NodeId>]| next_move(&fit, leaders, &candidates, spreads);
@@ -145,7 +148,7 @@ fn next_move(
     let load = |node: NodeId| loads.get(&node).copied().unwrap_or(0);
     let shards = leaders.iter().zip(candidates).zip(0..);
     let moves = shards.filter_map(|((leader, candidates), shard)| {
-        // An ineligible node transfers its own leaderships.
+        // An ineligible or avoided node transfers its own leaderships.
         let from = leader.filter(|leader| nodes.contains(leader))?;
         let to =
             candidates.iter().copied().min_by_key(|candidate| (load(*candidate), *candidate))?;

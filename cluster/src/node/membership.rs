@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 use super::Inner;
 use crate::clock;
 use crate::meta::{Change, Meta, MetaState, Placement};
-use crate::raft::MembershipProgress;
+use crate::raft::{MembershipProgress, Replica};
 use crate::shard::ShardHandle;
-use crate::types::ShardId;
+use crate::types::{NodeId, ShardId};
 
 /// The poll interval when idle.
 const ROUND: Duration = Duration::from_millis(250);
@@ -104,19 +104,24 @@ async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
         tracing::debug!(?result, "proposed the address of an initial member");
         return true;
     }
-    let mut reached: BTreeSet<_> = inner.router.fit_peers().into_iter().collect();
-    reached.extend(inner.router.is_fit().then_some(inner.config.id));
+    let reached = BTreeSet::from_iter(inner.fit_nodes());
     let (voters, learners) = metadata.meta_members(&group.voters(), &reached);
     let shape = group.reshape(&voters, &learners).await;
     match shape {
         MembershipProgress::Done | MembershipProgress::InProgress => {}
         MembershipProgress::TransferLeadership(to) => {
-            if timeout(CATCH_UP_MAX, group.keeps_up(to)).await == Ok(true) {
-                group.transfer_leader(to).await;
-            }
+            hand_over(group, to).await;
             return true;
         }
         MembershipProgress::NotLeader => return false,
+    }
+    let drained = &metadata.healing().drained;
+    if shape == MembershipProgress::Done
+        && drained.contains(&inner.config.id)
+        && let Some(to) = voters.intersection(&reached).find(|node| !drained.contains(node))
+        && hand_over(group, *to).await
+    {
+        return true;
     }
     match metadata.next_step(&reached) {
         // A node must leave the meta group before it is removed.
@@ -128,6 +133,15 @@ async fn lead(inner: &Inner, metadata: &MetaState) -> bool {
         }
         None => shape != MembershipProgress::Done,
     }
+}
+
+/// Starts to transfer the meta group's leadership. Returns `false` if `to` is behind.
+async fn hand_over(group: &Replica, to: NodeId) -> bool {
+    let keeps_up = timeout(CATCH_UP_MAX, group.keeps_up(to)).await == Ok(true);
+    if keeps_up {
+        group.transfer_leader(to).await;
+    }
+    keeps_up
 }
 
 /// Proposes a change. After a conflict, the next round recomputes it.

@@ -13,9 +13,9 @@ use super::head::ShardMeta;
 use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::CHUNK_BYTES;
 use super::state_machine::StateMachine;
-use super::{Replica, Stopped, wire};
+use super::{Replica, Stopped, meta_store, wire};
 use crate::codec;
-use crate::meta::MetaState;
+use crate::meta::{LayoutChange, MetaCommand, MetaState, Proposal};
 use crate::runtime::task;
 use crate::storage::records::{Chunk, RecordsView, ShardRecords};
 use crate::storage::wal::ShardLog;
@@ -176,15 +176,17 @@ pub(crate) fn salvaged_meta(
     Ok(MetaState::clone(&meta))
 }
 
-/// Whether the meta group's replica has a layout change, applied or not. Reads no policy.
+/// Whether the meta group's replica has a change of shard sets or zones, applied or not. Reads no
+/// policy.
 pub(crate) fn has_layout(log: &ShardLog, records: &ShardRecords) -> Result<bool, ApplyError> {
-    if records.meta()?.is_some_and(|head| codec::version_of(&head) == Some(codec::META_LAYOUT_HEAD))
-    {
+    if !meta_store::decode_head(records.meta()?.as_deref())?.machine.0.layout.sets.is_empty() {
         return Ok(true);
     }
     for (_, bytes) in log.read(0, u64::MAX, usize::MAX) {
         if let openraft::EntryPayload::Normal(body) = wire::decode_entry(bytes)?.payload
             && codec::version_of(&body.0) == Some(codec::LAYOUT_PROPOSAL)
+            && let MetaCommand::Layout(proposal) = Proposal::decode(&body.0)?.command
+            && !matches!(proposal.change, LayoutChange::Healing(_))
         {
             return Ok(true);
         }

@@ -164,9 +164,11 @@ impl Router {
         let addresses: Vec<_> =
             meta.nodes.keys().map(|node| (*node, self.candidates(meta, *node))).collect();
         self.transport.reach(&addresses);
-        let joins = |node: &NodeId| meta.nodes[node].standing == MemberState::Joining;
-        let (joining, members) = meta.nodes.keys().copied().partition(joins);
-        self.guard.follow(members, joining);
+        let is_uncounted = |node: &NodeId| {
+            meta.nodes[node].standing == MemberState::Joining || meta.is_replaced(*node)
+        };
+        let (uncounted, members) = meta.nodes.keys().copied().partition(is_uncounted);
+        self.guard.follow(members, uncounted);
         self.guard.set_regional_groups(meta.regional_groups());
     }
 

@@ -9,6 +9,7 @@ pub(crate) const OLDEST_AGE: &str = "oncegate_indeterminate_oldest_age_seconds";
 pub(crate) const LEADERS: &str = "oncegate_shard_leaders";
 pub(crate) const SHARDS: &str = "oncegate_shards";
 pub(crate) const WITHOUT_QUORUM: &str = "oncegate_shards_without_quorum";
+pub(crate) const UNDER_REPLICATED: &str = "oncegate_shards_under_replicated";
 pub(crate) const DRAINING_SHARDS: &str = "oncegate_shards_draining";
 pub(crate) const PEERS: &str = "oncegate_peers";
 pub(crate) const READY: &str = "oncegate_ready";
@@ -55,6 +56,7 @@ pub fn register_metrics() {
     describe_gauge!(LEADERS, "Shards that the node leads");
     describe_gauge!(SHARDS, "Shards in the cluster");
     describe_gauge!(WITHOUT_QUORUM, "Shards with no reachable leader that has a quorum");
+    describe_gauge!(UNDER_REPLICATED, "Shards with a replica that is unreachable or stalled");
     describe_gauge!(DRAINING_SHARDS, "Shards that take no new records and still have old ones");
     describe_gauge!(PEERS, "Other cluster members, by connection state");
     describe_gauge!(READY, "1 if the readiness check passes");

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::clock::ClockView;
+use super::healing::{HealingView, require_undrained};
 use super::shard_sets::ShardSetView;
 use super::{Call, quarantine};
 use crate::api::Api;
@@ -41,6 +42,8 @@ struct ClusterView<'a> {
     shards: Vec<ShardView<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shard_sets: Vec<ShardSetView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    healing: Option<HealingView>,
     clock: ClockView,
     feature_version: FeatureVersionView,
     /// Present while records of earlier policies are draining.
@@ -139,7 +142,8 @@ pub(in crate::api) async fn status<B: Backend>(
     let progress = api.backend.client().map(|client| client.former_namings().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
     let shard_sets = ShardSetView::all(&api.backend);
-    Ok(rendered(&ClusterView { shard_sets, former_namings, quarantine, ..view }))
+    let healing = api.backend.client().map(|client| client.healing().into());
+    Ok(rendered(&ClusterView { shard_sets, healing, former_namings, quarantine, ..view }))
 }
 
 /// `POST /v1/admin/cluster/transfer`: transfers a shard's leadership.
@@ -156,6 +160,7 @@ pub(in crate::api) async fn transfer<B: Backend>(
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
     let TransferBody { shard, to } = extract::body(&call.body)?;
+    require_undrained(&api.backend, to)?;
     able(&api.backend, to).await?;
     let moved = api.backend.transfer(ShardId(shard), NodeId(to)).await;
     tracing::info!(admin = call.admin.name, shard, to, moved = moved.is_ok(), "transfer requested");
@@ -240,6 +245,7 @@ fn view<'a>(
             waiting_for: features.waiting_for(),
         },
         shard_sets: Vec::new(),
+        healing: None,
         former_namings: None,
         quarantine: None,
     }

@@ -55,6 +55,7 @@ interface ClusterStatus {
   feature_version: { active: number; supported: number; waiting_for: string[] };
   quarantine?: { ended_at?: string };
   shard_sets: ShardSet[];
+  healing?: { under_replicated: number[]; dead: number[]; drained: number[] };
   former_namings?: { count: number; records: number; namings: FormerNaming[] };
 }
 

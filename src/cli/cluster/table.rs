@@ -22,7 +22,7 @@ pub(super) fn table(status: &Value) -> String {
         let member_state = match node["standing"].as_str() {
             Some(member_state @ ("joining" | "leaving")) => format!(", {member_state}"),
             _ => String::new(),
-        };
+        } + &super::healing::node_marks(&status["healing"], &node["id"]);
         lines += &format!(
             "node {:<4} {:<22} region {:<12} {}leads {:<4} of {:<5} {state}{member_state}\n",
             text(&node["id"]),
@@ -51,6 +51,7 @@ pub(super) fn table(status: &Value) -> String {
         lines.push('\n');
     }
     lines += &super::reshard::lines(status);
+    lines += &super::healing::notice(&status["healing"]);
     let clock = &status["clock"];
     let trusted = if clock["trusted"] == true { "trusted" } else { "NOT trusted" };
     lines += &format!("clock {trusted}, {} ms off the median\n", text(&clock["offset_ms"]));

@@ -10,6 +10,8 @@ pub(super) struct Host<'a> {
     pub(super) id: NodeId,
     pub(super) region: &'a str,
     pub(super) zone: Option<&'a str>,
+    pub(super) is_dead: bool,
+    pub(super) is_drained: bool,
 }
 
 impl Host<'_> {
@@ -49,8 +51,11 @@ impl Loads {
 }
 
 /// Chooses `count` hosts, or as many as `rule` allows. In order of priority: different regions,
-/// different zones, the preferred region, members of `kept`, the lowest load, and the fewest groups
-/// in common, so that the loss of any two nodes costs as few groups as possible.
+/// different zones, live nodes, the preferred region, members of `kept`, nodes that are not
+/// drained, the lowest load, and the fewest groups in common, so that the loss of any two nodes
+/// costs as few groups as possible.
+///
+/// A dead node therefore keeps its place unless a live one gives the same spread.
 pub(super) fn choose(
     hosts: &[Host<'_>],
     count: usize,
@@ -71,7 +76,8 @@ pub(super) fn choose(
             let in_region = chosen.iter().filter(|it| it.region == host.region).count();
             let is_elsewhere = rule != Rule::Spread(Some(host.region));
             let load = (loads.of(host.id), loads.shared(host.id, chosen.iter().map(|it| it.id)));
-            (in_region, in_zone(host), is_elsewhere, !kept.contains(&host.id), load, host.id)
+            let (spread, is_new) = ((in_region, in_zone(host)), !kept.contains(&host.id));
+            (spread, host.is_dead, is_elsewhere, is_new, host.is_drained, load, host.id)
         });
         let Some(best) = best else { break };
         chosen.push(best);

@@ -1,3 +1,4 @@
+mod healing;
 mod zones;
 
 use protocol::Timestamp;

@@ -14,7 +14,7 @@ use crate::meta::{
 /// The shards of the home "h" are the first ones.
 const HOME_SHARDS: u16 = 4;
 
-struct Cluster(MetaState);
+pub(super) struct Cluster(pub(super) MetaState);
 
 fn member(id: u64, region: &str, standing: MemberState) -> Member {
     let addr = ([127, 0, 0, 1], 7000 + id as u16).into();
@@ -23,7 +23,7 @@ fn member(id: u64, region: &str, standing: MemberState) -> Member {
 
 impl Cluster {
     /// `nodes` are written `region/zone`. The home prefers the region "a".
-    fn form(nodes: &str, shards: u16, survive: Survive) -> Result<Self, SetError> {
+    pub(super) fn form(nodes: &str, shards: u16, survive: Survive) -> Result<Self, SetError> {
         let places =
             || (1..).zip(nodes.split(' ').map(|it| it.split_once('/').unwrap_or((it, ""))));
         let nodes = places().map(|(id, it)| (NodeId(id), member(id, it.0, MemberState::Active)));
@@ -44,7 +44,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn commit(&mut self, command: MetaCommand) -> Result<(), Refusal> {
+    pub(super) fn commit(&mut self, command: MetaCommand) -> Result<(), Refusal> {
         let proposal = Proposal { at: Timestamp::ZERO, base: self.0.version, command };
         self.0 = self.0.after(Proposal::decode(&proposal.encode()).unwrap())?;
         Ok(())
@@ -57,11 +57,11 @@ impl Cluster {
         self.commit(MetaCommand::Layout(proposal)).unwrap();
     }
 
-    fn change(&mut self, change: Change) {
+    pub(super) fn change(&mut self, change: Change) {
         self.commit(MetaCommand::Change(change)).unwrap();
     }
 
-    fn add_node(&mut self, id: u64, region: &str, zone: &str) {
+    pub(super) fn add_node(&mut self, id: u64, region: &str, zone: &str) {
         let add =
             Change::Add { node: NodeId(id), member: member(id, region, MemberState::Joining) };
         let (zones, addition) = ([(NodeId(id), zone.to_owned())].into(), Some((add.into(), None)));
@@ -81,13 +81,13 @@ impl Cluster {
     }
 
     /// Completes the moves that shard leaders would carry out.
-    fn finish_moves(&mut self) {
+    pub(super) fn finish_moves(&mut self) {
         let moves = (0..).zip(&self.0.shards).filter_map(|(id, it)| Some((id, it.next.clone()?)));
         let shards = moves.filter(|(id, next)| self.0.may_host(*id, next)).collect();
         self.change(Change::Placed { shards });
     }
 
-    fn converge(&mut self) {
+    pub(super) fn converge(&mut self) {
         for _ in 0..500 {
             self.finish_moves();
             let Some(change) = self.0.next_step(&all(&self.0)) else { return };
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// The numbers of regions and of zones that `nodes` are in.
-    fn spread(&self, nodes: &[NodeId]) -> (usize, usize) {
+    pub(super) fn spread(&self, nodes: &[NodeId]) -> (usize, usize) {
         let regions: BTreeSet<_> = nodes.iter().map(|id| self.0.region(*id)).collect();
         let zones: BTreeSet<_> =
             nodes.iter().map(|id| (self.0.region(*id), self.0.zone(*id))).collect();
@@ -105,7 +105,7 @@ impl Cluster {
     }
 
     /// Checks every shard against the best spread that the nodes allow.
-    fn assert_spread(&self, seed: u64) {
+    pub(super) fn assert_spread(&self, seed: u64) {
         let (regions, zones) = self.spread(&Vec::from_iter(all(&self.0)));
         for (shard, Placement { replicas, next }) in (0..).zip(&self.0.shards) {
             let best = match self.0.confinement(shard) {

@@ -41,6 +41,8 @@ const reportOf = (cluster, id) => cluster.replication.nodes.find((it) => it.id =
 
 /** @type {(cluster: Cluster, node: ClusterNode) => [tone: string, label: string]} */
 export function nodeHealth(cluster, node) {
+  if (cluster.healing?.dead.includes(node.id)) return ["bad", "Dead"];
+  if (cluster.healing?.drained.includes(node.id) && node.connected) return ["accent", "Drained"];
   if (!node.connected) return ["bad", "Unreachable"];
   if (node.standing !== "active") return ["accent", node.standing];
   return node.fit && !reportOf(cluster, node.id)?.fault
@@ -49,7 +51,8 @@ export function nodeHealth(cluster, node) {
 }
 
 /** @param {Cluster} cluster */
-export function clusterNotices({ replication, quarantine, feature_version: version }) {
+export function clusterNotices({ replication, quarantine, healing, feature_version: version }) {
+  const short = healing?.under_replicated.length ?? 0;
   return [
     replication.not_ready && notice("bad", `This process is not ready: ${replication.not_ready}`),
     quarantine &&
@@ -58,6 +61,7 @@ export function clusterNotices({ replication, quarantine, feature_version: versi
         "warn",
         "The cluster is in quarantine after a restore. Unknown keys become indeterminate.",
       ),
+    short > 0 && notice("warn", `Under-replicated: ${plural(short, "shard")}.`),
     version.waiting_for.length > 0 &&
       notice(
         "accent",

@@ -1,0 +1,118 @@
+//! What the cluster is repairing or avoiding: missing replicas, and nodes that should not lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Health;
+use super::report::Report;
+use crate::meta::{Placement, REPLICAS};
+use crate::types::{NodeId, ShardId};
+
+/// The state of self-healing, as one process sees it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HealingStatus {
+    /// How long a node must be unreachable before its replicas are rebuilt elsewhere.
+    pub dead_after: Duration,
+    /// The nodes that were unreachable for that long and have not returned.
+    pub dead: BTreeSet<NodeId>,
+    /// The nodes that an operator keeps leaders off.
+    pub drained: BTreeSet<NodeId>,
+    /// The shards with a replica that is unreachable, stalled or still being built.
+    pub under_replicated: Vec<ShardId>,
+}
+
+/// Why a node that can lead should not. Leaders move to a replica with a lesser reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Avoidance {
+    Drained,
+}
+
+impl Health {
+    pub(crate) fn healing(&self) -> HealingStatus {
+        let state = self.router.meta_state();
+        let healing = state.healing();
+        HealingStatus {
+            dead_after: healing.dead_after(),
+            dead: healing.dead.clone(),
+            drained: healing.drained.clone(),
+            under_replicated: self.under_replicated(),
+        }
+    }
+
+    /// The nodes that should not lead.
+    pub(crate) fn avoided(&self) -> BTreeMap<NodeId, Avoidance> {
+        let state = self.router.meta_state();
+        state.healing().drained.iter().map(|node| (*node, Avoidance::Drained)).collect()
+    }
+
+    /// The nodes that this one, or any that it hears from, is connected to.
+    pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
+        let reports = self.reports.borrow();
+        let indirect = reports.values().flat_map(|report| report.connected.iter().copied());
+        indirect.chain(self.connected()).collect()
+    }
+
+    pub(crate) fn under_replicated(&self) -> Vec<ShardId> {
+        let meta = self.router.metadata();
+        let placement = |id: ShardId| Some((id, meta.shards.get(usize::from(id.0))?));
+        let (shards, connected) = (self.router.shard_ids().filter_map(placement), self.connected());
+        under_replicated(shards, &connected, &self.reports.borrow())
+    }
+
+    fn connected(&self) -> Vec<NodeId> {
+        let mut nodes = self.router.transport().connected();
+        nodes.push(self.router.own());
+        nodes
+    }
+}
+
+fn under_replicated<'a>(
+    shards: impl Iterator<Item = (ShardId, &'a Placement)>,
+    connected: &[NodeId],
+    reports: &BTreeMap<NodeId, Report>,
+) -> Vec<ShardId> {
+    let healthy = BTreeSet::from_iter(reports.iter().flat_map(|(node, report)| {
+        report.replicas.iter().filter(|it| it.fault.is_none()).map(move |it| (*node, it.shard))
+    }));
+    let is_short = |(id, placement): &(ShardId, &Placement)| {
+        // A node that sends no report may run an older release.
+        let counts = |node: &&NodeId| {
+            connected.contains(node)
+                && (healthy.contains(&(**node, id.0))
+                    || !reports.get(node).is_some_and(Report::was_received))
+        };
+        placement.replicas.iter().filter(counts).count() < placement.goal().len().min(REPLICAS)
+    };
+    shards.filter(is_short).map(|(id, _)| id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::report::ReplicaReport;
+    use super::*;
+
+    const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    /// The reports of three healthy nodes with one shard, after changing that of node 3.
+    fn reports(change: fn(&mut Report)) -> BTreeMap<NodeId, Report> {
+        let report = Report { replicas: vec![ReplicaReport::default()], ..Report::default() };
+        let mut reports = BTreeMap::from(NODES.map(|node| (node, report.clone())));
+        change(reports.get_mut(&NODES[2]).unwrap());
+        reports
+    }
+
+    #[test]
+    fn a_replica_counts_if_it_is_reachable_and_not_known_to_be_faulty() {
+        let placement = Placement { replicas: NODES.to_vec(), next: None };
+        let is_short = |connected: &[NodeId], change| {
+            let shards = [(ShardId(0), &placement)].into_iter();
+            !under_replicated(shards, connected, &reports(change)).is_empty()
+        };
+        assert!(!is_short(&NODES, |_| {}));
+        assert!(is_short(&NODES[..2], |_| {}));
+        assert!(is_short(&NODES, |it| it.replicas[0].fault = Some("is behind".to_owned())));
+        assert!(is_short(&NODES, |it| it.replicas[0].shard = 1), "it has not started the replica");
+        assert!(!is_short(&NODES, |it| it.replicas.clear()), "it runs an older release");
+    }
+}

@@ -1,0 +1,91 @@
+//! `oncegate cluster drain | undrain | set-dead-after`, and the text output about self-healing.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+
+use super::{WaitArgs, conclude, node, request_change};
+use crate::cli::CliError;
+use crate::cli::admin_api::ApiArgs;
+
+#[derive(Debug, Args)]
+pub(super) struct DrainArgs {
+    #[command(flatten)]
+    api: ApiArgs,
+    /// ID of the node
+    #[arg(long, value_name = "NODE")]
+    id: u64,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct UndrainArgs {
+    #[command(flatten)]
+    api: ApiArgs,
+    /// ID of the node
+    #[arg(long, value_name = "NODE")]
+    id: u64,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SetDeadAfterArgs {
+    #[command(flatten)]
+    api: ApiArgs,
+    /// From 5s to 365d; a new cluster has 10m
+    #[arg(value_name = "DURATION", value_parser = humantime::parse_duration)]
+    delay: Duration,
+}
+
+pub(super) fn drain(args: &DrainArgs) -> Result<(), CliError> {
+    request_change(&args.api, "drain", [("id", args.id.into())])?;
+    let leads =
+        |status: &Value| node(status, args.id).and_then(|it| it["leads"].as_u64()).unwrap_or(0);
+    let words = ["is handing over its leaderships", "is drained and leads no shard"];
+    let subject = format!("node {}", args.id);
+    conclude(&args.api, &args.wait, &subject, words, |status| leads(status) == 0, leads)
+}
+
+pub(super) fn undrain(args: &UndrainArgs) -> Result<(), CliError> {
+    let changed = request_change(&args.api, "undrain", [("id", args.id.into())])?;
+    if args.api.json {
+        println!("{changed}");
+    } else {
+        println!("node {} may lead shards again", args.id);
+    }
+    Ok(())
+}
+
+pub(super) fn set_dead_after(args: &SetDeadAfterArgs) -> Result<(), CliError> {
+    let millis = u64::try_from(args.delay.as_millis()).unwrap_or(u64::MAX);
+    let changed = request_change(&args.api, "set-dead-after", [("dead_after_ms", millis.into())])?;
+    if args.api.json {
+        println!("{changed}");
+    } else {
+        println!("{}", rule(args.delay));
+    }
+    Ok(())
+}
+
+fn rule(delay: Duration) -> String {
+    let delay = humantime::format_duration(delay);
+    format!("replicas are rebuilt elsewhere, if placement allows, once a node is down for {delay}")
+}
+
+/// What follows a node's state in `cluster status`, such as ", drained".
+pub(super) fn node_marks(healing: &Value, id: &Value) -> String {
+    let has = |mark: &&str| healing[*mark].as_array().is_some_and(|nodes| nodes.contains(id));
+    ["dead", "drained"].into_iter().filter(has).flat_map(|mark| [", ", mark]).collect()
+}
+
+/// The lines of `cluster status` about under-replicated shards; empty if there are none.
+pub(super) fn notice(healing: &Value) -> String {
+    let count = healing["under_replicated"].as_array().map_or(0, Vec::len);
+    if count == 0 {
+        return String::new();
+    }
+    let plural = if count == 1 { "" } else { "s" };
+    let delay = Duration::from_millis(healing["dead_after_ms"].as_u64().unwrap_or(0));
+    format!("UNDER-REPLICATED: {count} shard{plural}\n{}\n", rule(delay))
+}
