@@ -61,7 +61,7 @@
 //! | [`USAGE_REQUEST`], [`USAGE`] | `router::usage` | between nodes |
 //! | [`TIME_REPORT`], [`ACCEPT_RESPONSE`] | `router::time_sync` | between processes |
 //! | [`SAVED_TIME`] | `node::saved_time::SavedTime` | file `clock` of a data directory |
-//! | [`HEALTH`] | `health::Report` | between processes |
+//! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
 //! | [`STATS_REPORT`], [`STATS_REQUEST`], [`STATS_HISTORY`] | `stats` | between processes |
 //! | [`FORM`] | `storage::identity::Formation` | between nodes |
@@ -190,6 +190,7 @@ pub(crate) const TIME_REPORT: u8 = 1;
 pub(crate) const ACCEPT_RESPONSE: u8 = 1;
 pub(crate) const SAVED_TIME: u8 = 1;
 pub(crate) const HEALTH: u8 = 1;
+pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;
 pub(crate) const TRAFFIC_OFFERS: u8 = 1;
 pub(crate) const STATS_REPORT: u8 = 1;

@@ -51,7 +51,7 @@ pub const FORMER_NAMINGS: u16 = 7;
 /// Adds [shard sets](crate::meta::ShardSet) that come and go, and zones.
 pub const SHARD_SETS: u16 = 7;
 
-/// Adds dead and drained nodes to the cluster metadata.
+/// Adds dead and drained nodes to the cluster metadata, and slow ones to health reports.
 pub const HEALING: u16 = 7;
 
 /// The newest version that this release supports. It is also its wire version.

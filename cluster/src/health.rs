@@ -7,6 +7,7 @@
 
 mod healing;
 mod monitor;
+mod pauses;
 pub(crate) mod queue;
 mod replication;
 mod report;
@@ -30,7 +31,6 @@ pub(crate) use self::report::Report;
 pub use self::stop_check::QuorumRisk;
 use self::traffic::Traffic;
 use crate::clock;
-use crate::codec;
 use crate::control::ControlPlane;
 use crate::router::Router;
 use crate::transport::Reply;
@@ -72,9 +72,9 @@ impl Health {
         }
     }
 
-    /// Sends the local node's report.
-    pub(crate) fn serve(&self, reply: Reply) {
-        reply.send(codec::encode(codec::HEALTH, &self.monitor.report(&self.router)).into());
+    /// Sends the local node's report in the caller's wire version.
+    pub(crate) fn serve(&self, version: u16, reply: Reply) {
+        reply.send(self.monitor.report(&self.router).encode(version).into());
     }
 
     /// Why this process is not ready. Causes come before their symptoms.

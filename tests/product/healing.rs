@@ -1,8 +1,10 @@
-//! Dead and drained nodes.
+//! Dead, drained and slow nodes.
 
 use std::fs;
+use std::time::Duration;
 
 use http::Method;
+use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 
 use crate::leadership::Load;
@@ -142,5 +144,34 @@ fn drained_node_leads_nothing_until_it_is_undrained() {
         command(&cluster, "undrain --id 1").await.unwrap();
         expect(&cluster, "/nodes/0/leads", json!(1)).await;
         assert_eq!(status(&cluster).await["healing"]["drained"], json!([3]));
+    });
+}
+
+#[test]
+fn node_that_keeps_being_paused_loses_its_leaderships() {
+    run(async {
+        let (cluster, _upstream) = start().await;
+        let pid = cluster.nodes[0].pid();
+        let pauses = async {
+            loop {
+                for (signal, millis) in [(Signal::SIGSTOP, 400), (Signal::SIGCONT, 100)] {
+                    kill(pid, signal).unwrap();
+                    tokio::time::sleep(Duration::from_millis(millis)).await;
+                }
+            }
+        };
+        let handed_over = async {
+            expect(&cluster, "/healing/slow", json!([1])).await;
+            until("the other nodes lead every shard", async || {
+                let nodes = &status(&cluster).await["nodes"];
+                nodes[1]["leads"].as_u64().unwrap() + nodes[2]["leads"].as_u64().unwrap() == 3
+            })
+            .await;
+            assert_eq!(Order::new(&fresh_key()).deliver(cluster.gateway(1)).await.status, 201);
+        };
+        tokio::select! {
+            _ = pauses => {}
+            () = handed_over => {}
+        }
     });
 }

@@ -18,6 +18,8 @@ pub struct HealingStatus {
     pub dead: BTreeSet<NodeId>,
     /// The nodes that an operator keeps leaders off.
     pub drained: BTreeSet<NodeId>,
+    /// The nodes that keep being paused, and therefore hand over their leaderships.
+    pub slow: BTreeSet<NodeId>,
     /// The shards with a replica that is unreachable, stalled or still being built.
     pub under_replicated: Vec<ShardId>,
 }
@@ -25,6 +27,7 @@ pub struct HealingStatus {
 /// Why a node that can lead should not. Leaders move to a replica with a lesser reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Avoidance {
+    Slow,
     Drained,
 }
 
@@ -36,14 +39,17 @@ impl Health {
             dead_after: healing.dead_after(),
             dead: healing.dead.clone(),
             drained: healing.drained.clone(),
+            slow: slow(&self.reports.borrow()),
             under_replicated: self.under_replicated(),
         }
     }
 
     /// The nodes that should not lead.
     pub(crate) fn avoided(&self) -> BTreeMap<NodeId, Avoidance> {
-        let state = self.router.meta_state();
-        state.healing().drained.iter().map(|node| (*node, Avoidance::Drained)).collect()
+        let (state, slow) = (self.router.meta_state(), slow(&self.reports.borrow()));
+        let mut avoided = BTreeMap::from_iter(slow.into_iter().map(|node| (node, Avoidance::Slow)));
+        avoided.extend(state.healing().drained.iter().map(|node| (*node, Avoidance::Drained)));
+        avoided
     }
 
     /// The nodes that this one, or any that it hears from, is connected to.
@@ -65,6 +71,14 @@ impl Health {
         nodes.push(self.router.own());
         nodes
     }
+}
+
+/// The slow nodes, if they are a minority of those that respond. Otherwise commits would wait for
+/// them anyway, and the others would be overloaded.
+fn slow(reports: &BTreeMap<NodeId, Report>) -> BTreeSet<NodeId> {
+    let slow = BTreeSet::from_iter(reports.iter().filter(|(_, it)| it.is_slow).map(|(id, _)| *id));
+    let responding = reports.values().filter(|report| report.was_received()).count();
+    if 2 * slow.len() < responding { slow } else { BTreeSet::new() }
 }
 
 fn under_replicated<'a>(
@@ -100,6 +114,16 @@ mod tests {
         let mut reports = BTreeMap::from(NODES.map(|node| (node, report.clone())));
         change(reports.get_mut(&NODES[2]).unwrap());
         reports
+    }
+
+    #[test]
+    fn slow_nodes_are_avoided_only_while_they_are_a_minority() {
+        let mut reports = reports(|it| it.is_slow = true);
+        assert_eq!(slow(&reports), BTreeSet::from([NODES[2]]));
+        reports.insert(NODES[1], Report::default());
+        assert_eq!(slow(&reports), BTreeSet::new(), "node 2 is down");
+        reports.insert(NODES[1], reports[&NODES[2]].clone());
+        assert_eq!(slow(&reports), BTreeSet::new(), "node 2 is slow too");
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::pauses::{Pauses, TICK};
 use super::report::{ReplicaReport, Report};
 use super::tracker::{LAG_MAX, STALL_TIMEOUT, Stall, Tracker};
 use crate::clock;
@@ -38,6 +39,7 @@ struct State {
     /// Whether all replicas have been up to date at some time since the process started.
     has_caught_up: bool,
     shutting_down: bool,
+    pauses: Pauses,
 }
 
 impl Monitor {
@@ -61,6 +63,17 @@ impl Monitor {
                 self.state().trackers.entry(id).or_default().sample(&own, leader, clock::now());
             }
             tokio::time::sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    /// Measures the pauses of this process until the future is dropped.
+    pub(crate) async fn watch_pauses(&self) {
+        let mut last = clock::now();
+        loop {
+            tokio::time::sleep(TICK).await;
+            let now = clock::now();
+            self.state().pauses.record(now.saturating_duration_since(last), now);
+            last = now;
         }
     }
 
@@ -154,7 +167,9 @@ impl Monitor {
                 (!router.is_fit()).then(|| unfit.to_owned())
             })
         };
-        Report { fault, connected: router.transport().connected(), replicas: replicas.collect() }
+        let is_slow = self.state().pauses.is_slow(clock::now());
+        let connected = router.transport().connected();
+        Report { fault, connected, replicas: replicas.collect(), is_slow }
     }
 
     fn stall(&self, id: ShardId, contact_within: Duration) -> Option<Stall> {

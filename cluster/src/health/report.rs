@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
+use crate::codec::{self, CodecError};
+use crate::features::HEALING;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
@@ -21,6 +22,9 @@ pub(crate) struct Report {
     /// The nodes that it can send requests to.
     pub(super) connected: Vec<NodeId>,
     pub(super) replicas: Vec<ReplicaReport>,
+    /// Whether its process keeps being paused. Encoded after the rest, from [`HEALING`] on.
+    #[serde(skip)]
+    pub(super) is_slow: bool,
 }
 
 /// The state of one replica.
@@ -40,7 +44,7 @@ impl Report {
     pub(super) async fn fetch(transport: &dyn Transport, node: NodeId) -> Self {
         let request = Request { kind: Opcode::Health.into(), shard: NO_SHARD, body: Bytes::new() };
         let fault = match transport.call(node, request, TIMEOUT).await {
-            Ok(body) => match codec::decode(codec::HEALTH, &body) {
+            Ok(body) => match Self::decode(&body) {
                 Ok(report) => return report,
                 Err(_) => "sent an unreadable health report",
             },
@@ -52,6 +56,22 @@ impl Report {
         Self { fault: Some(fault.to_owned()), ..Self::default() }
     }
 
+    /// Encodes the report for a wire version.
+    pub(super) fn encode(&self, version: u16) -> Vec<u8> {
+        if version < HEALING {
+            return codec::encode(codec::HEALTH, self);
+        }
+        codec::encode(codec::HEALTH_WITH_PAUSES, &(self, self.is_slow))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        if codec::version_of(bytes) == Some(codec::HEALTH) {
+            return codec::decode(codec::HEALTH, bytes);
+        }
+        let (report, is_slow) = codec::decode(codec::HEALTH_WITH_PAUSES, bytes)?;
+        Ok(Self { is_slow, ..report })
+    }
+
     /// Whether the node sent this report, which then lists at least its metadata replica.
     pub(super) fn was_received(&self) -> bool {
         !self.replicas.is_empty()
@@ -59,5 +79,18 @@ impl Report {
 
     pub(super) fn replica(&self, shard: ShardId) -> Option<&ReplicaReport> {
         self.replicas.iter().find(|replica| replica.shard == shard.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_processes_receive_the_released_format() {
+        let report = Report { is_slow: true, ..Report::default() };
+        assert_eq!(report.encode(HEALING - 1), codec::encode(codec::HEALTH, &Report::default()));
+        assert!(!Report::decode(&report.encode(HEALING - 1)).unwrap().is_slow);
+        assert!(Report::decode(&report.encode(HEALING)).unwrap().is_slow);
     }
 }

@@ -93,7 +93,7 @@ mod tests {
         let nodes = [1, 2, 3].map(NodeId);
         let voter_sets = vec![nodes.to_vec()];
         let replicas = vec![ReplicaReport { applied: 9, voter_sets, ..ReplicaReport::default() }];
-        let report = Report { fault: None, connected: nodes.to_vec(), replicas };
+        let report = Report { connected: nodes.to_vec(), replicas, ..Report::default() };
         let mut reports = BTreeMap::from(nodes.map(|node| (node, report.clone())));
         change(reports.get_mut(&NodeId(3)).unwrap());
         let group = Group { id: ShardId(0), target: 9, placement: None, reports: &reports };

@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::{BoxFuture, join3};
 use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -94,7 +94,8 @@ async fn guarded(inner: Arc<Inner>, task: BoxFuture<'static, ()>) {
 
 async fn watch_health(inner: Arc<Inner>) {
     let health = inner.client.health();
-    join(health.monitor.run(&inner.router, &inner.wal, &inner.records), health.poll()).await;
+    let replicas = health.monitor.run(&inner.router, &inner.wal, &inner.records);
+    join3(replicas, health.poll(), health.monitor.watch_pauses()).await;
 }
 
 async fn watch_log(inner: Arc<Inner>) {

@@ -57,6 +57,9 @@ pub fn formats() -> Vec<Format> {
     all.extend(router::formats());
     all.extend(control::formats());
     all.push(Format::of::<crate::health::Report, { codec::HEALTH }>("health report"));
+    all.push(Format::of::<(crate::health::Report, bool), { codec::HEALTH_WITH_PAUSES }>(
+        "health report with pauses",
+    ));
     all.push(Format::of::<Level, { codec::TRAFFIC_LEVEL }>("traffic level"));
     all.push(Format::of::<Offers, { codec::TRAFFIC_OFFERS }>("traffic offers"));
     all.push(Format::of::<crate::control::stats::Report, { codec::STATS_REPORT }>("stats report"));

@@ -34,6 +34,8 @@ pub(super) struct HealingView {
     dead: Vec<u64>,
     /// The nodes that an operator keeps leaders off.
     drained: Vec<u64>,
+    /// The nodes that keep being paused, and therefore hand over their leaderships.
+    slow: Vec<u64>,
 }
 
 impl From<HealingStatus> for HealingView {
@@ -44,6 +46,7 @@ impl From<HealingStatus> for HealingView {
             dead_after_ms: status.dead_after.as_millis() as u64,
             dead: ids(&status.dead),
             drained: ids(&status.drained),
+            slow: ids(&status.slow),
         }
     }
 }

@@ -55,7 +55,7 @@ interface ClusterStatus {
   feature_version: { active: number; supported: number; waiting_for: string[] };
   quarantine?: { ended_at?: string };
   shard_sets: ShardSet[];
-  healing?: { under_replicated: number[]; dead: number[]; drained: number[] };
+  healing?: { under_replicated: number[]; dead: number[]; drained: number[]; slow: number[] };
   former_namings?: { count: number; records: number; namings: FormerNaming[] };
 }
 

@@ -76,7 +76,7 @@ fn rule(delay: Duration) -> String {
 /// What follows a node's state in `cluster status`, such as ", drained".
 pub(super) fn node_marks(healing: &Value, id: &Value) -> String {
     let has = |mark: &&str| healing[*mark].as_array().is_some_and(|nodes| nodes.contains(id));
-    ["dead", "drained"].into_iter().filter(has).flat_map(|mark| [", ", mark]).collect()
+    ["dead", "drained", "slow"].into_iter().filter(has).flat_map(|mark| [", ", mark]).collect()
 }
 
 /// The lines of `cluster status` about under-replicated shards; empty if there are none.

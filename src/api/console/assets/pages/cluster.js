@@ -44,6 +44,7 @@ export function nodeHealth(cluster, node) {
   if (cluster.healing?.dead.includes(node.id)) return ["bad", "Dead"];
   if (cluster.healing?.drained.includes(node.id) && node.connected) return ["accent", "Drained"];
   if (!node.connected) return ["bad", "Unreachable"];
+  if (cluster.healing?.slow.includes(node.id)) return ["warn", "Slow"];
   if (node.standing !== "active") return ["accent", node.standing];
   return node.fit && !reportOf(cluster, node.id)?.fault
     ? ["good", "Healthy"]
