@@ -61,6 +61,7 @@
 //! | [`USAGE_REQUEST`], [`USAGE`] | `router::usage` | between nodes |
 //! | [`TIME_REPORT`], [`ACCEPT_RESPONSE`] | `router::time_sync` | between processes |
 //! | [`SAVED_TIME`] | `node::saved_time::SavedTime` | file `clock` of a data directory |
+//! | [`KNOWN_PEERS`] | `types::address::Addresses` | file `peers`; between nodes |
 //! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
 //! | [`STATS_REPORT`], [`STATS_REQUEST`], [`STATS_HISTORY`] | `stats` | between processes |
@@ -189,6 +190,7 @@ pub(crate) const USAGE: u8 = 1;
 pub(crate) const TIME_REPORT: u8 = 1;
 pub(crate) const ACCEPT_RESPONSE: u8 = 1;
 pub(crate) const SAVED_TIME: u8 = 1;
+pub(crate) const KNOWN_PEERS: u8 = 1;
 pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;

@@ -42,7 +42,7 @@ pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
 pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
 pub use meta::placement;
-pub use node::Node;
+pub use node::{Node, remembered_peers};
 pub use raft::{IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, ShardDigest};
 pub use runtime::failpoint;
 pub use runtime::metric_names::register_metrics;

@@ -6,6 +6,7 @@ mod bootstrap;
 mod feature_activation;
 mod formation;
 mod joining;
+mod known_peers;
 mod liveness;
 mod membership;
 mod rename_recovery;
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 
 use self::bootstrap::Bootstrapper;
 pub(crate) use self::formation::ZoneSettings;
+pub use self::known_peers::remembered_peers;
 pub(crate) use self::resources::Resources;
 use self::resources::{ReplicaFactory, Stores};
 #[cfg(feature = "testing")]
@@ -339,9 +341,9 @@ impl NodeService {
     }
 
     /// Whether `node` may send a members-only request. Joining nodes may request the bootstrap
-    /// status.
+    /// status, and do not know the members that introduce themselves.
     fn serves(&self, router: &Router, node: NodeId, opcode: Opcode) -> bool {
-        if opcode == Opcode::BootstrapStatus && !node.is_gateway() {
+        if matches!(opcode, Opcode::BootstrapStatus | Opcode::Introduce) && !node.is_gateway() {
             return true;
         }
         let is_member = router.is_member(node);
@@ -389,6 +391,7 @@ impl NodeService {
             Opcode::Bootstrap => {
                 Self::respond(reply, self.bootstrapper.serve_form(from.node, &body))
             }
+            Opcode::Introduce => router.serve_introduction(&body, reply),
             Opcode::GetMetadata => router.serve_meta(&body, reply),
             Opcode::ChangeMetadata => control.metadata.clone().serve_change(&body, reply),
             Opcode::ListOperations => control.metadata.clone().serve_operations(shard, reply),

@@ -141,3 +141,33 @@ fn admin_command_on_the_gateway_port_reports_the_wrong_port() {
         }
     });
 }
+
+#[test]
+fn joins_and_backups_work_after_every_configured_peer_has_left() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = policy(&["a"], &admin("ops", "operator"));
+        let mut cluster = Setup::single(policy, upstream.address).start().await;
+        let order = Order::new(&fresh_key());
+        assert_eq!(order.deliver(cluster.gateway(0)).await.status, 201);
+        // Every process file lists only node 1, which leaves before node 3 is started.
+        for id in [2, 3] {
+            let index = cluster.add_slot();
+            cluster.start(index, &[]);
+            let (peer, api) = (cluster.nodes[index].peer, cluster.api(index - 1));
+            let add = format!("add-node --id {id} --addr {peer} --region eu-west --wait 60s");
+            let (code, _, error) = cluster_command(api, "ops", &add).await;
+            assert_eq!((code, error.as_str()), (Some(0), ""));
+            cluster.node_ready(index).await;
+            if id == 2 {
+                let remove = "remove-node --id 1 --wait 60s";
+                let (code, _, error) = cluster_command(cluster.api(1), "ops", remove).await;
+                assert_eq!((code, error.as_str()), (Some(0), ""));
+                cluster.ended(0).await;
+            }
+        }
+        assert!(order.deliver(cluster.gateway(2)).await.is_replay());
+        let said = cluster.cli("cluster backup copy --config 3.toml").await.unwrap();
+        assert!(said.contains("1 record"), "{said}");
+    });
+}

@@ -10,8 +10,8 @@ use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
-    Inner, Node, balance, feature_activation, formation, joining, liveness, membership,
-    rename_recovery, saved_time, shard_sets, witness,
+    Inner, Node, balance, feature_activation, formation, joining, known_peers, liveness,
+    membership, rename_recovery, saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
 use crate::error::StartError;
@@ -76,6 +76,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(joining::run(inner())),
         Box::pin(membership::run(inner())),
         Box::pin(liveness::run(inner())),
+        Box::pin(known_peers::run(inner())),
     ];
     let mut running = node.inner.tasks.lock().expect("no holder panics");
     for task in tasks {

@@ -17,10 +17,9 @@ use crate::codec;
 use crate::codec::sealed::{seal, unseal};
 use crate::config::NodeConfig;
 use crate::runtime::task;
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, replace};
 
 const FILE: &str = "clock";
-const TEMPORARY: &str = "clock.tmp";
 const MAGIC: &[u8; 8] = b"oncegclk";
 
 /// How often the file is rewritten within an era.
@@ -86,14 +85,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
 fn save(disk: &dyn Disk, dir: &Path, guard: &ClockGuard) -> io::Result<()> {
     // The boot time is read last, so that a delay here understates the downtime.
     let saved = SavedTime { boot_id: guard.boot_id(), report: guard.report(), boot: boot(guard) };
-    let temporary = dir.join(TEMPORARY);
-    // If a leftover cannot be removed, `create` reports it.
-    let _ = disk.remove(&temporary);
-    let file = disk.create(&temporary)?;
-    file.write_at(&seal(MAGIC, codec::SAVED_TIME, &saved), 0)?;
-    file.sync_all()?;
-    disk.rename(&temporary, &dir.join(FILE))?;
-    disk.sync_dir(dir)
+    replace(disk, dir, FILE, &seal(MAGIC, codec::SAVED_TIME, &saved))
 }
 
 fn boot(guard: &ClockGuard) -> Millis {

@@ -1,12 +1,58 @@
 //! Chooses the addresses at which this process dials each node.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
 use super::Router;
+use super::timing::AGE_MAX;
+use crate::codec;
 use crate::features::METADATA_EXTENSION;
 use crate::meta::{Change, MemberAddress, MetaCommand, MetaState};
+use crate::transport::Reply;
+use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::types::NodeId;
 use crate::types::address::{Address, Addresses};
 
 impl Router {
+    /// The addresses in this process's configuration.
+    pub(crate) fn configured(&self) -> &Addresses {
+        &self.configured
+    }
+
+    /// Tells an added node without metadata where the members are. Those in its configuration may
+    /// all have left, and it only sends requests over connections that it has opened.
+    pub(super) async fn introduce_members(&self, peer: NodeId) {
+        let is_added = self.is_member(peer) == Some(true)
+            && (!self.configured.contains_key(&peer)
+                || self.metadata().nodes.get(&peer).is_some_and(|it| it.instance.is_none()));
+        if is_added && !self.own.is_gateway() {
+            let (remote, addresses) = (self.remote_leader(peer, NO_SHARD), self.addresses());
+            let call =
+                remote.call::<_, { codec::KNOWN_PEERS }>(Opcode::Introduce, &addresses, AGE_MAX);
+            // The next poll repeats a failed call.
+            drop(call.await);
+        }
+    }
+
+    /// Serves [`Opcode::Introduce`]. The addresses are used only until the metadata arrives.
+    pub(crate) fn serve_introduction(&self, body: &[u8], reply: Reply) {
+        let Ok(introduced) = codec::decode::<Addresses>(codec::KNOWN_PEERS, body) else {
+            return reply.refuse();
+        };
+        let _one_at_a_time = self.updating_peers.lock().expect("no holder panics");
+        if self.metadata().version == 0 {
+            let mut peers = BTreeMap::<NodeId, Vec<Address>>::new();
+            for (node, address) in self.configured.clone().into_iter().chain(introduced) {
+                let candidates = peers.entry(node).or_default();
+                candidates.push(address);
+                candidates.dedup();
+            }
+            self.transport.reach(&Vec::from_iter(peers));
+        }
+        reply.send(Bytes::new());
+    }
+
     /// The preferred address of each member, or of each initial member before bootstrap.
     pub(crate) fn addresses(&self) -> Addresses {
         let state = self.meta_state();

@@ -104,6 +104,8 @@ impl Router {
         let known = self.metadata.borrow().version;
         if metadata_version > known {
             self.fetch_metadata(peer, known).await;
+        } else if metadata_version == 0 {
+            self.introduce_members(peer).await;
         }
     }
 

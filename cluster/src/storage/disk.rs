@@ -69,6 +69,18 @@ pub(crate) trait DiskFile: Send + Sync {
     fn sync_all(&self) -> io::Result<()>;
 }
 
+/// Atomically and durably replaces the file `name` in `dir`.
+pub(crate) fn replace(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let temporary = dir.join(name).with_extension("tmp");
+    // If a leftover cannot be removed, `create` reports it.
+    let _ = disk.remove(&temporary);
+    let file = disk.create(&temporary)?;
+    file.write_at(bytes, 0)?;
+    file.sync_all()?;
+    disk.rename(&temporary, &dir.join(name))?;
+    disk.sync_dir(dir)
+}
+
 /// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OsDisk;

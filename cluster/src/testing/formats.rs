@@ -71,6 +71,7 @@ pub fn formats() -> Vec<Format> {
         "clock step acceptance",
     ));
     all.push(Format::of::<crate::node::SavedTime, { codec::SAVED_TIME }>("saved time"));
+    all.push(Format::of::<crate::Addresses, { codec::KNOWN_PEERS }>("known peers"));
     all.push(storage::format());
     all.push(Format::of::<QueueReport, { codec::QUEUE_REPORT }>("indeterminate queue report"));
     all.push(transport::format());

@@ -78,6 +78,8 @@ opcodes! {
     BackupPage = 28,
     /// Returns the ID of the cluster, for a backup.
     ClusterId = 100,
+    /// Tells a node without metadata where the members are.
+    Introduce = 101,
     /// Returns tenants' usage in the shards that a node leads.
     Usage = 29,
     /// Replays a completed record from a replica's applied state.

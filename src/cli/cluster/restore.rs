@@ -100,7 +100,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         return usable;
     }
     let progress = runtime()?.block_on(async {
-        let remote = by_secret::reach(process, &options).await?;
+        let remote = by_secret::reach_new(process, &options).await?;
         let restored = match plan(args, remote.client(), &document, choice, &mut report).await {
             Ok(plan) => restore(remote.client(), &mut backup, &plan).await,
             Err(error) => Err(error),
