@@ -54,7 +54,7 @@ use tokio::sync::watch;
 pub(crate) use self::applied_time::TimeMark;
 use self::catch_up::CatchUp;
 pub(crate) use self::catch_up::SnapshotSlots;
-pub(crate) use self::checkpoint::Checkpoints;
+pub(crate) use self::checkpoint::{Checkpoints, FollowerLog};
 pub use self::digest::ShardDigest;
 pub(crate) use self::export::{LogPosition, RecoveredShard, ShardState, has_layout, salvaged_meta};
 #[cfg(feature = "testing")]
@@ -79,6 +79,7 @@ use crate::error::{StartError, SubmitError};
 use crate::meta::MetaState;
 use crate::runtime::engine::Engine;
 use crate::runtime::task;
+use crate::storage::log_archive::LogArchive;
 use crate::storage::records::ShardRecords;
 use crate::storage::wal::ShardLog;
 use crate::transport::Transport;
@@ -193,9 +194,11 @@ impl Replica {
         checkpoint::check_records_cover_purged_log(shard, &machine, &records, &log)?;
         let (position, meta) = (machine.position(), machine.meta_group());
         let applies = machine.applies();
-        let mut store = LogStore::new(log.clone());
+        let archive = records.store_path().join(format!("log-archive-{}", shard.0));
+        let archive = Arc::new(LogArchive::new(archive));
+        let mut store = LogStore::with_archive(log.clone(), archive.clone());
         let voters = Arc::new(MatchHints::new(store.clone()));
-        let catch_up = Arc::new(CatchUp::new(parts.slots, log.clone()));
+        let catch_up = Arc::new(CatchUp::new(parts.slots, log.clone(), archive));
         let network =
             Network::new(shard, transport, catch_up.clone(), voters.clone(), gate.clone());
         // It must not campaign until it regains the entries it dropped, even if it is a voter.
@@ -349,7 +352,7 @@ impl Replica {
             term: metrics.current_term,
             last_index: metrics.last_log_index.unwrap_or(0),
             applied_index: metrics.last_applied.map_or(0, |log_id| log_id.index),
-            purged_index: metrics.purged.map_or(0, |log_id| log_id.index),
+            purged_index: self.log.purged().map_or(0, |(index, _)| index),
         }
     }
 

@@ -27,6 +27,7 @@ pub(crate) mod disk;
 mod formats;
 mod frame;
 pub(crate) mod identity;
+pub(crate) mod log_archive;
 pub(crate) mod permissions;
 pub(crate) mod records;
 pub(crate) mod space;

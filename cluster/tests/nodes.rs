@@ -306,9 +306,14 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
     // Wait for a checkpoint to purge the log, so that the stopped node needs a snapshot.
     until("the log was purged", || replica(cluster.node(0)).purged_index > 2).await;
     until("the log was purged", || replica(cluster.node(1)).purged_index > 2).await;
+    // A restart discards the log that the leader has archived for it.
+    for index in [0, 1] {
+        cluster.stop(index).await;
+        cluster.start(index).await.unwrap();
+    }
     cluster.start(2).await.unwrap();
     until("the node caught up", || replica(cluster.node(2)).applied_index >= last).await;
-    assert!(replica(cluster.node(2)).purged_index > 2, "it took a snapshot");
+    assert!(cluster.has_installed_snapshot(2));
 
     // With another node down, every quorum needs the node that caught up.
     cluster.stop(0).await;

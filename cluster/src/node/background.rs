@@ -15,7 +15,7 @@ use super::{
 };
 use crate::client::gauges;
 use crate::error::StartError;
-use crate::raft::tallies;
+use crate::raft::{FollowerLog, tallies};
 use crate::router::Eligibility;
 use crate::runtime::failpoint;
 use crate::runtime::metric_names;
@@ -30,9 +30,10 @@ use crate::types::{NodeId, ShardId};
 /// The maintenance interval: short enough to catch a filling disk or a clock jump in time.
 const ROUND: Duration = Duration::from_millis(500);
 
-/// The log that a node retains, over all shards it leads, for followers that are down or behind. A
-/// follower that misses more is sent snapshots.
-const FOLLOWER_LOG_BYTES: u64 = 256 << 20;
+/// The log that a node retains in memory and on disk, over all shards it leads, for followers that
+/// are down or behind. A follower that misses more is sent snapshots.
+const FOLLOWER_MEMORY_BYTES: u64 = 256 << 20;
+const FOLLOWER_DISK_BYTES: u64 = 4 << 30;
 
 /// The pause between sweep steps, and the poll interval when idle.
 const SWEEP_GAP: Duration = Duration::from_millis(10);
@@ -159,12 +160,16 @@ async fn rounds(inner: Arc<Inner>) {
     round.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         round.tick().await;
-        check_disk(&inner);
+        let spare_bytes = check_disk(&inner);
         inner.router.set_eligibility(inner.eligibility());
         check_refusals(&inner);
         show_records(&inner);
         check_actors(&inner);
         let led = inner.router.shards().iter().filter(|(_, it)| it.replica().leads()).count();
+        let budget = FollowerLog {
+            memory_bytes: FOLLOWER_MEMORY_BYTES / led.max(1) as u64,
+            disk_bytes: FOLLOWER_DISK_BYTES.min(spare_bytes / 2) / led.max(1) as u64,
+        };
         // Look each replica up afresh, so that one dropped meanwhile is not mistaken for a failure.
         for id in inner.router.groups() {
             let Some(replica) = inner.router.replica(id) else { continue };
@@ -172,7 +177,7 @@ async fn rounds(inner: Arc<Inner>) {
                 inner.fail(StartError::Engine(reason));
             }
             replica.inbound().discard_abandoned_snapshot();
-            replica.compact_log(FOLLOWER_LOG_BYTES / led.max(1) as u64).await;
+            replica.compact_log(budget).await;
         }
         // Failed transfers are retried next round.
         let _ = timeout(TRANSFER_LEADER, give_up_leaderships(&inner, &successors(&inner))).await;
@@ -206,7 +211,8 @@ fn check_actors(inner: &Inner) {
     }
 }
 
-fn check_disk(inner: &Inner) {
+/// Returns the free space above the reserve.
+fn check_disk(inner: &Inner) -> u64 {
     let data_dir = &inner.config.data_dir;
     let free = match failpoint::pretended_free_bytes(data_dir) {
         Some(pretended) => Ok(pretended),
@@ -224,8 +230,12 @@ fn check_disk(inner: &Inner) {
         Ok(free) => {
             metrics::gauge!(metric_names::DISK_FREE, &labels).set(free as f64);
             inner.disk.observe(free, reserve, inner.wal.space() == Space::Ok);
+            free.saturating_sub(reserve)
         }
-        Err(error) => tracing::warn!(%error, "free disk space cannot be read"),
+        Err(error) => {
+            tracing::warn!(%error, "free disk space cannot be read");
+            0
+        }
     }
 }
 

@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::clock;
+use crate::storage::log_archive::LogArchive;
 use crate::storage::wal::ShardLog;
 use crate::types::NodeId;
 
-/// The most log that a shard retains for a snapshot transfer.
+/// The most log that a shard retains in memory for a snapshot transfer.
 pub(super) const TRANSFER_LOG_BYTES: u64 = 256 << 20;
 
 /// How long a follower has, after installing a snapshot, to replicate the log retained for it.
@@ -29,6 +30,11 @@ pub(crate) struct SnapshotSlots(Arc<Mutex<BTreeMap<NodeId, Arc<Semaphore>>>>);
 pub(super) struct CatchUp {
     slots: SnapshotSlots,
     log: ShardLog,
+    pub(super) archive: Arc<LogArchive>,
+    /// Held while the archive is written.
+    pub(super) archiving: Arc<Semaphore>,
+    /// The last term that this replica was seen to lead, and since when.
+    leading: Mutex<(u64, Instant)>,
     holds: Mutex<BTreeMap<u64, Hold>>,
     cut_off: AtomicU64,
 }
@@ -48,8 +54,19 @@ pub(super) struct Transfer<'a> {
 }
 
 impl CatchUp {
-    pub(super) fn new(slots: SnapshotSlots, log: ShardLog) -> Self {
-        Self { slots, log, holds: Mutex::default(), cut_off: AtomicU64::new(0) }
+    pub(super) fn new(slots: SnapshotSlots, log: ShardLog, archive: Arc<LogArchive>) -> Self {
+        let (archiving, leading) = (Arc::new(Semaphore::new(1)), Mutex::new((0, clock::now())));
+        let (holds, cut_off) = (Mutex::default(), AtomicU64::new(0));
+        Self { slots, log, archive, archiving, leading, holds, cut_off }
+    }
+
+    /// The time since this was first called for `term`.
+    pub(super) fn led_for(&self, term: u64) -> Duration {
+        let (mut leading, now) = (self.leading.lock().expect("no holder panics"), clock::now());
+        if leading.0 != term {
+            *leading = (term, now);
+        }
+        now.saturating_duration_since(leading.1)
     }
 
     /// Waits for the slot of `peer`. Returns `None` if the log after the snapshot was purged in the
@@ -78,6 +95,7 @@ impl CatchUp {
     /// Whether the log that follows a snapshot has been purged.
     pub(super) fn is_outdated(&self, snapshot_index: u64) -> bool {
         self.log.purged().is_some_and(|(purged, _)| purged > snapshot_index)
+            && !self.archive.has(snapshot_index + 1)
     }
 
     /// Stops retaining the log for a peer that has caught up.
@@ -129,7 +147,9 @@ mod tests {
         let options = WalOptions::new(folder.path().join("wal"), true);
         let (wal, slots) =
             (Wal::open(Arc::new(OsDisk), options).unwrap(), SnapshotSlots::default());
-        let [one, two] = [1, 2].map(|id| CatchUp::new(slots.clone(), wal.shard(ShardId(id))));
+        let archive = || Arc::new(LogArchive::new(folder.path().join("archive")));
+        let [one, two] =
+            [1, 2].map(|id| CatchUp::new(slots.clone(), wal.shard(ShardId(id)), archive()));
 
         let transfer = one.begin(NodeId(7), 40).await.unwrap();
         assert!(two.begin(NodeId(7), 5).now_or_never().is_none(), "the peer's slot is taken");
@@ -145,6 +165,8 @@ mod tests {
         wal.shard(ShardId(2)).purge(6, Bytes::from("mark"));
         assert!(two.begin(NodeId(7), 5).await.is_none(), "the snapshot is outdated");
         assert!(two.begin(NodeId(7), 6).await.is_some());
+        two.archive.append(&[(6, Bytes::from("entry"))]).unwrap();
+        assert!(two.begin(NodeId(7), 5).await.is_some(), "the archive has what follows it");
         wal.close();
     }
 }

@@ -1,13 +1,19 @@
 //! Checkpoints, and how much of the log they leave.
 //!
-//! The retained log is held in memory, so every rule here has a bound in bytes.
+//! The retained log is held in memory, so every rule here has a bound in bytes. What a follower
+//! needs beyond that bound moves to the [archive](crate::storage::log_archive) on disk.
+
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant, RaftMetrics};
 
-use super::Replica;
 use super::catch_up::TRANSFER_LOG_BYTES;
 use super::state_machine::StateMachine;
+use super::types::TypeConfig;
+use super::{Replica, wire};
 use crate::error::StartError;
+use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::storage::wal::ShardLog;
 use crate::types::ShardId;
@@ -26,12 +32,33 @@ pub(crate) struct Checkpoints {
     /// slightly lagging follower without a snapshot.
     pub(crate) keep_bytes: u64,
     pub(crate) keep_entries: u64,
+    /// How long the log is archived for a follower that does not respond. It covers a restart.
+    pub(crate) archive_for: Duration,
 }
 
 impl Default for Checkpoints {
     fn default() -> Self {
-        Self { bytes: 4 << 20, entries: 20_000, keep_bytes: 2 << 20, keep_entries: 256 }
+        Self {
+            bytes: 4 << 20,
+            entries: 20_000,
+            keep_bytes: 2 << 20,
+            keep_entries: 256,
+            archive_for: Duration::from_secs(60),
+        }
     }
+}
+
+/// How much log one shard may keep for followers that are down or behind.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FollowerLog {
+    pub(crate) memory_bytes: u64,
+    pub(crate) disk_bytes: u64,
+}
+
+/// The last index that can leave memory, and the last that no follower is to be sent.
+struct Targets {
+    archive: u64,
+    purge: u64,
 }
 
 /// Checks that the records include every purged entry. Otherwise a checkpoint has been lost.
@@ -56,8 +83,9 @@ pub(super) fn check_records_cover_purged_log(
 
 impl Replica {
     /// Starts a checkpoint if one is due, and purges the log that earlier ones have made obsolete.
-    /// A leader keeps up to `follower_bytes` of log for followers that are down or behind.
-    pub(crate) async fn compact_log(&self, follower_bytes: u64) {
+    /// A leader keeps up to `budget` of log for followers that are down or behind.
+    pub(crate) async fn compact_log(&self, budget: FollowerLog) {
+        self.purge_archived();
         let (durable, applied) = (self.position.durable(), self.position.shard_position().index);
         let due = applied.saturating_sub(durable) >= self.checkpoints.entries
             || self.log.bytes_in(durable + 1..applied + 1) >= self.checkpoints.bytes;
@@ -65,40 +93,97 @@ impl Replica {
         if due {
             let _ = self.raft.trigger().snapshot().await;
         }
-        if let Some(index) = self.purge_target(durable, follower_bytes) {
-            let _ = self.raft.trigger().purge_log(index).await;
-            if self.log.bytes() > STREAMING_LOG_BYTES.max(follower_bytes) {
-                self.catch_up.cut_off_before(index);
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let Some(Targets { archive, purge }) = self.targets(&metrics, durable, budget) else {
+            return;
+        };
+        if archive > purge {
+            self.start_archiving(archive);
+        }
+        if purge > metrics.purged.map_or(0, |log_id| log_id.index) {
+            let _ = self.raft.trigger().purge_log(purge).await;
+            if self.log.bytes() > STREAMING_LOG_BYTES.max(budget.memory_bytes) {
+                self.catch_up.cut_off_before(purge);
             }
         }
     }
 
-    /// The last index that can be purged, if that is more than has been.
-    fn purge_target(&self, durable: u64, follower_bytes: u64) -> Option<u64> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+    /// How much of the log can go; `None` before the first checkpoint.
+    fn targets(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        durable: u64,
+        budget: FollowerLog,
+    ) -> Option<Targets> {
         let purged = metrics.purged.map_or(0, |log_id| log_id.index);
+        let archived = self.log.purged().map_or(0, |(index, _)| index);
         let checkpoint = durable.min(metrics.snapshot?.index);
         let by_entries = checkpoint.saturating_sub(self.checkpoints.keep_entries);
         let by_bytes = self.log.start_of_tail(checkpoint + 1, self.checkpoints.keep_bytes);
-        let mut target = by_entries.max(by_bytes.saturating_sub(1));
+        let obsolete = by_entries.max(by_bytes.saturating_sub(1));
+        let mut targets = Targets { archive: obsolete, purge: obsolete };
         // For a small shard, a snapshot is cheaper than a long log.
-        let follower_bytes = follower_bytes.min(self.records.live_bytes() / 2);
+        let follower_bytes = budget.memory_bytes.min(self.records.live_bytes() / 2);
         for (follower, matched) in metrics.replication.iter().flatten() {
             // After an election, a follower that is down has no known position.
             let matched = matched.map_or(purged, |log_id| log_id.index);
             if matched >= checkpoint {
                 self.catch_up.release(*follower);
             }
-            let (needed, budget) = match self.catch_up.snapshot_index(*follower) {
+            let (needed, memory_bytes) = match self.catch_up.snapshot_index(*follower) {
                 Some(snapshot) => (matched.max(snapshot), TRANSFER_LOG_BYTES),
                 None => (matched, follower_bytes),
             };
-            if (purged..target).contains(&needed)
-                && self.log.bytes_in(needed + 1..u64::MAX) <= budget
-            {
-                target = needed;
+            let may_archive = self.may_archive(metrics, *follower, budget);
+            if !(purged..obsolete).contains(&needed) {
+                continue;
             }
+            if needed >= archived && self.log.bytes_in(needed + 1..u64::MAX) <= memory_bytes {
+                targets.archive = targets.archive.min(needed);
+            } else if !may_archive {
+                continue;
+            }
+            targets.purge = targets.purge.min(needed);
         }
-        (target > purged).then_some(target)
+        Some(targets)
+    }
+
+    /// Whether `follower` responded recently, and the archive has room and keeps up with the log.
+    fn may_archive(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        follower: u64,
+        budget: FollowerLog,
+    ) -> bool {
+        let led_for = self.catch_up.led_for(metrics.current_term);
+        let responded = metrics.heartbeat.as_ref().and_then(|all| *all.get(&follower)?);
+        let in_memory = self.log.bytes();
+        responded.map_or(led_for, |at| at.elapsed()) < self.checkpoints.archive_for
+            && in_memory <= budget.memory_bytes + TRANSFER_LOG_BYTES + STREAMING_LOG_BYTES
+            && self.catch_up.archive.has_room(in_memory, budget.disk_bytes)
+    }
+
+    /// Copies the entries through `last` to the archive in the background, one copy at a time.
+    fn start_archiving(&self, last: u64) {
+        let Ok(permit) = self.catch_up.archiving.clone().try_acquire_owned() else { return };
+        let (shard, archive) = (self.shard.0, self.catch_up.archive.clone());
+        let from = archive.last_index().map_or(0, |index| index + 1);
+        let entries = self.log.read(from, last + 1, usize::MAX);
+        task::spawn(task::blocking(move || {
+            if let Err(error) = archive.append(&entries) {
+                tracing::warn!(shard, %error, "cannot keep the log for a follower that is behind");
+            }
+            drop(permit);
+        }));
+    }
+
+    /// Removes the archived entries from the log, without Raft's knowledge.
+    fn purge_archived(&self) {
+        let Some(last) = self.catch_up.archive.last_index() else { return };
+        if let Some((_, bytes)) = self.log.read(last, last + 1, usize::MAX).pop()
+            && let Ok(entry) = wire::decode_entry(bytes)
+        {
+            self.log.purge(last, wire::encode_log_id(&entry.log_id));
+        }
     }
 }

@@ -7,6 +7,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, entry::RaftEntry};
@@ -15,7 +16,8 @@ use tokio::sync::oneshot;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wire::{self, Promise};
 use crate::codec::{self, CodecError};
-use crate::runtime::failpoint;
+use crate::runtime::{failpoint, task};
+use crate::storage::log_archive::LogArchive;
 use crate::storage::wal::ShardLog;
 
 /// The size limit of an append. A larger entry is sent alone.
@@ -25,6 +27,8 @@ const APPEND_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: ShardLog,
+    /// Entries that `log` has purged and Raft has not. Only replication reads entries that old.
+    archive: Option<Arc<LogArchive>>,
 }
 
 impl LogStore {
@@ -33,7 +37,11 @@ impl LogStore {
     }
 
     pub(crate) fn new(log: ShardLog) -> Self {
-        Self { log }
+        Self { log, archive: None }
+    }
+
+    pub(super) fn with_archive(log: ShardLog, archive: Arc<LogArchive>) -> Self {
+        Self { log, archive: Some(archive) }
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
@@ -129,7 +137,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end, APPEND_BYTES_MAX)
+        // The log is read first, because an entry is archived before it is purged.
+        let entries = self.log.read(start, end, APPEND_BYTES_MAX);
+        let is_purged = entries.first().is_none_or(|(index, _)| *index != start);
+        let entries = match self.archive.as_ref().filter(|it| is_purged && it.has(start)).cloned() {
+            Some(it) => task::blocking(move || it.read(start, end, APPEND_BYTES_MAX)).await??,
+            None => entries.into_iter().map(|(_, bytes)| bytes).collect(),
+        };
+        entries.into_iter().map(|bytes| wire::decode_entry(bytes).map_err(damaged)).collect()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -200,6 +215,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.log.purge(log_id.index, wire::encode_log_id(&log_id));
+        if let Some(file) = self.archive.as_ref().and_then(|archive| archive.purge(log_id.index)) {
+            task::spawn(task::blocking(move || drop(file)));
+        }
         Ok(())
     }
 }

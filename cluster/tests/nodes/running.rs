@@ -75,6 +75,13 @@ impl Cluster {
         std::fs::remove_dir_all(directory).unwrap();
     }
 
+    /// Whether a node has records of a later generation than its first.
+    pub(crate) fn has_installed_snapshot(&self, index: usize) -> bool {
+        let trees = std::fs::read_dir(self.config(index).data_dir.join("records/shards")).unwrap();
+        let mut names = trees.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        names.any(|name| !name.trim_end_matches(".tmp").ends_with("-0"))
+    }
+
     pub(crate) fn config(&self, index: usize) -> NodeConfig {
         let peer = |(index, addr): (usize, &SocketAddr)| Peer {
             id: NodeId(index as u64 + 1),

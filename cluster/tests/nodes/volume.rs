@@ -43,6 +43,29 @@ async fn the_leader_of_a_large_shard_retains_the_log_for_a_restarting_follower()
 }
 
 #[tokio::test]
+async fn follower_catches_up_from_the_log_that_has_left_the_leaders_memory() {
+    let mut cluster = Cluster::started(3, 1).await;
+    complete(cluster.node(0), "first", vec![1]).await;
+    let leader = cluster.node(0).status().shards[0].leader.unwrap().0 as usize - 1;
+    let stopped = (leader + 1) % 3;
+    cluster.stop(stopped).await;
+    for numbers in [0..32, 32..64] {
+        let reached = replica(cluster.node(leader)).last_index;
+        complete_large(cluster.node(leader), numbers).await;
+        until("the leader purged", || replica(cluster.node(leader)).purged_index > reached).await;
+    }
+
+    let last = replica(cluster.node(leader)).last_index;
+    cluster.start(stopped).await.unwrap();
+    until("it caught up", || replica(cluster.node(stopped)).applied_index >= last).await;
+    assert!(!cluster.has_installed_snapshot(stopped));
+    for number in 0..64 {
+        let key = format!("key-{number}");
+        until("it has the record", || replays_here(cluster.node(stopped), &key)).await;
+    }
+}
+
+#[tokio::test]
 async fn leases_expire_while_the_mailbox_is_never_empty() {
     let cluster = Cluster::started(1, 1).await;
     let node = cluster.node(0);

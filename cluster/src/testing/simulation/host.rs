@@ -266,6 +266,8 @@ impl Site {
         let checkpoints = Checkpoints {
             entries: pace.checkpoint_entries,
             keep_entries: pace.keep_entries,
+            // The archive is a real file.
+            archive_for: Duration::ZERO,
             ..Checkpoints::default()
         };
         let (files, threads) = (Arc::new(disk), crate::runtime::engine::EngineThreads::default());
