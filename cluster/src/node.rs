@@ -9,6 +9,7 @@ mod joining;
 mod known_peers;
 mod liveness;
 mod membership;
+mod rebuild;
 mod rename_recovery;
 mod replicas;
 mod resources;
@@ -141,7 +142,7 @@ impl Node {
         permissions::restrict(&config.data_dir);
         let options = WalOptions::new(config.data_dir.join("wal"), directory.may_create_log());
         let wal = Wal::open(Arc::new(OsDisk), options)?;
-        let records = Records::open_cached(&config.data_dir.join("records"), block_cache_bytes)?;
+        let records = Records::open_for_node(&config.data_dir.join("records"), block_cache_bytes)?;
         let (checkpoints, files, engines) =
             (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };

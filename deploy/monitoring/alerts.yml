@@ -133,6 +133,12 @@ groups:
         annotations:
           summary: "Replicas on {{ $labels.instance }} disagree with their peers"
 
+      - alert: OncegateReplicaRebuilt
+        expr: increase(oncegate_replicas_rebuilt_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} had damaged records"
+
       - alert: OncegateClockSkew
         expr: abs(oncegate_clock_offset_seconds) > 0.1
         for: 5m

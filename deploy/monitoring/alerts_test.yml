@@ -56,6 +56,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_replicas_rebuilt_total{job="j",instance="a"}
+        values: 0x10 1x120
+    alert_rule_test:
+      - { alertname: OncegateReplicaRebuilt, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateReplicaRebuilt
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: a }
+            exp_annotations: { summary: a had damaged records }
+
+  - interval: 1m
+    input_series:
       - series: oncegate_shards_under_replicated{job="j",instance="a"}
         values: 0x10 4x120
       - series: oncegate_shards_under_replicated{job="j",instance="cut-off"}

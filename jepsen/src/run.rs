@@ -332,6 +332,11 @@ pub(crate) async fn final_reads(cluster: &Cluster, recorder: &Arc<Recorder>, cas
             EventKind::Amiss(format!("node {node} did not catch up after healing")),
         );
     }
+    // A node repairs such a replica, which would hide the cause from the digests.
+    let is_outvoted = |node: &u8| cluster.log(*node).contains("a majority outvoted the records");
+    for node in cluster.size.everybody().filter(is_outvoted) {
+        recorder.record(0, 0, EventKind::Amiss(format!("the records of node {node} diverged")));
+    }
     digests(cluster, recorder).await;
 }
 

@@ -37,7 +37,7 @@ pub(crate) enum Scenario {
     OlderDataDir,
     /// A follower loses log entries that it had when it voted for the current leader
     LostEntries,
-    /// Each file of a stopped node's record store is flipped, truncated and removed in turn
+    /// Files of a stopped node's record store are flipped, truncated and removed in turn
     DamagedRecords,
     /// A node restarts on a peer address that the other nodes do not know
     PeerAddress,

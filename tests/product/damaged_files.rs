@@ -1,4 +1,5 @@
-//! Damaged data directories: no key runs again, and intact replicas keep serving.
+//! Damaged data directories: no key runs again, intact replicas keep serving, and others are
+//! rebuilt.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,9 +10,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, send};
-use crate::support::policy::policy;
+use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
+
+const REBUILDING: &str = "rebuilding the replica from its peers";
 
 /// A cluster with one shard, whose leadership is never rebalanced.
 struct Scenario {
@@ -23,8 +26,11 @@ struct Scenario {
 impl Scenario {
     async fn start(nodes: usize) -> Self {
         let upstream = Upstream::start().await;
-        let mut cluster =
-            Setup { nodes, ..Setup::new(policy(&["a"], ""), upstream.address) }.prepare();
+        let mut cluster = Setup {
+            nodes,
+            ..Setup::new(policy(&["a"], &admin("ops", "operator")), upstream.address)
+        }
+        .prepare();
         for node in 0..nodes {
             let file = cluster.folder.path().join(format!("{}.toml", node + 1));
             let text = fs::read_to_string(&file).unwrap();
@@ -75,6 +81,30 @@ impl Scenario {
         self.cluster.ended(node).await;
         let log = self.cluster.log(node).split_off(known);
         assert!(log.contains(": damaged at byte ") && log.contains(message), "{log}");
+    }
+
+    /// Waits until `node`, and no other, is rebuilt, and then makes the shard depend on it.
+    async fn assert_rebuilt(&mut self, node: usize) {
+        until("it is emptied", async || self.cluster.log(node).contains(REBUILDING)).await;
+        self.complete((node + 1) % 3, 1).await;
+        until("the replicas are equal", async || {
+            let digests = join_all((0..3).map(|node| self.digest(node))).await;
+            digests.iter().all(|digest| digest.is_some() && *digest == digests[0])
+        })
+        .await;
+        self.cluster.ready().await;
+        let rebuilt = (0..3).filter(|node| self.cluster.log(*node).contains(REBUILDING));
+        assert_eq!(Vec::from_iter(rebuilt), [node]);
+        self.cluster.kill((node + 1) % 3);
+        self.complete(node, 5).await;
+        self.assert_replayed(node).await;
+    }
+
+    async fn digest(&self, node: usize) -> Option<String> {
+        let (path, headers) =
+            ("/v1/admin/cluster/digest?shard=0", [("authorization", "Bearer ops")]);
+        let response = send(self.cluster.api(node), Method::GET, path, &headers, "").await.ok()?;
+        (response.status == 200).then(|| response.text())
     }
 
     async fn readiness(&self, node: usize) -> String {
@@ -153,7 +183,37 @@ fn missing_shard_directory_is_rebuilt_from_the_log_or_refused() {
 }
 
 #[test]
-fn follower_that_silently_lost_records_is_outvoted() {
+fn damaged_files_are_rebuilt_once_the_other_replicas_have_a_majority() {
+    run(async {
+        let mut it = Scenario::start(3).await;
+        it.write_two_tables(2).await;
+        it.cluster.start(2, &[]);
+        it.cluster.ready().await;
+        // Node 2 misses these keys.
+        assert_eq!(it.cluster.stop(1).await, Some(0));
+        it.complete(0, 5).await;
+        it.cluster.kill(0);
+        it.cluster.kill(2);
+        let manifest = unlist_older_tables(&it.tree(2));
+        let damaged = fs::read(&manifest).unwrap();
+
+        for node in [1, 2] {
+            it.cluster.start(node, &[]);
+        }
+        until("it runs", async || !it.readiness(2).await.is_empty()).await;
+        assert!(it.cluster.log(2).contains(manifest.to_str().unwrap()));
+        let newest = it.orders.last().unwrap();
+        assert_eq!(newest.try_post(it.cluster.gateway(1)).await.unwrap().status, 503);
+        assert_eq!(fs::read(&manifest).unwrap(), damaged, "nothing is deleted");
+
+        it.cluster.start(0, &[]);
+        it.cluster.ready().await;
+        it.assert_rebuilt(2).await;
+    });
+}
+
+#[test]
+fn follower_that_silently_lost_records_is_outvoted_and_rebuilt() {
     run(async {
         let mut it = Scenario::start(3).await;
         it.write_two_tables(2).await;
@@ -163,25 +223,7 @@ fn follower_that_silently_lost_records_is_outvoted() {
         it.cluster.ready().await;
         // The damaged replica cannot replay this, and applies the logged claim as a new key.
         assert!(it.orders[0].post(it.cluster.gateway(2)).await.is_replay());
-        until("the difference is found", async || it.readiness(2).await.contains("differ")).await;
-        for node in [0, 1] {
-            it.complete(node, 5).await;
-            it.assert_replayed(node).await;
-        }
-
-        // Without node 2, the damaged replica must not help to form a majority.
-        it.cluster.kill(1);
-        it.cluster.kill(2);
-        it.cluster.start(2, &[]);
-        until("the alarm persists", async || it.readiness(2).await.contains("differ")).await;
-        for response in join_all(it.orders.iter().map(|o| o.try_post(it.cluster.gateway(2)))).await
-        {
-            assert_eq!(response.unwrap().status, 503);
-        }
-        it.cluster.start(1, &[]);
-        it.cluster.node_ready(1).await;
-        it.complete(0, 5).await;
-        it.assert_replayed(1).await;
+        it.assert_rebuilt(2).await;
     });
 }
 
@@ -200,12 +242,15 @@ fn lagging_replica_decides_between_an_intact_and_a_damaged_one() {
         for node in [0, 2] {
             until("both stop serving", async || it.readiness(node).await.contains("differ")).await;
         }
-        it.cluster.start(1, &[]);
-        for node in [0, 1] {
-            it.cluster.node_ready(node).await;
-            it.complete(node, 5).await;
-            it.assert_replayed(node).await;
+        it.cluster.kill(2);
+        it.cluster.start(2, &[]);
+        until("the alarm persists", async || it.readiness(2).await.contains("differ")).await;
+        for response in join_all(it.orders.iter().map(|o| o.try_post(it.cluster.gateway(2)))).await
+        {
+            assert_eq!(response.unwrap().status, 503);
         }
-        assert!(it.readiness(2).await.contains("differ"));
+        assert!(!it.cluster.log(2).contains(REBUILDING), "no majority has decided");
+        it.cluster.start(1, &[]);
+        it.assert_rebuilt(2).await;
     });
 }

@@ -1,4 +1,4 @@
-//! Starts and drops local replicas to match the placement.
+//! Starts and drops local replicas to match the placement, and empties [damaged](rebuild) ones.
 //!
 //! A replica is dropped only if the metadata places the shard elsewhere and the shard's leader
 //! confirms that this node is not a member. The replica stops serving before that check, so it
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::Inner;
+use super::{Inner, rebuild};
 use crate::clock;
 use crate::error::StartError;
 use crate::meta::Meta;
@@ -20,6 +20,9 @@ use crate::types::ShardId;
 
 /// The retry interval while work remains.
 const ROUND: Duration = Duration::from_millis(100);
+
+/// How often replicas are otherwise checked for damage.
+const IDLE_ROUND: Duration = Duration::from_secs(1);
 
 /// How long to wait for a leader's membership report, normally sent several times a second. Without
 /// one the replica may be needed, and resumes serving.
@@ -36,10 +39,8 @@ pub(super) async fn run(inner: Arc<Inner>) {
             Ok(all_done) => all_done,
             Err(error) => return inner.fail(error),
         };
-        let changed = metadata.changed();
-        if !all_done {
-            let _ = timeout(ROUND, changed).await;
-        } else if changed.await.is_err() {
+        let pause = if all_done { IDLE_ROUND } else { ROUND };
+        if let Ok(Err(_closed)) = timeout(pause, metadata.changed()).await {
             return;
         }
     }
@@ -63,7 +64,16 @@ async fn follow(
             if dropped.insert(id) {
                 remove(inner, id, inner.router.put(id, None)).await?;
             }
-        } else if !placement.has(own) {
+            continue;
+        }
+        if rebuild::is_due(inner, id, begin).await {
+            remove(inner, id, inner.router.put(id, None)).await?;
+            inner.starter.integrity.forget_verdicts(id);
+        }
+        if inner.starter.is_damaged(id) {
+            continue;
+        }
+        if !placement.has(own) {
             leaving.extend((!dropped.contains(&id)).then_some(id));
         } else if inner.router.shard(id).is_none() {
             let shard = inner.starter.shard(id, &inner.quotas).await?;

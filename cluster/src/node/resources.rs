@@ -1,6 +1,7 @@
 //! A node's resources and the factory that starts replicas on them.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use super::shard_engines::ShardEngines;
 use crate::clock::{Clock, ClockGuard};
@@ -11,6 +12,7 @@ use crate::raft::{
 };
 use crate::router::{Router, RouterParts};
 use crate::runtime::engine::{Engine, EngineThreads};
+use crate::runtime::task;
 use crate::shard::{Admission, Proposals, Quotas, ShardHandle};
 use crate::storage::disk::Disk;
 use crate::storage::identity::Directory;
@@ -58,11 +60,14 @@ pub(super) struct Stores {
     pub(super) records: Records,
     pub(super) checkpoints: Checkpoints,
     pub(super) snapshot_slots: SnapshotSlots,
+    /// The shards whose records were found damaged at startup and have not been deleted yet.
+    pub(super) damaged: Mutex<BTreeSet<ShardId>>,
 }
 
 impl Stores {
     pub(super) fn new(wal: Arc<Wal>, records: Records, checkpoints: Checkpoints) -> Self {
-        Self { wal, records, checkpoints, snapshot_slots: SnapshotSlots::default() }
+        let (snapshot_slots, damaged) = Default::default();
+        Self { wal, records, checkpoints, snapshot_slots, damaged }
     }
 }
 
@@ -148,18 +153,33 @@ impl ReplicaFactory {
         let metadata = router.meta().borrow().clone();
         // Until metadata exists, each initial member hosts every shard.
         let has_all = metadata.version == 0 && is_first_member;
-        for id in router.groups().filter(|id| *id != ShardId::META) {
+        for (id, error) in self.stores.records.take_damage() {
+            self.set_aside(id, error, &metadata)?;
+        }
+        for id in router.groups().filter(|id| *id != ShardId::META && !self.is_damaged(*id)) {
             let placement = metadata.shards.get(usize::from(id.0));
             if has_all || placement.is_some_and(|placement| placement.has(self.node)) {
-                router.put(id, Some(Arc::new(self.shard(id, &quotas).await?)));
+                match self.shard(id, &quotas).await {
+                    Ok(shard) => drop(router.put(id, Some(Arc::new(shard)))),
+                    Err(error @ StartError::Damaged { .. }) => {
+                        self.set_aside(id, error, &metadata)?;
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(quotas)
     }
 
-    /// Deletes a removed replica's data.
+    /// Deletes the data of a replica that is removed or to be rebuilt.
     pub(super) async fn drop_replica(&self, shard: ShardId) -> Result<(), StartError> {
         self.engines.release(shard);
-        drop_replica(shard, self.stores.wal.shard(shard), self.stores.records.shard(shard)).await
+        drop_replica(shard, self.stores.wal.shard(shard), self.stores.records.shard(shard)).await?;
+        if self.stores.damaged.lock().expect("no holder panics").remove(&shard) {
+            let records = self.stores.records.clone();
+            let deleted = task::blocking(move || records.delete_damaged(shard)).await;
+            deleted.map_err(|error| StartError::Engine(format!("shard {shard}: {error}")))??;
+        }
+        Ok(())
     }
 }

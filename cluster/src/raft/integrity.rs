@@ -18,7 +18,7 @@ mod ledger;
 mod rejoin;
 mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
@@ -87,6 +87,8 @@ struct State {
     /// The entry that each rolled-back replica must apply, once it has found a leader.
     targets: BTreeMap<ShardId, LogId>,
     verdicts: BTreeMap<ShardId, Verdicts>,
+    /// The peers whose last report said that their records differ from a replica here.
+    accusers: BTreeSet<(ShardId, NodeId)>,
 }
 
 /// The exchange with one peer since this process started.
@@ -112,8 +114,9 @@ impl Integrity {
         let session = |durable| Session { durable, ..Session::default() };
         let sessions = ledger.peers.iter().map(|(peer, it)| (*peer, session(*it))).collect();
         let (fenced_at, targets, verdicts) = (clock::now(), BTreeMap::new(), BTreeMap::new());
+        let (shards, open, accusers) = (0, false, BTreeSet::new());
         let state =
-            State { ledger, shards: 0, sessions, open: false, fenced_at, targets, verdicts };
+            State { ledger, shards, sessions, open, fenced_at, targets, verdicts, accusers };
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
     }
 
@@ -195,7 +198,11 @@ impl Integrity {
         let (own, voter_sets) = (replica.node(), replica.progress().voter_sets);
         let is_emptied = theirs.is_none() || checksums.latest().is_none();
         let mut state = self.lock();
-        let State { ledger, verdicts, .. } = &mut *state;
+        let State { ledger, verdicts, accusers, .. } = &mut *state;
+        match evidence.and_then(|evidence| evidence.verdict) {
+            Some(verdict) if !verdict.agrees && !is_emptied => accusers.insert((shard, peer)),
+            _ => accusers.remove(&(shard, peer)),
+        };
         let verdicts = verdicts.entry(shard).or_default();
         if let Some(Comparison::SameLog(verdict)) = comparison {
             verdicts.add(peer, verdict);
@@ -214,6 +221,22 @@ impl Integrity {
             (Some(_), None) => tracing::info!(shard = shard.0, "a majority confirmed the records"),
             _ => {}
         }
+    }
+
+    /// If the replica of `shard` is disputed: the peers that know of their difference from it.
+    pub(crate) fn accusers(&self, shard: ShardId) -> Vec<NodeId> {
+        let state = self.lock();
+        if !matches!(state.ledger.fault(shard), Some(Fault::Disputed(_))) {
+            return Vec::new();
+        }
+        state.accusers.iter().filter(|(id, _)| *id == shard).map(|(_, peer)| *peer).collect()
+    }
+
+    /// Notes that a replica was emptied. A dispute lasts until a majority confirms its new records.
+    pub(crate) fn forget_verdicts(&self, shard: ShardId) {
+        let mut state = self.lock();
+        state.verdicts.remove(&shard);
+        state.accusers.retain(|(id, _)| *id != shard);
     }
 
     /// Fences every group, even those without a replica here: the metadata was rolled back too.

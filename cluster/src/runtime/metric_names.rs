@@ -29,6 +29,7 @@ pub(crate) const CLOCK_STEP: &str = "oncegate_clock_step_seconds";
 pub(crate) const TRANSITIONS: &str = "oncegate_indeterminate_transitions_total";
 pub(crate) const OVERLOAD: &str = "oncegate_overload_total";
 pub(crate) const ROLLBACKS: &str = "oncegate_rollbacks_detected_total";
+pub(crate) const REBUILT: &str = "oncegate_replicas_rebuilt_total";
 pub(crate) const CLOCK_JUMPS: &str = "oncegate_clock_jumps_total";
 pub(crate) const REFUSED: &str = "oncegate_transport_refused_total";
 pub(crate) const STRANGERS: &str = "oncegate_transport_strangers_total";
@@ -76,13 +77,14 @@ pub fn register_metrics() {
     describe_counter!(TRANSITIONS, "Records that became indeterminate");
     describe_counter!(OVERLOAD, "Rejections at a limit of this process, by resource");
     describe_counter!(ROLLBACKS, "Data directory rollbacks detected");
+    describe_counter!(REBUILT, "Damaged replicas that were emptied to be rebuilt from their peers");
     describe_counter!(CLOCK_JUMPS, "Jumps of the wall clock");
     describe_counter!(REFUSED, "Rejected peer handshakes");
     describe_counter!(STRANGERS, "Unauthenticated connections to the peer port");
     describe_histogram!(WAL_FSYNC, "Latency of write-ahead log syncs");
     describe_histogram!(ENTRY_COMMANDS, "Commands per log entry");
 
-    for name in [TRANSITIONS, ROLLBACKS, CLOCK_JUMPS] {
+    for name in [TRANSITIONS, ROLLBACKS, REBUILT, CLOCK_JUMPS] {
         counter!(name).increment(0);
     }
     for by in ["us", "peer"] {

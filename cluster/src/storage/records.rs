@@ -21,8 +21,8 @@
 //! # Damage
 //!
 //! Files are verified at startup, as they are read, and by a periodic scrub (`store::verify`).
-//! Damage stops the node. A tree that is missing altogether looks like a new shard here; its owner
-//! checks that the log still covers it.
+//! Damage stops the node, and its next start leaves the shard out. A tree that is missing
+//! altogether looks like a new shard here; its owner checks that the log still covers it.
 
 mod backlog;
 mod batch;
@@ -132,12 +132,13 @@ impl Records {
     /// # Errors
     /// `Damaged` for contents that no crash explains, `InUse`, `Io`.
     pub(crate) fn open(dir: &Path) -> Result<Self, StartError> {
-        Self::open_cached(dir, None)
+        Self::open_with(dir, Tuning::default())
     }
 
-    /// Like [`Records::open`], with a block cache of `cache_bytes` if that is set.
-    pub(crate) fn open_cached(dir: &Path, cache_bytes: Option<u64>) -> Result<Self, StartError> {
-        let mut tuning = Tuning::default();
+    /// Like [`Records::open`], with a block cache of `cache_bytes` if that is set. A damaged shard
+    /// looks empty, so the caller must check [`Records::take_damage`].
+    pub(crate) fn open_for_node(dir: &Path, cache_bytes: Option<u64>) -> Result<Self, StartError> {
+        let mut tuning = Tuning { skips_damaged_shards: true, ..Tuning::default() };
         tuning.cache_bytes = cache_bytes.unwrap_or(tuning.cache_bytes);
         Self::open_with(dir, tuning)
     }
@@ -190,6 +191,18 @@ impl Records {
         let mut shards = self.shards.lock().expect("no holder panics");
         let new = || Arc::new(Shard::empty(&self.store, shard, &self.signal));
         ShardRecords::new(shards.entry(shard).or_insert_with(new).clone())
+    }
+
+    /// The shards that were not opened because they are damaged. Each is reported once, and must
+    /// not be written before [`Records::delete_damaged`].
+    pub(crate) fn take_damage(&self) -> BTreeMap<ShardId, StartError> {
+        self.store.disk().map(|engine| engine.take_damage()).unwrap_or_default()
+    }
+
+    /// Deletes the files of `shard` if it was not opened because they are damaged. Blocks.
+    pub(crate) fn delete_damaged(&self, shard: ShardId) -> Result<(), StartError> {
+        let deleted = self.store.disk().map_or(Ok(()), |engine| engine.delete_skipped(shard));
+        deleted.map_err(failed("delete damaged records in", self.store.path()))
     }
 
     /// The usage of `group`, summed over the node's shards.

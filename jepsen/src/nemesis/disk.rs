@@ -149,10 +149,7 @@ pub(super) async fn repair(context: &mut Context) -> Result<(), String> {
 }
 
 /// Starts a node. If it exits because its data is damaged, returns that line of its log.
-pub(crate) async fn damage_at_start(
-    cluster: &mut Cluster,
-    node: u8,
-) -> Result<Option<String>, String> {
+async fn damage_at_start(cluster: &mut Cluster, node: u8) -> Result<Option<String>, String> {
     let (log_start, begin) = (cluster.log(node).len(), Instant::now());
     cluster.start(node).map_err(|error| format!("cannot start node {node}: {error}"))?;
     while cluster.runs(node) {

@@ -1,17 +1,17 @@
 //! Each kind of file in a stopped node's record store is damaged in turn.
 //!
-//! The node must refuse to start and name the damage, while the other two keep serving. Restoring
-//! the file stands in for replacing the node, and shows that the refusal deleted nothing.
+//! The node must report the damage and rebuild its replica from the other two, which keep serving.
+//! In the end, the shard must survive the loss of one of those.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::driver::Driver;
 use crate::history::EventKind;
-use crate::nemesis::disk::damage_at_start;
 use crate::operation::Behavior;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,31 +24,36 @@ enum Damage {
 pub(super) async fn run(driver: &mut Driver) -> Result<(), String> {
     let [first, second, victim] = driver.roles();
     let keys = driver.write().await?;
-    driver.stop(victim).await?;
     driver.injected(format!("damaging the record store of node {victim}"));
-    let tree = driver.cluster.data(victim).join("records/shards/0-0");
     let mut random = StdRng::seed_from_u64(driver.setup.seed);
-    for path in files(&tree).map_err(|error| format!("{}: {error}", tree.display()))? {
-        let failed = |error: io::Error| format!("{}: {error}", path.display());
-        let intact = fs::read(&path).map_err(failed)?;
-        for damage in [Damage::BitFlip, Damage::Truncation, Damage::Removal] {
-            damage.apply(&path, intact.clone(), &mut random).map_err(failed)?;
-            if damage_at_start(&mut driver.cluster, victim).await?.is_none() {
-                let what = format!("{damage:?} of {} was not reported", path.display());
-                driver.record(EventKind::Undetected(what));
-                driver.post(&[victim], &keys, Behavior::After(0)).await;
-                driver.kill(victim);
-            }
-            fs::write(&path, &intact).map_err(failed)?;
-        }
+    let mut kinds = [Damage::BitFlip, Damage::Truncation, Damage::Removal];
+    kinds.shuffle(&mut random);
+    for (position, damage) in kinds.into_iter().enumerate() {
+        driver.stop(victim).await?;
+        let trees = driver.cluster.data(victim).join("records/shards");
+        let files = files(&trees).map_err(|error| format!("{}: {error}", trees.display()))?;
+        // The file `current`, the manifest, and then a table or a blob file.
+        let path =
+            &files[if position < 2 { position } else { random.random_range(2..files.len()) }];
+        damage.apply(path, &mut random).map_err(|error| format!("{}: {error}", path.display()))?;
         driver.write_through(&[first, second]).await?;
-        driver.post(&[first, second], &keys, Behavior::After(0)).await;
+        let log_start = driver.cluster.log(victim).len();
+        driver.start(victim).await?;
+        if !driver.cluster.log(victim)[log_start..].contains("the records are damaged") {
+            let what = format!("{damage:?} of {} was not reported", path.display());
+            driver.record(EventKind::Undetected(what));
+        }
+        driver.post(&[victim], &keys, Behavior::After(0)).await;
+        driver.wait_ready().await?;
     }
+    driver.kill(first);
+    driver.write_through(&[second, victim]).await?;
     driver.heal_and_verify().await
 }
 
 impl Damage {
-    fn apply(self, path: &Path, mut bytes: Vec<u8>, random: &mut StdRng) -> io::Result<()> {
+    fn apply(self, path: &Path, random: &mut StdRng) -> io::Result<()> {
+        let mut bytes = fs::read(path)?;
         let offset = random.random_range(0..bytes.len());
         match self {
             Self::BitFlip => bytes[offset] ^= 1 << random.random_range(0..8),
@@ -59,8 +64,14 @@ impl Damage {
     }
 }
 
-/// The file `current`, the manifest that it names, and every table and blob file.
-fn files(tree: &Path) -> io::Result<Vec<PathBuf>> {
+/// In the newest tree of shard 0: the file `current`, the manifest that it names, and every table
+/// and blob file.
+fn files(trees: &Path) -> io::Result<Vec<PathBuf>> {
+    let generation = |entry: io::Result<fs::DirEntry>| {
+        entry.ok()?.file_name().to_str()?.strip_prefix("0-")?.parse::<u32>().ok()
+    };
+    let newest = fs::read_dir(trees)?.filter_map(generation).max();
+    let tree = trees.join(format!("0-{}", newest.ok_or(io::ErrorKind::NotFound)?));
     let current = tree.join("current");
     let version = fs::read(&current)?.first_chunk().copied().map(u64::from_le_bytes);
     let manifest = tree.join(format!("v{}", version.ok_or(io::ErrorKind::UnexpectedEof)?));
@@ -70,6 +81,6 @@ fn files(tree: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(entry?.path());
         }
     }
-    files.sort();
+    files[2..].sort();
     Ok(files)
 }

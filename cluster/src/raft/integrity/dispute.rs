@@ -6,7 +6,7 @@
 //!    each other. Their logs are intact, so both keep working with the other replicas. A lagging
 //!    third replica can therefore catch up, and applies the entries to its own records.
 //! 2. A replica serves again once a majority of the voters has had its state at or after the index
-//!    of the difference. A damaged replica ends up different from all others, and stays out.
+//!    of the difference. A damaged replica ends up different from all others, and is rebuilt.
 //!
 //! Only the replica that is ahead can compare two states, so it sends the other its [`Verdict`].
 

@@ -73,6 +73,7 @@ const SMALL: Tuning = Tuning {
     cache_bytes: 1 << 20,
     verify_bytes: 1 << 20,
     first_scrub_after: Duration::from_millis(40),
+    skips_damaged_shards: false,
 };
 
 fn get(shard: &ShardRecords, name: &str) -> Option<Vec<u8>> {

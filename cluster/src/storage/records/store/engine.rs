@@ -1,5 +1,7 @@
 //! State shared by the trees of a node: caches, back-pressure and failure.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +14,9 @@ use super::tree::DiskTree;
 use super::tuning::{self, OPEN_FILES};
 use super::verify::{mark_suspect, verify_trees};
 use super::{Directory, Tree, TreeId, Tuning};
+use crate::error::StartError;
 use crate::storage::records::{RecordsError, start_error};
+use crate::types::ShardId;
 
 /// How often a waiting thread rechecks conditions that send no notification, such as free space.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,6 +53,10 @@ pub(in crate::storage::records) struct DiskEngine {
     notified: Condvar,
     closed: AtomicBool,
     failure: OnceLock<String>,
+    /// The shards that were found damaged at startup, and why, until their owner takes them.
+    damage: Mutex<BTreeMap<ShardId, StartError>>,
+    /// All trees of those shards. They are not open, and stay on disk until they are deleted.
+    skipped: Mutex<Vec<TreeId>>,
     /// When each read in progress started.
     reads: Mutex<Vec<Instant>>,
     /// Overrides the free disk space.
@@ -68,6 +76,8 @@ impl DiskEngine {
             notified: Condvar::new(),
             closed: AtomicBool::new(false),
             failure: OnceLock::new(),
+            damage: Mutex::default(),
+            skipped: Mutex::default(),
             reads: Mutex::default(),
             #[cfg(test)]
             free_bytes: Mutex::default(),
@@ -83,10 +93,45 @@ impl DiskEngine {
             })?;
             Ok(tree as Tree)
         };
-        let ids = self.directory.recover()?;
-        let paths: Vec<_> = ids.iter().map(|id| self.directory.tree_path(*id)).collect();
-        verify_trees(&paths, self.tuning.verify_bytes)?;
-        ids.into_iter().map(open).collect()
+        let mut ids = self.directory.recover()?;
+        loop {
+            let paths: Vec<_> = ids.iter().map(|id| self.directory.tree_path(*id)).collect();
+            let opened = verify_trees(&paths, self.tuning.verify_bytes)
+                .and_then(|()| ids.iter().copied().map(open).collect());
+            match opened {
+                Ok(trees) => return Ok(trees),
+                Err(error) => self.skip_damaged(&mut ids, error)?,
+            }
+        }
+    }
+
+    /// Removes the shard that `error` is about from `ids`, or returns the error if it is fatal.
+    fn skip_damaged(&self, ids: &mut Vec<TreeId>, error: RecordsError) -> Result<(), RecordsError> {
+        let RecordsError::Open { path, .. } = &error else { return Err(error) };
+        let tree = ids.iter().find(|id| path.starts_with(self.directory.tree_path(**id)));
+        // A node cannot run without the cluster metadata.
+        let shard = tree.map(|id| id.shard).filter(|shard| *shard != ShardId::META);
+        let Some(shard) = shard.filter(|_| self.tuning.skips_damaged_shards && error.is_damage())
+        else {
+            return Err(error);
+        };
+        let trees = ids.extract_if(.., |id| id.shard == shard);
+        self.skipped.lock().expect("no holder panics").extend(trees);
+        let error = start_error(self.directory.path(), error);
+        self.damage.lock().expect("no holder panics").insert(shard, error);
+        Ok(())
+    }
+
+    pub(in crate::storage::records) fn take_damage(&self) -> BTreeMap<ShardId, StartError> {
+        std::mem::take(&mut self.damage.lock().expect("no holder panics"))
+    }
+
+    /// Deletes the trees of `shard` that were skipped at startup, if any.
+    pub(in crate::storage::records) fn delete_skipped(&self, shard: ShardId) -> io::Result<()> {
+        let mut skipped = self.skipped.lock().expect("no holder panics");
+        skipped
+            .extract_if(.., |id| id.shard == shard)
+            .try_for_each(|id| self.directory.delete_tree(id))
     }
 
     /// Runs one read of a tree, and tracks its duration.
@@ -106,7 +151,7 @@ impl DiskEngine {
     }
 
     /// Runs `work` on a tree's files. If it meets damage, fails the store, and has the next start
-    /// verify the whole tree so that the node stays down.
+    /// verify the whole tree so that it is not used again.
     pub(super) fn detect_damage<T>(
         &self,
         id: TreeId,

@@ -43,6 +43,8 @@ pub(in crate::storage::records) struct Tuning {
     pub(in crate::storage::records) verify_bytes: u64,
     /// The delay before all files are first verified, which leaves the disk to the recovery.
     pub(in crate::storage::records) first_scrub_after: Duration,
+    /// Whether the store opens without the shards whose files are damaged.
+    pub(in crate::storage::records) skips_damaged_shards: bool,
 }
 
 impl Default for Tuning {
@@ -54,6 +56,7 @@ impl Default for Tuning {
             cache_bytes: 16 << 20,
             verify_bytes: 256 << 20,
             first_scrub_after: Duration::from_secs(10),
+            skips_damaged_shards: false,
         }
     }
 }
