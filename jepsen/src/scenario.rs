@@ -6,6 +6,7 @@
 
 mod clock_step;
 mod damaged_records;
+mod dead_nodes;
 mod driver;
 mod frozen_majority;
 mod isolated_home;
@@ -55,6 +56,8 @@ pub(crate) enum Scenario {
     FrozenMajority,
     /// The region of a home that survives only a zone is cut off, and then loses a node
     IsolatedHome,
+    /// Two of five nodes are declared dead, a third fails after the rebuild, and all return
+    DeadNodes,
 }
 
 impl Scenario {
@@ -68,6 +71,7 @@ impl Scenario {
             Self::Reconciler | Self::ClockStep => (Size { gateways: 1, ..Size::SMALL }, 4),
             Self::OutdatedBackup => (Size { gateways: 1, ..Size::SMALL }, 3),
             Self::PartialRecovery => (Size { first: 5, spare: 0, gateways: 1 }, 8),
+            Self::DeadNodes => (Size { first: 5, spare: 0, gateways: 1 }, 4),
             Self::IsolatedHome => (Size { first: 5, spare: 2, gateways: 2 }, 1),
         }
     }
@@ -93,6 +97,7 @@ impl Scenario {
             Self::PeerAddress => peer_address::run(driver).await,
             Self::FrozenMajority => frozen_majority::run(driver).await,
             Self::IsolatedHome => isolated_home::run(driver).await,
+            Self::DeadNodes => dead_nodes::run(driver).await,
             Self::Sighup => sighup::run(driver).await,
             Self::PartialRecovery => partial_recovery::run(driver).await,
             Self::OutdatedBackup => outdated_backup::run(driver).await,
