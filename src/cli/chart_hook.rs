@@ -21,7 +21,7 @@ use cluster::{Client, Readiness, SubmitError};
 use tokio::time::{sleep, timeout};
 
 use self::kubernetes::Kubernetes;
-use self::release::Release;
+use self::release::{Pod, Release};
 use self::rollout::Rollout;
 use super::{CliError, by_secret, folder, print_warnings, read_policy};
 use crate::config::Process;
@@ -124,6 +124,13 @@ impl Hook<'_> {
         if let Err(Obstacle::Wait(reason)) = self.metadata().await {
             if is_shrinking {
                 return Err(CliError::Message(format!("cannot scale down: {reason}")));
+            }
+            let pods = retry(async || self.release.pods(&self.kubernetes).await).await?;
+            if self.client.meta().borrow().version == 0 && pods.values().any(Pod::is_ready) {
+                return Err(CliError::Message(format!(
+                    "nodes are ready, but with the new settings {reason}; check shards, the \
+                     secret, TLS and network policies"
+                )));
             }
             println!("{reason}; continuing, because this change may be the repair");
             return Ok(());

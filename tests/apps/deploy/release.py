@@ -186,6 +186,7 @@ def previous_chart(release):
     release.change(f"upgrade oncegate {CHART} --reuse-values")
     assert release.kubelet.stopped["node"] == [f"oncegate-node-{it}" for it in (2, 1, 0)]
     assert release.gateway().status_with(old_key) == 401
+    release.refuse(f"{UPGRADE} --set shards=8", "with the new settings")
 
 
 def under_load(release, *steps):
