@@ -1,6 +1,7 @@
 //! What every part of a process runs on: threads, tasks, randomness, metric names and failpoints.
 //! The simulation replaces the first three.
 
+pub(crate) mod batcher;
 pub(crate) mod engine;
 pub mod failpoint;
 pub(crate) mod metric_names;

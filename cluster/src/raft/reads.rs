@@ -1,18 +1,18 @@
 //! Reads of a replica's applied records. Disk reads run on the blocking pool.
 
+use std::time::Duration;
+
 use protocol::decide::{RecordStatus, standing};
 use protocol::{Record, RecordName, ShardPosition, Timestamp};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
 use super::record_store::{self, ApplyError};
 use super::snapshot::CHUNK_BYTES;
 use super::{IndeterminateRecord, RecordLookup, Replica, Stopped};
 use crate::codec;
-use crate::runtime::task;
-use crate::storage::records::{Index, Probe, ShardRecords};
-
-/// Bounds the threads, files and memory that the replays of a process use for disk reads.
-static DISK_READS: Semaphore = Semaphore::const_new(32);
+use crate::runtime::{metric_names, task};
+use crate::storage::records::{Index, Probe, RecordsError, ShardRecords};
 
 impl Replica {
     /// Reads a record without waiting for Raft. It is at least as recent as an earlier
@@ -21,17 +21,32 @@ impl Replica {
     /// # Errors
     /// When the record store cannot be read.
     pub(crate) async fn peek(&self, name: &RecordName) -> Result<Option<Record>, Stopped> {
-        if let Probe::Known(stored) = self.records.probe(name.as_bytes()) {
-            return self.checked(record_store::decode(stored.as_deref()));
-        }
-        let permit = DISK_READS.acquire().await.map_err(|_| Stopped)?;
-        let (records, name) = (self.records.clone(), name.clone());
-        let read = task::blocking(move || {
-            // The read outlives a cancelled caller.
-            let _permit = permit;
-            record_store::read(&records, &name)
-        });
-        self.checked(read.await.map_err(|_| Stopped)?)
+        self.peek_within(name, Duration::MAX).await.unwrap_or(Err(Stopped))
+    }
+
+    /// Like [`Replica::peek`]; `None` if the disk takes longer than `limit`.
+    pub(crate) async fn peek_within(
+        &self,
+        name: &RecordName,
+        limit: Duration,
+    ) -> Option<Result<Option<Record>, Stopped>> {
+        let stored = match self.records.probe(name.as_bytes()) {
+            Probe::Known(stored) => Ok(stored),
+            Probe::NeedsDisk => {
+                metrics::counter!(metric_names::DISK_READS).increment(1);
+                Box::pin(timeout(limit, self.records.read_from_disk(name.as_bytes()))).await.ok()?
+            }
+        };
+        Some(match stored {
+            Err(RecordsError::Stopped) => Err(Stopped),
+            Err(error) => self.checked(Err(error.into())),
+            Ok(stored) => self.checked(record_store::decode(stored.as_deref())),
+        })
+    }
+
+    /// The approximate size of the replica's records.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.records.live_bytes()
     }
 
     /// Like [`Replica::peek`], but reads the disk on the calling thread.

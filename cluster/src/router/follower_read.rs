@@ -11,7 +11,6 @@ use std::time::Duration;
 use protocol::decide::answer_applied;
 use protocol::naming::Qualifier;
 use protocol::{Claim, CommandOutput, Record, ShardPosition};
-use tokio::time::timeout;
 
 use super::Router;
 use super::confirmation::{Confirmation, Entry};
@@ -40,8 +39,7 @@ impl Router {
     ) -> Option<(CommandOutput, Duration)> {
         let started = clock::now();
         let (shard, position, age) = self.readable_replica(claim)?;
-        let record =
-            timeout(READ_TIMEOUT, shard.replica().peek(&claim.name)).await.ok()?.ok()??;
+        let record = shard.replica().peek_within(&claim.name, READ_TIMEOUT).await?.ok()??;
         if age + clock::now().saturating_duration_since(started) > AGE_MAX {
             return None;
         }

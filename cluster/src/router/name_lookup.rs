@@ -10,7 +10,6 @@ use futures_util::future::try_join_all;
 use protocol::naming::{NameStatus, Qualifier};
 use protocol::{Command, Fence, RecordName};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use super::discovery::SUSPECT_AFTER;
 use super::follower_read::READ_TIMEOUT;
@@ -161,8 +160,7 @@ impl Router {
         let replica = shard.replica();
         let before = replica.counters();
         before.require_naming(naming)?;
-        let record = timeout(READ_TIMEOUT, replica.peek(name)).await;
-        let record = record.map_err(|_| SubmitError::TimedOut)?;
+        let record = replica.peek_within(name, READ_TIMEOUT).await.ok_or(SubmitError::TimedOut)?;
         // A snapshot may have replaced the records, or the replica may have been dropped.
         let after = replica.counters();
         after.require_naming(naming)?;

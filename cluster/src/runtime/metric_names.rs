@@ -20,6 +20,8 @@ pub(crate) const DISK_FREE: &str = "oncegate_disk_free_bytes";
 pub(crate) const DISK_RESERVE: &str = "oncegate_disk_reserve_bytes";
 pub(crate) const STORE_BYTES: &str = "oncegate_store_bytes";
 pub(crate) const LEVEL0_RUNS: &str = "oncegate_store_level0_runs";
+pub(crate) const DISK_READS: &str = "oncegate_store_disk_reads_total";
+pub(crate) const SHARD_SHORTFALL: &str = "oncegate_shard_shortfall";
 pub(crate) const RECORDS: &str = "oncegate_records";
 pub(crate) const RECORD_BYTES: &str = "oncegate_record_bytes";
 pub(crate) const ROLLED_BACK: &str = "oncegate_replicas_rolled_back";
@@ -68,6 +70,8 @@ pub fn register_metrics() {
     describe_gauge!(DISK_RESERVE, "Free space that the node needs to accept claims");
     describe_gauge!(STORE_BYTES, "Size of the record store on disk");
     describe_gauge!(LEVEL0_RUNS, "Highest number of level-0 runs in a shard");
+    describe_counter!(DISK_READS, "Lookups outside the log that memory could not decide");
+    describe_gauge!(SHARD_SHORTFALL, "Shards to add by resharding");
     describe_gauge!(RECORDS, "Records on the node, by state");
     describe_gauge!(RECORD_BYTES, "Size of the records as counted for quotas");
     describe_gauge!(ROLLED_BACK, "Replicas excluded after a rollback");
@@ -93,6 +97,7 @@ pub fn register_metrics() {
     for what in STRANGER_CAUSES {
         counter!(STRANGERS, "what" => what).increment(0);
     }
+    counter!(DISK_READS).increment(0);
     counter!(OVERLOAD, "resource" => "shard_queue").increment(0);
 }
 

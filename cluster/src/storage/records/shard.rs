@@ -91,6 +91,13 @@ impl ShardRecords {
         }
     }
 
+    /// Finishes a [`ShardRecords::probe`] that needs the disk, on the blocking pool.
+    pub(crate) async fn read_from_disk(&self, name: &[u8]) -> Result<Option<Bytes>, RecordsError> {
+        let (tree, key) = (self.shard.current(), keys::record(name));
+        let found = self.shard.store.reads.run(move || tree.get(&key)).await;
+        Ok(found.ok_or(RecordsError::Stopped)??.map(Bytes::from_owner))
+    }
+
     /// The owner's most recently committed metadata.
     pub(crate) fn meta(&self) -> Result<Option<Bytes>, RecordsError> {
         if let Some(meta) = self.shard.buffer().meta() {

@@ -29,6 +29,7 @@ pub(super) use self::verify::verify_trees;
 use self::engine::DiskEngine;
 use super::RecordsError;
 use super::usage::Sums;
+use crate::runtime::batcher::Batcher;
 use crate::types::ShardId;
 
 /// Keys and values in key order.
@@ -84,6 +85,8 @@ pub(super) struct Store {
     engine: Engine,
     /// Usage summed over all shards.
     pub(super) sums: Sums,
+    /// Point reads for async callers.
+    pub(super) reads: Arc<Batcher<Result<Option<Slice>, RecordsError>>>,
 }
 
 #[derive(Clone)]
@@ -110,16 +113,20 @@ impl Batch {
 }
 
 impl Store {
+    fn new(engine: Engine) -> Self {
+        Self { engine, sums: Sums::default(), reads: Arc::default() }
+    }
+
     /// Creates a store on `directory` and starts its background threads.
     pub(super) fn open(directory: Arc<Directory>, tuning: Tuning) -> io::Result<(Self, Compactor)> {
         let engine = Arc::new(DiskEngine::new(directory, tuning));
         let compactor = Compactor::start(&engine)?;
-        Ok((Self { engine: Engine::Disk(engine), sums: Sums::default() }, compactor))
+        Ok((Self::new(Engine::Disk(engine)), compactor))
     }
 
     #[cfg(feature = "testing")]
     pub(super) fn in_memory(engine: MemoryEngine) -> Self {
-        Self { engine: Engine::Memory(engine), sums: Sums::default() }
+        Self::new(Engine::Memory(engine))
     }
 
     /// Opens all stored trees. Called once, at startup.
