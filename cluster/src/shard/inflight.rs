@@ -20,6 +20,8 @@ const GATHER_MAX: Duration = Duration::from_millis(20);
 pub(super) struct InflightEntries {
     permits: Arc<Semaphore>,
     last: Instant,
+    /// Whether the latest wait for other entries timed out.
+    is_majority_distant: bool,
 }
 
 /// Permission to propose one entry, which counts as in flight until this is dropped.
@@ -29,15 +31,23 @@ pub(super) struct ProposalPermit {
 
 impl InflightEntries {
     pub(super) fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(MOST as usize)), last: clock::now() }
+        let permits = Arc::new(Semaphore::new(MOST as usize));
+        Self { permits, last: clock::now(), is_majority_distant: false }
     }
 
     /// Waits until no entry is in flight, or there is capacity and the batching delay has elapsed.
-    pub(super) async fn permit(&self) -> ProposalPermit {
+    ///
+    /// If the majority is distant, the second entry is not delayed. After an early response, the
+    /// client's next claim closely follows its own completion.
+    pub(super) async fn permit(&mut self) -> ProposalPermit {
         let permit = self.permits.clone().acquire_owned().await;
         let permit = ProposalPermit { _permit: permit.expect(NEVER_CLOSED) };
-        // Propose whether or not the wait times out.
-        let _ = timeout_at((self.last + gather_max()).into(), self.others_end(&permit)).await;
+        let others = MOST as usize - 1 - self.permits.available_permits();
+        if others > usize::from(self.is_majority_distant) {
+            let until = (self.last + gather_max()).into();
+            let timed_out = timeout_at(until, self.others_end(&permit)).await.is_err();
+            self.is_majority_distant = timed_out;
+        }
         permit
     }
 
@@ -85,5 +95,21 @@ mod tests {
         assert_eq!(begun.elapsed(), Duration::from_millis(2) + GATHER_MAX);
         let others = entries.others_end(&third);
         assert!(tokio::time::timeout(Duration::from_secs(9), others).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_entry_is_not_delayed_while_the_majority_is_distant() {
+        let mut entries = InflightEntries::new();
+        let mut propose = async |count| {
+            let (begun, mut permits) = (tokio::time::Instant::now(), Vec::new());
+            for _ in 0..count {
+                permits.push(entries.permit().await);
+                entries.begin();
+            }
+            begun.elapsed()
+        };
+        assert_eq!(propose(2).await, GATHER_MAX);
+        assert_eq!(propose(2).await, Duration::ZERO);
+        assert_eq!(propose(4).await, 2 * GATHER_MAX);
     }
 }
