@@ -209,7 +209,9 @@ impl fmt::Debug for RecordName {
 
 /// Encodes the prefix shared by all names in `scope`.
 fn within(space: u8, scope: &Scope) -> Vec<u8> {
-    let mut bytes = vec![if scope.home.is_some() { space | AT_HOME } else { space }];
+    // Fits most names, with their key.
+    let mut bytes = Vec::with_capacity(128);
+    bytes.push(if scope.home.is_some() { space | AT_HOME } else { space });
     put(&mut bytes, scope.tenant.as_bytes());
     if let Some(home) = &scope.home {
         put(&mut bytes, home.as_bytes());

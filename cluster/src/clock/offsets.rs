@@ -249,21 +249,22 @@ impl Offsets {
         members: usize,
     ) -> ClockStatus {
         let own_us = base_us(now.wall, now.boot);
-        let (mut lows, mut middles, mut highs) = (vec![own_us], vec![own_us], vec![own_us]);
-        for peer in peers {
-            let half_us = peer.best.half_at(now.boot);
-            lows.push(peer.best.base_us.saturating_sub(half_us));
-            middles.push(peer.best.base_us);
-            highs.push(peer.best.base_us.saturating_add(half_us));
-        }
-        let (heard, needed) = (lows.len(), members / 2 + 1);
+        let mut clocks = Vec::with_capacity(members);
+        clocks.push((own_us, 0));
+        clocks.extend(peers.map(|peer| (peer.best.base_us, peer.best.half_at(now.boot))));
+        let (heard, needed) = (clocks.len(), members / 2 + 1);
         if heard < needed {
             let trust = Err(ClockFault::Unconfirmed { heard, needed });
             return ClockStatus { offset_us: None, trust };
         }
-        let low_us = median_range(&mut lows, members).0;
-        let high_us = median_range(&mut highs, members).1;
-        let (middle_low_us, middle_high_us) = median_range(&mut middles, members);
+        let mut samples = Vec::with_capacity(heard);
+        let mut median = |bound: fn(i64, i64) -> i64| {
+            samples.clear();
+            samples.extend(clocks.iter().map(|(base_us, half_us)| bound(*base_us, *half_us)));
+            median_range(&mut samples, members)
+        };
+        let (low_us, high_us) = (median(i64::saturating_sub).0, median(i64::saturating_add).1);
+        let (middle_low_us, middle_high_us) = median(|base_us, _| base_us);
         // Report the best estimate, but base trust on the worst case.
         let offset_us = own_us - middle_low_us.midpoint(middle_high_us);
         let farthest_us = (own_us - low_us).max(high_us - own_us);

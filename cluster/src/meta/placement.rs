@@ -1,10 +1,11 @@
 //! Maps record names to shards. The mapping must never change; golden tests pin it.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use protocol::RecordName;
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 
 use crate::meta::{SetState, ShardSet};
 
@@ -16,10 +17,21 @@ pub const SLOTS: u16 = 4096;
 
 /// The slot of a name: the first eight bytes of its SHA-256, big endian, modulo [`SLOTS`].
 pub fn slot_of(name: &RecordName) -> u16 {
-    let digest = Sha256::digest(name.as_bytes());
-    let mut head = [0; 8];
-    head.copy_from_slice(&digest[..8]);
-    (u64::from_be_bytes(head) % u64::from(SLOTS)) as u16
+    thread_local! {
+        /// A claim needs its shard several times in a row.
+        static LAST: RefCell<(Vec<u8>, Option<u16>)> = const { RefCell::new((Vec::new(), None)) };
+    }
+    LAST.with_borrow_mut(|(last, slot)| {
+        if last != name.as_bytes() {
+            name.as_bytes().clone_into(last);
+            *slot = None;
+        }
+        *slot.get_or_insert_with(|| {
+            let hash = digest(&SHA256, name.as_bytes());
+            let head = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+            (u64::from_be_bytes(*head) % u64::from(SLOTS)) as u16
+        })
+    })
 }
 
 /// One cluster's mapping of record names to shards.

@@ -39,12 +39,22 @@ impl Router {
         {
             return self.submit(Command::Claim(claim), qualifier, deadline).await;
         }
+        // Boxed, so that a node with a replica does not copy its state.
+        Box::pin(self.submit_hedged(claim, qualifier, deadline)).await
+    }
+
+    async fn submit_hedged(
+        &self,
+        claim: Claim,
+        qualifier: Option<Qualifier>,
+        deadline: std::time::Instant,
+    ) -> SubmitResult {
         let request = claim.clone();
         tokio::select! {
             biased;
             decided = self.submit(Command::Claim(claim), qualifier, deadline) => decided,
             // The in-flight claim cannot be granted, because the record is complete.
-            Some(repeated) = Box::pin(self.read_nearby(&request)) => Ok(repeated),
+            Some(repeated) = self.read_nearby(&request) => Ok(repeated),
         }
     }
 
