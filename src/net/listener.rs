@@ -17,6 +17,7 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::HeaderValue;
 use http::header::{CONNECTION, CONTENT_LENGTH, ORIGIN};
 use http::request::Parts;
@@ -26,7 +27,6 @@ use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{self, Sleep};
-use tower::Service;
 
 use crate::net::rpc::ErrorFormat;
 use crate::net::shutdown::Stop;
@@ -38,6 +38,7 @@ use detect::HttpVersion;
 use handshake::{Connection, negotiate};
 use linger::LingerBody;
 pub(crate) use local_response::HeaderProbe;
+pub(crate) use routes::Routes;
 pub(crate) use rules::ClientTimeouts;
 use rules::Rules;
 use slots::{Slot, Slots};
@@ -55,6 +56,7 @@ mod local_response;
 mod parse_error;
 pub(crate) mod probe;
 mod response_timeout;
+mod routes;
 mod rules;
 mod slots;
 mod target_escape;
@@ -148,8 +150,18 @@ impl Client {
 /// Serves `router` on `port` until `stop`, then lets running requests finish for at most `drain`.
 ///
 /// Returns whether all of them finished.
-pub async fn serve(port: impl Into<Port>, router: Router, mut stop: Stop, drain: Duration) -> bool {
-    let Port { listener, tls, connections_max, rules } = port.into();
+pub async fn serve(port: impl Into<Port>, router: Router, stop: Stop, drain: Duration) -> bool {
+    serve_routes(port.into(), router.into(), stop, drain).await
+}
+
+/// Like [`serve`], for any handler.
+pub(crate) async fn serve_routes(
+    port: Port,
+    router: Routes,
+    mut stop: Stop,
+    drain: Duration,
+) -> bool {
+    let Port { listener, tls, connections_max, rules } = port;
     let mut slots = Slots::new(connections_max);
     let mut connections = JoinSet::new();
     loop {
@@ -231,7 +243,7 @@ fn is_client_error(error: &io::Error) -> bool {
 async fn connection(
     (stream, address): (TcpStream, SocketAddr),
     tls: Option<Arc<ServerConfig>>,
-    router: Router,
+    router: Routes,
     mut stop: Stop,
     slot: Slot,
     rules: Rules,
@@ -257,8 +269,8 @@ async fn connection(
 }
 
 /// A router that rejects plaintext requests on a TLS port, with the CORS headers of `router`.
-fn tls_only(router: Router) -> Router {
-    let refuse = async |Extension(client), State(mut router), request: axum::extract::Request| {
+fn tls_only(router: Routes) -> Routes {
+    let refuse = async |Extension(client), State(router), request: axum::extract::Request| {
         let response = HeaderProbe::reply(&request).unwrap_or_else(|| {
             let problem = Problem::invalid("this port requires TLS; use https");
             let problem = match request.version() {
@@ -268,69 +280,81 @@ fn tls_only(router: Router) -> Router {
             problem.into_response()
         });
         let origin = request.headers().get(ORIGIN).cloned();
-        local_response::with_cors(&mut router, client, origin, response).await
+        local_response::with_cors(&router, client, origin, response).await
     };
-    Router::new().fallback(refuse).with_state(router)
+    Router::new().fallback(refuse).with_state(router).into()
 }
 
 /// Serves a request. RPC clients get errors in their own protocol.
-async fn respond(
-    router: Router,
-    client: Client,
+///
+/// The request is handed over before the future is built, so that the future stays small.
+fn respond(
+    router: &Routes,
+    client: &Client,
     request: Request<Incoming>,
     ambiguous: bool,
-    rules: Rules,
-) -> Response {
+    rules: &Rules,
+) -> impl Future<Output = Response> + use<> {
     let format = ErrorFormat::of(request.headers());
-    let response = route(router, client, request, ambiguous, rules).await;
-    match format {
-        Some(format) => format.apply(response),
-        None => response,
+    let origin = request.headers().get(ORIGIN).cloned();
+    let cors = origin.map(|origin| Box::new((router.clone(), client.clone(), origin)));
+    let routed = route(router, client, request, ambiguous, rules);
+    async move {
+        let handled = match routed {
+            Ok(response) => AssertUnwindSafe(response).catch_unwind().await.map_err(|_| panicked()),
+            Err(local) => Err(local),
+        };
+        let response = match (handled, cors.map(|cors| *cors)) {
+            (Ok(response), _) => response,
+            (Err(local), None) => *local,
+            (Err(local), Some((router, client, origin))) => {
+                Box::pin(local_response::with_cors(&router, client, Some(origin), *local)).await
+            }
+        };
+        match format {
+            Some(format) => format.apply(response),
+            None => response,
+        }
     }
 }
 
-/// Validates a request and passes it to the router.
-async fn route(
-    mut router: Router,
-    client: Client,
+/// Validates a request and passes it to the router. The error is the listener's own response.
+fn route(
+    router: &Routes,
+    client: &Client,
     request: Request<Incoming>,
     ambiguous: bool,
-    rules: Rules,
-) -> Response {
+    rules: &Rules,
+) -> Result<BoxFuture<'static, Response>, Box<Response>> {
     let (mut head, body) = request.into_parts();
     let body = LingerBody::new(body, &head.headers);
-    let origin = head.headers.get(ORIGIN).cloned();
     let refused = match ambiguous {
         true => Err(Problem::invalid(AMBIGUOUS)),
-        false => check(&head, client.secure, &rules),
+        false => check(&head, client.secure, rules),
     };
     if let Err(problem) = refused {
-        let reply = problem.into_response();
-        let mut response = local_response::with_cors(&mut router, client, origin, reply).await;
+        let mut response = problem.into_response();
         if head.version != Version::HTTP_2 {
             // After an invalid head, the start of the next request is uncertain.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        return response;
+        return Err(Box::new(response));
     }
     let version = head.version;
     http2::unify(&mut head);
     if let Some(page) = problem::page(&head.method, head.uri.path()) {
-        return local_response::with_cors(&mut router, client, origin, page).await;
+        return Err(Box::new(page));
     }
     head.extensions.insert(client.clone());
     let body = TimeoutBody::new(body, version, rules.timeouts.body);
     let body = Body::new(body.with_stream_timeout(&mut head, rules.timeouts.websocket));
-    let call = router.call(Request::from_parts(head, body));
-    match AssertUnwindSafe(call).catch_unwind().await {
-        Ok(Ok(response)) => response,
-        Err(_panic) => {
-            metrics::counter!(crate::telemetry::metrics::api::PANICS).increment(1);
-            tracing::error!("a handler panicked");
-            let reply = Problem::new(Code::Internal, "internal server error").into_response();
-            local_response::with_cors(&mut router, client, origin, reply).await
-        }
-    }
+    Ok(router.call(Request::from_parts(head, body)))
+}
+
+fn panicked() -> Box<Response> {
+    metrics::counter!(crate::telemetry::metrics::api::PANICS).increment(1);
+    tracing::error!("a handler panicked");
+    Box::new(Problem::new(Code::Internal, "internal server error").into_response())
 }
 
 /// Validates a request head and its size. hyper has already rejected oversized HTTP/1.1 heads.

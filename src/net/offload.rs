@@ -7,6 +7,7 @@ use std::panic::resume_unwind;
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
+use futures_util::future::Either;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -19,13 +20,22 @@ static PERMITS: LazyLock<Semaphore> = LazyLock::new(|| {
 });
 
 /// Runs `work` inline, or on a blocking thread if the body size `bytes` reaches the threshold.
-pub(crate) async fn run<T: Send + 'static>(
+///
+/// The future holds only the result or a pointer, because every enclosing future includes it.
+pub(crate) fn run<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> {
+    match bytes < BYTES_MIN {
+        true => Either::Left(std::future::ready(work())),
+        false => Either::Right(Box::pin(run_queued(bytes, work))),
+    }
+}
+
+async fn run_queued<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    if bytes < BYTES_MIN {
-        return work();
-    }
     let permit = PERMITS.acquire().await.expect("the semaphore is never closed");
     // The work outlives a cancelled request, so it must own the permit.
     let work = move || {

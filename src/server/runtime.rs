@@ -9,7 +9,6 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use cluster::{Client, Node, NodeConfig, NodeOptions, StartError, SystemClock};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpSocket;
@@ -23,7 +22,7 @@ use crate::config::{GatewaySettings, Policy, ProcessOptions};
 use crate::gateway::{self, Gateway, Upstreams};
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener;
-use crate::net::listener::Port;
+use crate::net::listener::{Port, Routes};
 use crate::net::shutdown::{self, Stop, Stopper};
 use crate::net::tls::ServerFiles;
 use crate::service::backend::{ClaimStore, ClusterAdmin, ClusterBackend, boot_clock};
@@ -233,11 +232,11 @@ impl HostedGateway {
         ));
         let finish_within = settings.finish_within;
         let router = request_log::wrap(
-            reloadable.router(backend.meta()),
+            reloadable.routes(backend.meta()),
             Listener::Gateway,
             backend.clone(),
         );
-        let served = listener::serve(listener, router, edge, finish_within);
+        let served = listener::serve_routes(listener, router, edge, finish_within);
         let served = tokio::spawn(served);
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
@@ -290,11 +289,11 @@ pub(crate) fn serve_api(
     let listener = port(listener, context.limits.api)?;
     let router = reloading_api(client, context);
     tokio::spawn(telemetry::upkeep(context.metrics.clone()));
-    Ok(tokio::spawn(listener::serve(listener, router, context.edge.clone(), DRAIN)))
+    Ok(tokio::spawn(listener::serve_routes(listener, router, context.edge.clone(), DRAIN)))
 }
 
 /// Starts the reconciler and returns the API router. Both reload on policy changes.
-fn reloading_api(client: Client, context: &ProcessContext) -> Router {
+fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
@@ -304,7 +303,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Router {
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
     let router =
-        request_log::wrap(reloadable.router(backend.meta()), Listener::Api, backend.clone());
+        request_log::wrap(reloadable.routes(backend.meta()), Listener::Api, backend.clone());
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
@@ -385,7 +384,7 @@ async fn run_node(
     let ProcessContext { metrics, edge, folder, .. } = shared;
     let upkeep = tokio::spawn(telemetry::upkeep(metrics));
     let namings = tokio::spawn(drain::run(node.client().clone(), folder));
-    let mut serve = http.spawn(listener::serve(api, router, edge.clone(), DRAIN));
+    let mut serve = http.spawn(listener::serve_routes(api, router, edge.clone(), DRAIN));
     let (draining, mut drain) = (node.clone(), edge.clone());
     tokio::spawn(async move {
         drain.requested().await;

@@ -7,9 +7,7 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use http::{HeaderMap, Method};
 use opentelemetry::trace::{TraceContextExt, TraceId};
@@ -22,7 +20,7 @@ use super::backend::{ClaimStore, ClusterBackend};
 use super::details::Details;
 use super::replay::REPLAYED;
 use crate::config::RouteMatch;
-use crate::net::listener::{Client, HeaderProbe};
+use crate::net::listener::{Client, HeaderProbe, Routes};
 use crate::problem::Code;
 use crate::telemetry::{logs, trace};
 
@@ -83,13 +81,11 @@ struct Notes {
 }
 
 /// Adds the access log and server spans to `router`, if either is enabled.
-pub(crate) fn wrap(router: Router, listener: Listener, backend: ClusterBackend) -> Router {
+pub(crate) fn wrap(router: Routes, listener: Listener, backend: ClusterBackend) -> Routes {
     if !logs::is_access_log_enabled() && !trace::is_enabled() {
         return router;
     }
-    router.layer(from_fn(move |request: Request, next: Next| {
-        serve(listener, backend.clone(), request, next)
-    }))
+    Routes::new(move |request| Box::pin(serve(listener, backend.clone(), request, router.clone())))
 }
 
 /// Notes the operation that a gateway request matched.
@@ -135,11 +131,11 @@ async fn serve(
     listener: Listener,
     backend: ClusterBackend,
     mut request: Request,
-    next: Next,
+    next: Routes,
 ) -> Response {
     let is_polled = listener == Listener::Api && UNLOGGED.contains(&request.uri().path());
     if is_polled || HeaderProbe::reply(&request).is_some() {
-        return next.run(request).await;
+        return next.call(request).await;
     }
     let (span, trace_id) = trace::server(request.headers_mut());
     let entry = Entry {
@@ -157,7 +153,7 @@ async fn serve(
         if let Some(Ok(id)) = request.headers().get(REQUEST_ID).map(|id| id.to_str()) {
             note_request_id(id);
         }
-        let response = next.run(request).await;
+        let response = next.call(request).await;
         note(|notes| {
             notes.status = Some(response.status().as_u16());
             notes.code = response.extensions().get().copied();

@@ -154,7 +154,7 @@ impl Framing {
 
     /// Adds bytes to the current line up to its end; returns what follows.
     fn take_line<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
-        let end = bytes.iter().position(|&byte| byte == b'\n');
+        let end = memchr::memchr(b'\n', bytes);
         let part = &bytes[..end.unwrap_or(bytes.len())];
         if let State::Head(head) = &mut self.state {
             // hyper strips a fragment from the target; other servers may not.

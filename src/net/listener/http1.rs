@@ -2,9 +2,8 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
-use axum::Router;
 use axum::response::{IntoResponse, Response};
 use http::header::CONNECTION;
 use http::{HeaderValue, Request};
@@ -16,30 +15,28 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::http1_io::{Http1Io, Progress};
 use super::response_timeout::DeliveryTracker;
-use super::{Client, HEAD_BYTES_MAX, Rules, Tunnel, respond, stopped};
+use super::{Client, HEAD_BYTES_MAX, Routes, Rules, Tunnel, respond, stopped};
 use crate::net::shutdown::Stop;
 
 /// Serves one connection. On shutdown, closes it after the in-flight request.
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     client: Client,
-    router: Router,
+    router: Routes,
     mut stop: Stop,
     rules: Rules,
 ) {
     let progress = Progress::default();
     let delivery = DeliveryTracker::default();
-    let sent = delivery.clone();
     let shutdown = stop.clone();
-    let tunnel = Arc::new(OnceLock::new());
-    let upgraded = Arc::clone(&tunnel);
+    let tunnel = OnceLock::new();
     let wire = TokioIo::new(Http1Io::new(stream, progress.clone(), router.clone(), client.clone()));
     let connection = wire.inner().connection();
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
         let (ambiguous, open) = progress.begin();
-        let response = respond(router.clone(), client.clone(), request, ambiguous, rules);
-        let (sent, shutdown, upgraded) = (sent.clone(), shutdown.clone(), Arc::clone(&upgraded));
+        let response = respond(&router, &client, request, ambiguous, &rules);
+        let (sent, shutdown, upgraded) = (&delivery, &shutdown, &tunnel);
         async move {
             let mut response = response.await;
             if shutdown.is_requested() {

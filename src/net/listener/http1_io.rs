@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use axum::Router;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
@@ -19,7 +18,7 @@ use super::framing::Framing;
 use super::linger::Drain;
 use super::parse_error::{BareResponse, ErrorWriter, ParseContext};
 use super::probe::{Connection, Probe};
-use super::{Client, HEAD_TIME_MAX, timed_out};
+use super::{Client, HEAD_TIME_MAX, Routes, timed_out};
 
 /// How long a half-closed connection may wait for its response. It is indistinguishable from a
 /// closed one until data is written.
@@ -94,7 +93,7 @@ pub(super) struct Http1Io<S> {
     /// Number of completed requests at the last flush.
     flushed: u64,
     /// Used with `client` to add CORS headers to parse errors.
-    router: Router,
+    router: Routes,
     client: Client,
     /// The problem being written in place of hyper's error response.
     refusal: Option<ErrorWriter>,
@@ -108,7 +107,7 @@ pub(super) struct Http1Io<S> {
 }
 
 impl<S> Http1Io<S> {
-    pub(super) fn new(stream: S, progress: Progress, router: Router, client: Client) -> Self {
+    pub(super) fn new(stream: S, progress: Progress, router: Routes, client: Client) -> Self {
         Self {
             stream,
             framing: Framing::default(),
@@ -303,7 +302,7 @@ mod tests {
     fn watched<S>(stream: S) -> Http1Io<S> {
         let address = ([127, 0, 0, 1], 1).into();
         let client = Client { address, secure: false, names: Arc::default() };
-        Http1Io::new(stream, Progress::default(), Router::new(), client)
+        Http1Io::new(stream, Progress::default(), axum::Router::new().into(), client)
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,7 +8,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use http::Request;
 use http::header::{COOKIE, HOST};
 use http::request::Parts;
@@ -23,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::response_timeout::DeliveryTracker;
-use super::{Client, HEAD_BYTES_MAX, Rules, respond};
+use super::{Client, HEAD_BYTES_MAX, Routes, Rules, respond};
 use crate::net::shutdown::Stop;
 
 /// Maximum concurrent streams: the minimum recommended by RFC 9113, 6.5.2.
@@ -52,7 +51,7 @@ const PING_WAIT: Duration = Duration::from_secs(10);
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     client: Client,
-    router: Router,
+    router: Routes,
     mut stop: Stop,
     rules: Rules,
 ) {
@@ -60,7 +59,7 @@ pub(super) async fn serve(
     let open = Arc::new(open);
     let service = service_fn(move |request: Request<Incoming>| {
         let guard = Open::new(Arc::clone(&open));
-        let response = respond(router.clone(), client.clone(), request, false, rules);
+        let response = respond(&router, &client, request, false, &rules);
         async move {
             let response = response.await;
             Ok::<_, Infallible>(TAKING.with(|delivery| delivery.of(response, guard)))

@@ -3,14 +3,12 @@
 //! Without them a browser hides the error from the calling script. Only the router knows the active
 //! CORS policy, so the listener sends it an empty probe request and copies the reply's headers.
 
-use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
 use http::header::{CONTENT_LENGTH, ORIGIN};
 use http::{HeaderValue, Request};
-use tower::Service;
 
-use super::Client;
+use super::{Client, Routes};
 
 /// Extension that marks a probe request and its reply.
 #[derive(Clone, Copy)]
@@ -29,7 +27,7 @@ impl HeaderProbe {
 /// Adds the headers that `router` puts on every response to `origin`. A router that does not reply
 /// to probes adds nothing.
 pub(super) async fn with_cors(
-    router: &mut Router,
+    router: &Routes,
     client: Client,
     origin: Option<HeaderValue>,
     mut response: Response,
@@ -39,7 +37,7 @@ pub(super) async fn with_cors(
     probe.headers_mut().insert(ORIGIN, origin);
     probe.extensions_mut().insert(client);
     probe.extensions_mut().insert(HeaderProbe);
-    let Ok(reply) = router.call(probe).await;
+    let reply = router.call(probe).await;
     if reply.extensions().get::<HeaderProbe>().is_some() {
         for (name, value) in reply.headers().iter().filter(|(name, _)| *name != CONTENT_LENGTH) {
             response.headers_mut().append(name, value.clone());

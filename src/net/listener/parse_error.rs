@@ -4,7 +4,6 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use axum::Router;
 use axum::body::to_bytes;
 use axum::response::IntoResponse;
 use bytes::{Buf, Bytes};
@@ -12,7 +11,7 @@ use http::HeaderValue;
 use http::header::CONTENT_LENGTH;
 use tokio::io::AsyncWrite;
 
-use super::{AMBIGUOUS, Client, local_response};
+use super::{AMBIGUOUS, Client, Routes, local_response};
 use crate::problem::{Code, Problem};
 
 /// What the framing checks found in a request that hyper rejected.
@@ -69,14 +68,9 @@ impl BareResponse {
     }
 
     /// Serializes the replacement response, with the router's CORS headers for `origin`.
-    async fn render(
-        self,
-        mut router: Router,
-        client: Client,
-        origin: Option<HeaderValue>,
-    ) -> Bytes {
+    async fn render(self, router: Routes, client: Client, origin: Option<HeaderValue>) -> Bytes {
         let problem = Problem::new(self.code, self.detail).into_response();
-        let response = local_response::with_cors(&mut router, client, origin, problem).await;
+        let response = local_response::with_cors(&router, client, origin, problem).await;
         let (head, body) = response.into_parts();
         // Cannot fail: the body is in memory and the router only adds headers.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
@@ -96,7 +90,7 @@ impl ErrorWriter {
     /// Creates a writer for the problem that replaces `bare`.
     pub(super) fn of(
         bare: BareResponse,
-        router: Router,
+        router: Routes,
         client: Client,
         origin: Option<HeaderValue>,
     ) -> Self {

@@ -134,7 +134,7 @@ mod tests {
         let (stream, address) = listener.accept().await.unwrap();
         let known = Client { address, secure: false, names: Arc::default() };
         let (router, (_stopper, stop)) = (Router::new().route("/", get(handler)), channel());
-        http1::serve(stream, known, router, stop, Rules::default()).await;
+        http1::serve(stream, known, router.into(), stop, Rules::default()).await;
         (passed.load(Ordering::Relaxed), kept)
     }
 

@@ -41,10 +41,10 @@ impl Served {
         let (router, stop) = (self.router.clone(), self.stop.clone());
         match version {
             HttpVersion::Http1 => {
-                tokio::spawn(http1::serve(server, known, router, stop, Rules::default()))
+                tokio::spawn(http1::serve(server, known, router.into(), stop, Rules::default()))
             }
             HttpVersion::Http2 => {
-                tokio::spawn(http2::serve(server, known, router, stop, Rules::default()))
+                tokio::spawn(http2::serve(server, known, router.into(), stop, Rules::default()))
             }
         };
         client
@@ -406,12 +406,12 @@ async fn tls_required_error_allows_every_origin() {
     });
     let take =
         async |request: axum::extract::Request| HeaderProbe::reply(&request).unwrap_or_default();
-    let mut router = tls_only(Router::new().fallback(take).layer(allowed));
+    let router = tls_only(Router::new().fallback(take).layer(allowed).into());
     let client =
         Client { address: ([127, 0, 0, 1], 1).into(), secure: false, names: Arc::default() };
     let origin = Some(HeaderValue::from_static("https://a.example"));
     let refused = Problem::new(Code::HeadTooLarge, "too large").into_response();
-    let response = local_response::with_cors(&mut router, client, origin, refused).await;
+    let response = local_response::with_cors(&router, client, origin, refused).await;
     assert_eq!(
         (response.status().as_u16(), &response.headers()["allowed"]),
         (431, &"yes".parse().unwrap())

@@ -104,8 +104,7 @@ fn only_offers_http2(headers: &HeaderMap) -> bool {
 /// Requires uppercase methods. Some servers normalize case, so `post` would bypass protection here
 /// and then execute as a POST.
 fn spelled_as_known(method: &Method) -> Result<(), Problem> {
-    let capitals = method.as_str().to_ascii_uppercase();
-    if capitals != method.as_str() {
+    if method.as_str().bytes().any(|byte| byte.is_ascii_lowercase()) {
         let detail = format!("invalid method {method}; methods must be uppercase");
         return Err(Problem::new(Code::MethodNotAllowed, detail).allow(METHODS));
     }

@@ -1,21 +1,24 @@
 //! Reloads the active policy without dropping requests.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Request;
+use axum::response::Response;
 use cluster::Client;
 use cluster::meta::{FormerNamings, Meta, PolicyDocument};
+use futures_util::FutureExt;
+use futures_util::future::Either;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tower::Service;
 
 use super::document::{is_staged, pin_meaning};
 use super::{NamingProgress, place, read};
 use crate::config::Policy;
 use crate::config::naming::SetNames;
+use crate::net::listener::Routes;
 use crate::net::offload;
 use crate::service::backend::ClusterAdmin;
 use crate::service::policy::retry;
@@ -131,27 +134,44 @@ impl ReloadableRouter {
         self.version.send_replace(version);
     }
 
-    /// Returns a router that delegates each request to the current one.
-    pub(crate) fn router(&self, metadata: watch::Receiver<Arc<Meta>>) -> Router {
-        let shared = Arc::new((self.router.subscribe(), self.version.subscribe(), metadata));
-        Router::new().fallback_service(tower::service_fn(move |request: Request| {
-            let shared = Arc::clone(&shared);
-            async move {
-                let (current, loaded, metadata) = &*shared;
-                let is_changing = || {
-                    let metadata = metadata.borrow();
-                    let active = metadata.policy.as_ref().map_or(0, |policy| policy.version);
-                    metadata.renaming.is_some() || active != *loaded.borrow()
-                };
-                let response = retry::serve(current.clone(), is_changing, request).await;
-                let applied = response.extensions().get().copied();
-                if let Some(PolicyApplied(version)) = applied {
-                    let mut loaded = loaded.clone();
-                    // The change is committed even if this times out.
-                    let _ = timeout(LOAD_TIMEOUT, loaded.wait_for(|it| *it >= version)).await;
+    /// Returns a handler that delegates each request to the current router.
+    pub(crate) fn routes(&self, metadata: watch::Receiver<Arc<Meta>>) -> Routes {
+        let (router, version) = (self.router.subscribe(), self.version.subscribe());
+        let current = Arc::new(Current { router, version, metadata });
+        Routes::new(move |request| {
+            let (mut router, current) = (current.router.borrow().clone(), Arc::clone(&current));
+            let response = router.call(request).then(move |Ok(response)| {
+                match response.extensions().is_empty() {
+                    true => Either::Left(std::future::ready(response)),
+                    false => Either::Right(Box::pin(current.finish(response))),
                 }
-                Ok::<_, Infallible>(response)
-            }
-        }))
+            });
+            response.boxed()
+        })
+    }
+}
+
+struct Current {
+    router: watch::Receiver<Router>,
+    version: watch::Receiver<u64>,
+    metadata: watch::Receiver<Arc<Meta>>,
+}
+
+impl Current {
+    /// Acts on the response extensions that concern policy changes.
+    async fn finish(self: Arc<Self>, response: Response) -> Response {
+        let is_changing = || {
+            let metadata = self.metadata.borrow();
+            let active = metadata.policy.as_ref().map_or(0, |policy| policy.version);
+            metadata.renaming.is_some() || active != *self.version.borrow()
+        };
+        let response = retry::serve_again(self.router.clone(), is_changing, response).await;
+        let applied = response.extensions().get().copied();
+        if let Some(PolicyApplied(version)) = applied {
+            let mut loaded = self.version.clone();
+            // The change is committed even if this times out.
+            let _ = timeout(LOAD_TIMEOUT, loaded.wait_for(|it| *it >= version)).await;
+        }
+        response
     }
 }

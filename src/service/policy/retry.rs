@@ -56,8 +56,8 @@ impl BufferedRequest {
         (self.head, Body::from(self.body))
     }
 
-    /// Returns the request to [`serve`] along with a `config-mismatch` response, which is only
-    /// given if nothing was executed. Other responses are unchanged.
+    /// Returns the request to [`serve_again`] along with a `config-mismatch` response, which is
+    /// only given if nothing was executed. Other responses are unchanged.
     pub(crate) fn attach_if_retryable(self, mut response: Response) -> Response {
         let marks = response.extensions_mut();
         if marks.get() == Some(&Code::ConfigMismatch) || marks.get::<Outdated>().is_some() {
@@ -67,17 +67,15 @@ impl BufferedRequest {
     }
 }
 
-/// Serves a request with the newest router, and retries it until a timeout. `is_changing` tells
-/// whether a policy change is in progress, which is then waited for.
-pub(crate) async fn serve(
+/// While the response carries its request, serves that with the newest router, until a timeout.
+/// `is_changing` tells whether a policy change is in progress, which is then waited for.
+pub(crate) async fn serve_again(
     mut current: watch::Receiver<Router>,
     is_changing: impl Fn() -> bool,
-    mut request: Request,
+    mut response: Response,
 ) -> Response {
     let mut deadlines: Option<(Instant, Instant)> = None;
     loop {
-        let router = current.borrow_and_update().clone();
-        let Ok(mut response) = router.oneshot(request).await;
         let Some(BufferedRequest { head, body }) = response.extensions_mut().remove() else {
             return response;
         };
@@ -97,8 +95,11 @@ pub(crate) async fn serve(
                 }
             },
         }
-        request = Request::from_parts(head, Body::from(body));
+        let mut request = Request::from_parts(head, Body::from(body));
         request.extensions_mut().insert(Retry);
+        let router = current.borrow_and_update().clone();
+        let Ok(next) = router.oneshot(request).await;
+        response = next;
     }
 }
 
@@ -121,14 +122,14 @@ mod tests {
         })
     }
 
-    fn request() -> Request {
-        Request::new(Body::from("paid"))
+    async fn rejected() -> Response {
+        behind().oneshot(Request::new(Body::from("paid"))).await.unwrap()
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_outrun_request_is_served_whole_by_the_next_policy() {
         let (policies, current) = watch::channel(behind());
-        let served = tokio::spawn(serve(current, || false, request()));
+        let served = tokio::spawn(serve_again(current, || false, rejected().await));
         tokio::time::sleep(Duration::from_millis(500)).await;
         drop(policies.send_replace(behind()));
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -144,7 +145,7 @@ mod tests {
         for (is_changing, wait) in [(false, RELOAD_TIMEOUT), (true, CHANGE_TIMEOUT)] {
             let (_policies, current) = watch::channel(behind());
             let started = Instant::now();
-            let response = serve(current, || is_changing, request()).await;
+            let response = serve_again(current, || is_changing, rejected().await).await;
             assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
             assert_eq!(started.elapsed(), wait);
         }

@@ -55,7 +55,7 @@ async fn a_body_that_its_client_gives_up_is_not_whole() {
         let address = ([127, 0, 0, 1], 1).into();
         let known = Client { address, secure: false, names: Arc::default() };
         let (_stopper, stop) = channel();
-        tokio::spawn(serve(server, known, router, stop, Default::default()));
+        tokio::spawn(serve(server, known, router.into(), stop, Default::default()));
         let mut frames = Frames::begin(client, &[]).await;
         let length = length.map(|length| ("content-length", length));
         let fields: Vec<_> = get("/").into_iter().chain(length).collect();
