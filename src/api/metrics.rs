@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
-use metrics::{counter, gauge, histogram};
+use metrics::{Counter, Histogram, counter, gauge, histogram};
 use metrics_exporter_prometheus::PrometheusHandle;
 use metrics_exporter_prometheus::formatting::{
     sanitize_label_value, write_help_line, write_type_line,
@@ -16,13 +16,14 @@ use super::Api;
 use crate::net::tls::expiry;
 use crate::service::backend::Backend;
 use crate::service::request_log;
+use crate::telemetry::metrics::cached;
 use crate::telemetry::metrics::process::CERTIFICATE_EXPIRY;
 
 pub use crate::telemetry::metrics::api::*;
 
 /// Records a claim's latency.
 pub(super) fn decided(took: Duration) {
-    histogram!(CLAIM_SECONDS).record(took);
+    cached!(Histogram, histogram!(CLAIM_SECONDS)).record(took);
 }
 
 /// Records the p99 hold time and the lease, in seconds, of callers that do not renew.
@@ -33,12 +34,12 @@ pub(super) fn held(operation: &str, p99: f64, lease: f64) {
 
 /// A claim was granted.
 pub(super) fn granted() {
-    counter!(GRANTED).increment(1);
+    cached!(Counter, counter!(GRANTED)).increment(1);
 }
 
 /// A claim was answered with a stored response.
 pub(super) fn replayed() {
-    counter!(REPLAYED).increment(1);
+    cached!(Counter, counter!(REPLAYED)).increment(1);
     request_log::note_replay();
 }
 

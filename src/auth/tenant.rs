@@ -18,7 +18,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::Timestamp;
-use sha2::{Digest, Sha256};
+use ring::digest::SHA256;
 
 pub(crate) use credentials::Credentials;
 use forward::Forwarder;
@@ -299,7 +299,7 @@ impl Tenants {
     }
 
     fn api_key(&self, key: &[u8]) -> Option<Credential> {
-        let digest: [u8; 32] = (key.len() <= KEY_BYTES_MAX).then(|| Sha256::digest(key))?.into();
+        let digest = (key.len() <= KEY_BYTES_MAX).then(|| sha256(key))?;
         self.shared.credentials.get(&digest).cloned()
     }
 
@@ -407,7 +407,11 @@ pub(crate) fn bearer_digest(headers: &HeaderMap) -> Result<[u8; 32], Problem> {
     if secret.len() > KEY_BYTES_MAX {
         return Err(unauthenticated("the secret is too long"));
     }
-    Ok(Sha256::digest(secret).into())
+    Ok(sha256(secret))
+}
+
+fn sha256(bytes: &[u8]) -> [u8; 32] {
+    ring::digest::digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// Extracts an API key sent as the Basic user name with an empty password (`curl -u KEY:`), a form

@@ -123,14 +123,20 @@ enum Exchange {
 
 impl<B: ClaimStore> Job<B> {
     /// Runs the job to completion while holding `in_flight`. Sends one response to `client`.
-    pub(crate) async fn run(self, client: oneshot::Sender<Response>, in_flight: InFlight) {
+    ///
+    /// The future is boxed, because spawning would copy its kilobytes of state several times.
+    pub(crate) fn run(
+        self,
+        client: oneshot::Sender<Response>,
+        in_flight: InFlight,
+    ) -> BoxFuture<()> {
         let begun = now(&self.backend);
         let claim = self.claim.clone();
         let (mut execution, actions) = Execution::begin(claim, self.answer_within, begun);
         if self.timing.early {
             execution.allow_early_response();
         }
-        let driver = Driver {
+        let mut driver = Box::new(Driver {
             job: self,
             execution,
             client: Some(client),
@@ -142,13 +148,13 @@ impl<B: ClaimStore> Job<B> {
             upstream_reply: None,
             cause: Cause::Timeout,
             in_flight: Arc::new(in_flight),
-        };
-        driver.drive(actions).await;
+        });
+        Box::pin(async move { driver.drive(actions).await })
     }
 }
 
 impl<B: ClaimStore> Driver<B> {
-    async fn drive(mut self, mut actions: Vec<Action>) {
+    async fn drive(&mut self, mut actions: Vec<Action>) {
         loop {
             for action in actions {
                 if self.execute(action).is_break() {

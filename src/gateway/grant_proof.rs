@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::{Record, RecordName, Token};
+use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
@@ -20,8 +21,10 @@ pub(super) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant"
 
 /// The proof that a request is sent under the grant with this token.
 pub(super) fn of(token: &Token) -> HeaderValue {
-    let digest = Sha256::new().chain_update("oncegate grant").chain_update(token.as_bytes());
-    let text = URL_SAFE_NO_PAD.encode(&digest.finalize()[..16]);
+    let mut digest = Context::new(&SHA256);
+    digest.update(b"oncegate grant");
+    digest.update(token.as_bytes());
+    let text = URL_SAFE_NO_PAD.encode(&digest.finish().as_ref()[..16]);
     HeaderValue::try_from(text).expect("Base64 is a valid header value")
 }
 

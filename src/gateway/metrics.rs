@@ -3,22 +3,23 @@
 
 use std::time::Duration;
 
-use metrics::{counter, gauge, histogram};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::net::fair_share::Share;
+use crate::telemetry::metrics::cached;
 pub use crate::telemetry::metrics::gateway::*;
 
 pub(crate) fn executed() {
-    counter!(EXECUTED).increment(1);
+    cached!(Counter, counter!(EXECUTED)).increment(1);
 }
 
 pub(crate) fn responded_locally() {
-    counter!(ANSWERED_HERE).increment(1);
+    cached!(Counter, counter!(ANSWERED_HERE)).increment(1);
 }
 
 pub(crate) fn replayed() {
-    counter!(REPLAYED).increment(1);
+    cached!(Counter, counter!(REPLAYED)).increment(1);
 }
 
 pub(crate) fn released() {
@@ -31,7 +32,7 @@ pub(crate) fn waited(result: &'static str) {
 }
 
 /// Counts a shadow mode verdict. Unlisted routes have an empty operation name.
-pub(crate) fn shadowed(operation: String, verdict: &'static str) -> metrics::Counter {
+pub(crate) fn shadowed(operation: String, verdict: &'static str) -> Counter {
     counter!(SHADOW, "operation" => operation, "verdict" => verdict)
 }
 
@@ -42,18 +43,25 @@ pub(crate) fn execution_latency(operation: &str, p99: f64, most: f64) {
 }
 
 pub(crate) fn passed() {
-    counter!(PASSED).increment(1);
+    cached!(Counter, counter!(PASSED)).increment(1);
 }
 
 /// Records the upstream latency and result of a protected request.
 pub(crate) fn upstream(took: Duration, result: &'static str) {
-    histogram!(UPSTREAM_SECONDS, "result" => result).record(took);
+    match result {
+        "answered" => {
+            cached!(Histogram, histogram!(UPSTREAM_SECONDS, "result" => "answered")).record(took);
+        }
+        _ => histogram!(UPSTREAM_SECONDS, "result" => result).record(took),
+    }
 }
 
 /// Records the latency of one claim submission and whether it was decided.
 pub(crate) fn claimed(took: Duration, responded: bool) {
-    let responded = if responded { "yes" } else { "no" };
-    histogram!(CLAIM_SECONDS, "answered" => responded).record(took);
+    match responded {
+        true => cached!(Histogram, histogram!(CLAIM_SECONDS, "answered" => "yes")).record(took),
+        false => histogram!(CLAIM_SECONDS, "answered" => "no").record(took),
+    }
 }
 
 /// Holds an execution permit and counts it in the in-flight gauge.
@@ -64,7 +72,7 @@ pub(crate) struct InFlight {
 
 impl InFlight {
     pub(crate) fn new(permit: OwnedSemaphorePermit) -> Self {
-        gauge!(IN_FLIGHT).increment(1);
+        cached!(Gauge, gauge!(IN_FLIGHT)).increment(1);
         Self { _permit: permit, share: None }
     }
 
@@ -77,6 +85,6 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        gauge!(IN_FLIGHT).decrement(1);
+        cached!(Gauge, gauge!(IN_FLIGHT)).decrement(1);
     }
 }

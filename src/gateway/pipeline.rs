@@ -205,7 +205,8 @@ impl<B: ClaimStore> Gateway<B> {
             waiting,
             reservation: Some(reservation),
         };
-        Ok(waiting::keep_request::<B>(execute(job, matched, slot).await?, buffered, identity))
+        let response = execute(job, matched, slot)?.await?;
+        Ok(waiting::keep_request::<B>(response, buffered, identity))
     }
 
     /// Stages 4 and 5: everything that can reject a request before its body is read.
@@ -244,12 +245,12 @@ impl<B: ClaimStore> Gateway<B> {
     }
 }
 
-/// Stages 8 to 11.
-async fn execute<B: ClaimStore>(
+/// Starts stages 8 to 11, and returns their response.
+fn execute<B: ClaimStore>(
     mut job: Job<B>,
     matched: &RouteMatch<'_>,
     in_flight: InFlight,
-) -> Result<Response, Problem> {
+) -> Result<impl Future<Output = Result<Response, Problem>> + use<B>, Problem> {
     let stream = matched.settings.stream.then(|| live_stream::attach(&mut job)).transpose()?;
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();
@@ -259,8 +260,8 @@ async fn execute<B: ClaimStore>(
     let span = tracing::info_span!("execution", operation = %matched.name);
     let run = job.run(client, in_flight).map(|()| drop(copy));
     tokio::spawn(run.instrument(trace::protect()).instrument(span));
-    let response = live_stream::response(stream, response).await;
-    response.ok_or_else(|| Problem::new(Code::Internal, "internal execution error"))
+    let failed = || Problem::new(Code::Internal, "internal execution error");
+    Ok(live_stream::response(stream, response).map(move |it| it.ok_or_else(failed)))
 }
 
 pub(super) fn response_options(operation: &Operation) -> ResponseOptions {

@@ -75,10 +75,10 @@ impl<'a> ClaimBuilder<'a> {
         content: ClaimContent,
     ) -> Result<PreparedClaim, Problem> {
         let name = self.record.name.clone();
-        let key = OutlineKey::new(&store.outline_secret(), &name);
         let details =
             store.stores_details().then(|| self.details(&content, &name, store.hides_keys()));
-        let mut prepared = self.finish(store, ClaimInput::new(content, key), |_| name)?;
+        let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
+        let mut prepared = self.finish(store, input, |_| name)?;
         if let Some(details) = details {
             prepared.claim.print.set_details(details).expect("encoded details are bounded");
         }
@@ -118,7 +118,7 @@ impl<'a> ClaimBuilder<'a> {
             None => record.name.clone(),
         };
         // Shadow mode never reports which fields differ, so outlines need no per-record key.
-        let key = OutlineKey::new(&store.outline_secret(), &RecordName::from_bytes(vec![]));
+        let key = || OutlineKey::new(&store.outline_secret(), &RecordName::from_bytes(vec![]));
         self.finish(store, ClaimInput::new(content, key), |fingerprint| {
             name(fingerprint).observed()
         })

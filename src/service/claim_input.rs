@@ -23,7 +23,8 @@ const CALLER_TAG_BYTES: usize = 8;
 /// A claim's content and outline key.
 pub(crate) struct ClaimInput {
     content: ClaimContent,
-    key: OutlineKey,
+    /// `None` for opaque content, which has no outline.
+    key: Option<OutlineKey>,
     /// The digest of the credential name that fingerprints are bound to.
     caller: Option<[u8; 32]>,
     /// Whether the key's record may be bound to a credential although this claim is not.
@@ -72,8 +73,13 @@ impl ClaimContent {
 
 impl ClaimInput {
     /// Pairs the content with its record's outline key.
-    pub(crate) fn new(content: ClaimContent, key: OutlineKey) -> Self {
+    pub(crate) fn new(content: ClaimContent, key: impl FnOnce() -> OutlineKey) -> Self {
+        let key = (!matches!(content, ClaimContent::Opaque(_))).then(key);
         Self { content, key, caller: None, may_meet_bound: false, requires_match: false }
+    }
+
+    fn key(&self) -> &OutlineKey {
+        self.key.as_ref().expect("only opaque content has no key")
     }
 
     /// Makes the same request from any other caller count as a different request.
@@ -144,11 +150,11 @@ impl ClaimInput {
         match &self.content {
             ClaimContent::Opaque(fingerprint) => (*fingerprint).into(),
             ClaimContent::Payload(json) => {
-                RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, &self.key)
+                RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, self.key())
             }
             ClaimContent::Request(request) => request.with_parts(rules, as_graphql, |parts| {
                 let input = fingerprint::FingerprintInput::Request(parts);
-                let mut digest = RequestDigest::of(&input, rules, &self.key);
+                let mut digest = RequestDigest::of(&input, rules, self.key());
                 if as_graphql {
                     digest.fingerprint.version = Fingerprint::GRAPHQL_VERSION;
                 }
@@ -178,11 +184,11 @@ impl ClaimInput {
         match &self.content {
             ClaimContent::Opaque(_) => Vec::new(),
             ClaimContent::Payload(json) => {
-                stored.differences(&fingerprint::FingerprintInput::Payload(json), &self.key)
+                stored.differences(&fingerprint::FingerprintInput::Payload(json), self.key())
             }
             ClaimContent::Request(request) => {
                 request.with_parts(stored.rules(), is_graphql(stored), |parts| {
-                    stored.differences(&fingerprint::FingerprintInput::Request(parts), &self.key)
+                    stored.differences(&fingerprint::FingerprintInput::Request(parts), self.key())
                 })
             }
         }

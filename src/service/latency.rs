@@ -68,6 +68,8 @@ struct Windows {
     recent: VecDeque<Duration>,
     /// Whether headroom is low.
     tight: bool,
+    /// The p99 and the limit that were last exported.
+    shown: Option<(Millis, Millis)>,
 }
 
 impl LatencyTrackers {
@@ -94,6 +96,7 @@ impl LatencyTracker {
             before: none,
             recent: VecDeque::new(),
             tight: false,
+            shown: None,
         };
         Self { operation, bound, clock, windows: Mutex::new(windows) }
     }
@@ -137,6 +140,9 @@ impl LatencyTracker {
             let Some(allowed) = allowed else { return };
             windows.add(took, now);
             let Some(slowest) = windows.p99() else { return };
+            if windows.shown.replace((slowest, allowed)) == Some((slowest, allowed)) {
+                return;
+            }
             let tight = slowest.get() * self.bound.headroom_percent > allowed.get() * 100;
             let turned = tight != windows.tight;
             windows.tight = tight;

@@ -18,6 +18,15 @@ pub(crate) const SECONDS: [f64; 14] =
 /// How often histogram samples are bucketed, which bounds memory when nothing scrapes them.
 const UPKEEP: Duration = Duration::from_secs(5);
 
+/// Looks up a metric handle once, for the request path. The recorder must be installed by then.
+macro_rules! cached {
+    ($kind:ty, $lookup:expr) => {{
+        static HANDLE: std::sync::LazyLock<$kind> = std::sync::LazyLock::new(|| $lookup);
+        &*HANDLE
+    }};
+}
+pub(crate) use cached;
+
 /// Installs the metrics recorder of the process.
 ///
 /// # Errors

@@ -154,7 +154,7 @@ async fn build_import<B: Backend>(
         // A retry is indistinguishable from key reuse, so the response body must not be disclosed.
         response.body = StoredBody::Omitted;
     }
-    let outline_key = OutlineKey::new(&store.outline_secret(), &record.name);
+    let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
     let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
     let terms = matched.operation.terms();
     let import = Import {

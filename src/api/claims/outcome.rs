@@ -102,8 +102,10 @@ pub(super) fn replayed(
                 None => problem,
             }
         })?;
-    let response = ResponseView::new(&response);
-    Ok(serialize(&ReplayBody { state: "completed", replayed: true, response, stale, expires_in_s }))
+    // The body may appear twice: as JSON and in Base64.
+    let (capacity, response) = (256 + response.bytes() * 7 / 3, ResponseView::new(&response));
+    let body = ReplayBody { state: "completed", replayed: true, response, stale, expires_in_s };
+    Ok(serialize_into(Vec::with_capacity(capacity), &body))
 }
 
 /// The error for a completed key whose stored response cannot be sent right now.
@@ -132,7 +134,12 @@ pub(in crate::api) fn rendered<T: Serialize>(document: &T) -> Response {
 }
 
 pub(super) fn serialize<T: Serialize>(document: &T) -> Vec<u8> {
-    serde_json::to_vec(document).expect("response types always serialize")
+    serialize_into(Vec::with_capacity(256), document)
+}
+
+fn serialize_into<T: Serialize>(mut bytes: Vec<u8>, document: &T) -> Vec<u8> {
+    serde_json::to_writer(&mut bytes, document).expect("response types always serialize");
+    bytes
 }
 
 /// Converts a rejection to a problem. `indeterminate` is the operation's status for

@@ -60,7 +60,8 @@ pub(super) struct Recipient {
 
 impl Recipient {
     pub(super) fn of(head: &Parts) -> Result<Self, Problem> {
-        let options = extract::query(&head.uri)?;
+        let options = head.uri.query().map(|_| extract::query(&head.uri)).transpose()?;
+        let options = options.unwrap_or_default();
         Ok(Self { connection: head.extensions.get().cloned(), options })
     }
 
@@ -112,7 +113,7 @@ impl<B: ClaimStore> PendingClaim<B> {
         deadline: Instant,
     ) -> Result<CommandOutput, Problem> {
         if recipient.recovers() {
-            return self.recover(deadline).await;
+            return Box::pin(self.recover(deadline)).await;
         }
         loop {
             let decided = self.submit(input, replay, deadline).await?;

@@ -145,7 +145,8 @@ pub(in crate::api) struct ResponseView<'a> {
     #[schema(value_type = Vec<(String, String)>)]
     headers: Vec<(&'a str, Cow<'a, str>)>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    body_base64: Option<Box<RawValue>>,
     /// The parsed body, if it is JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
@@ -177,13 +178,22 @@ impl<'a> ResponseView<'a> {
         Self {
             status: response.status,
             headers: headers(response),
-            body_base64: body.map(|body| BASE64.encode(body)),
+            body_base64: body.map(|body| base64_json(body)),
             json: document,
             body_omitted: body.is_none(),
             body_bytes: measure.map(|measure| measure.bytes),
             body_digest: measure.map(digest_text),
         }
     }
+}
+
+/// Base64 as a JSON string. The serializer would examine each character for escaping.
+fn base64_json(bytes: &[u8]) -> Box<RawValue> {
+    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4 + 2);
+    text.push('"');
+    BASE64.encode_string(bytes, &mut text);
+    text.push('"');
+    RawValue::from_string(text).expect("quoted Base64 is JSON")
 }
 
 /// The header lines as text; a byte that is not UTF-8 is shown as a replacement character.

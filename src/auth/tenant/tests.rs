@@ -15,7 +15,7 @@ struct Bench {
 }
 
 fn hex(key: &str) -> String {
-    Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect()
+    sha256(key.as_ref()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Bench {

@@ -94,7 +94,7 @@ impl Bench {
             claim,
             input: Arc::new(ClaimInput::new(
                 ClaimContent::Opaque(Fingerprint::opaque(body).unwrap()),
-                OutlineKey::new(&[7; 32], &name),
+                || OutlineKey::new(&[7; 32], &name),
             )),
             answer_within: self.operation.answer_within,
             timing: crate::gateway::tests::settings().timing,
