@@ -10,6 +10,7 @@ mod queue;
 pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod shard_sets;
+mod sizing;
 mod traffic;
 mod zones;
 

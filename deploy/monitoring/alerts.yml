@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "Compaction is behind on {{ $labels.instance }}"
 
+      - alert: OncegateTooFewShards
+        expr: max by (job) (oncegate_shard_shortfall) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has outgrown its shards"
+
       - alert: OncegateDiskLow
         expr: |
           oncegate_disk_free_bytes < 2 * oncegate_disk_reserve_bytes

@@ -184,6 +184,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_shard_shortfall{job="j",instance="a"}
+        values: 0x10 2x120
+    alert_rule_test:
+      - { alertname: OncegateTooFewShards, eval_time: 60m, exp_alerts: [] }
+      - alertname: OncegateTooFewShards
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j }
+            exp_annotations: { summary: j has outgrown its shards }
+
+  - interval: 1m
+    input_series:
       - series: oncegate_disk_free_bytes{job="j",instance="a"}
         values: 900x10 150x120
       - series: oncegate_disk_reserve_bytes{job="j",instance="a"}

@@ -12,7 +12,7 @@ use self::indeterminate_log::IndeterminateLog;
 use crate::client::Client;
 use crate::control::report::Readiness;
 use crate::health::IndeterminateSummary;
-use crate::meta::SetState;
+use crate::meta::{SetState, ShardSet};
 use crate::router::Router;
 use crate::runtime::metric_names as names;
 use crate::types::{NodeId, ShardId};
@@ -61,6 +61,9 @@ fn sample_availability(client: &Client, node: &str) {
     let sets = client.shard_sets();
     let draining = sets.iter().filter(|set| set.state == SetState::Draining);
     set(names::DRAINING_SHARDS, node, draining.map(|set| set.shards.len()).sum::<usize>() as f64);
+    let missing =
+        |it: &ShardSet| Some(usize::from(client.recommended_shards(it)?) - it.shards.len());
+    set(names::SHARD_SHORTFALL, node, sets.iter().filter_map(missing).sum::<usize>() as f64);
     set(names::READY, node, (client.readiness() == Readiness::Ready).into());
     let quarantined = router.metadata().quarantine.as_ref().is_some_and(|it| it.ended.is_none());
     set(names::QUARANTINE, node, quarantined.into());

@@ -37,16 +37,21 @@ pub(super) struct ShardSetView {
     permanent_records: u64,
     /// When the last of the others expires, in Unix milliseconds.
     expires_at_ms: Option<u64>,
+    /// The count to reshard to, if nodes have no shard to lead or a local replica is too large.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recommended_shards: Option<u16>,
 }
 
 impl ShardSetView {
     /// The sets that have replicas, oldest first.
     pub(super) fn all(backend: &impl Backend) -> Vec<Self> {
-        let sets = backend.client().map(|client| client.shard_sets()).unwrap_or_default();
-        sets.iter().filter_map(Self::of).collect()
+        let Some(client) = backend.client() else { return Vec::new() };
+        let sets = client.shard_sets();
+        let view = |set| Self::of(set, client.recommended_shards(set));
+        sets.iter().filter_map(view).collect()
     }
 
-    fn of(set: &ShardSet) -> Option<Self> {
+    fn of(set: &ShardSet, recommended_shards: Option<u16>) -> Option<Self> {
         let expiring = set.remaining.filter(|count| count.records > count.permanent);
         Some(Self {
             state: match set.state {
@@ -64,6 +69,7 @@ impl ShardSetView {
             records: set.remaining.map(|count| count.records),
             permanent_records: set.remaining.map_or(0, |count| count.permanent),
             expires_at_ms: expiring.map(|count| count.expires_at.as_millis()),
+            recommended_shards,
         })
     }
 }

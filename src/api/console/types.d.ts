@@ -43,6 +43,7 @@ interface ShardSet {
   survive: "region" | "zone";
   state: "starting" | "active" | "draining" | "retired";
   shards: number[];
+  recommended_shards?: number;
   records: number | null;
   permanent_records: number;
   expires_at_ms: number | null;

@@ -55,7 +55,7 @@ fn shards(set: &Value) -> &[Value] {
     set["shards"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// One line per shard set; empty if the cluster has only one.
+/// One line per shard set unless the cluster has only one, and the advice to reshard.
 pub(super) fn lines(status: &Value) -> String {
     let line = |set: &Value| {
         let owner = set["home"].as_str().map(|home| format!("home {}", printable(home)));
@@ -72,7 +72,19 @@ pub(super) fn lines(status: &Value) -> String {
         let region = region.map(|it| format!(", only in {}", printable(it))).unwrap_or_default();
         format!("{ids} ({}{region}): {state}\n", owner.as_deref().unwrap_or("no home"))
     };
-    if sets(status).len() > 1 { sets(status).iter().map(line).collect() } else { String::new() }
+    let sets = sets(status);
+    let listed = sets.iter().filter(|_| sets.len() > 1).map(line);
+    listed.chain(sets.iter().filter_map(advice)).collect()
+}
+
+fn advice(set: &Value) -> Option<String> {
+    let count = set["recommended_shards"].as_u64()?;
+    let home = set["home"].as_str().map(|home| format!(" --home {}", printable(home)));
+    let home = home.unwrap_or_default();
+    Some(format!(
+        "too few shards; run `oncegate cluster reshard --shards {count}{home}`
+"
+    ))
 }
 
 #[cfg(test)]
@@ -80,6 +92,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_set_with_too_few_shards_gets_its_command() {
+        let set = json!({ "home": "eu", "shards": [0], "recommended_shards": 3 });
+        assert_eq!(
+            lines(&json!({ "shard_sets": [set] })),
+            "too few shards; run `oncegate cluster reshard --shards 3 --home eu`\n"
+        );
+    }
 
     #[test]
     fn each_set_has_one_line_unless_it_is_the_only_one() {

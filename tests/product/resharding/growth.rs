@@ -108,7 +108,13 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
             traffic.gateways.send_modify(|gateways| gateways.push(cluster.gateway(node)));
             traffic.continues(&mut clients).await;
             match cluster.nodes.len() {
-                2 => command(&cluster, "reshard --shards 4").await,
+                2 => {
+                    until("status asks for a shard per node", async || {
+                        status(&cluster, 0).await["shard_sets"][0]["recommended_shards"] == 2
+                    })
+                    .await;
+                    command(&cluster, "reshard --shards 4").await;
+                }
                 3 => apply(&cluster, &with_homes(&homes[..1], &defaults)).await,
                 4 => apply(&cluster, &with_homes(&homes, &defaults)).await,
                 _ => command(&cluster, "reshard --shards 4 --home eu").await,
@@ -118,7 +124,9 @@ fn cluster_grows_under_load_and_drops_its_old_shards() {
 
         for node in 0..5 {
             wait_for_sets(&cluster, node, &["active - 4", "active eu 4", "active us 4"]).await;
-            let shards = status(&cluster, node).await["shards"].take();
+            let mut status = status(&cluster, node).await;
+            assert!(!status.to_string().contains("recommended_shards"), "{status}");
+            let shards = status["shards"].take();
             assert!(shards.as_array().unwrap().len() == 12 && shards[0]["id"] != 0, "{shards}");
             until("the old shards are deleted", || stores_only_its_shards(&cluster, node)).await;
         }

@@ -30,6 +30,7 @@ export const clusterPage = () => async () => {
     ),
     clusterNotices(cluster),
     clusterMap(cluster),
+    cluster.shard_sets.map(reshardNotice),
     shardSetTable(cluster),
     formerNamingTable(cluster),
     h("div.columns", {}, shardTable(cluster), processTable(stats)),
@@ -177,6 +178,13 @@ function drainCells({ records, permanent_records: permanent, expires_at_ms: expi
     permanent > 0 && badge("warn", `${integer(permanent)} indeterminate or kept forever`),
   ];
   return [records === null ? "Counting" : integer(records), h("div.row", {}, until)];
+}
+
+/** @param {Cluster["shard_sets"][number]} set */
+function reshardNotice({ home, recommended_shards: count }) {
+  if (!count) return null;
+  const subject = home === null ? "The cluster" : `Home ${home}`;
+  return notice("accent", `${subject} has too few shards. Reshard to ${count}.`);
 }
 
 /** @param {Cluster} cluster */
