@@ -1,32 +1,36 @@
 //! `oncegate dev`: a whole durable cluster in one process.
 
+mod data_dir;
 pub(crate) mod sample_api;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Args;
 use cluster::meta::Survive;
-use cluster::{Client, NodeConfig, NodeId, Peer, Readiness, Secret};
+use cluster::{Client, NodeConfig, NodeId, Peer, Readiness};
 use http::Uri;
 use http::uri::Scheme;
+use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::policy::ResponseSource;
 use tracing::Level;
 
+use self::data_dir::{node_dir, secret, shard_count};
 use self::sample_api::SampleApi;
 use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
-use super::{CliError, InitialPolicy, LogArgs, bind, folder, hex, read_policy};
+use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, ProcessOptions, parse_upstream};
 use crate::net::body::budget::BodyMemory;
-use crate::net::shutdown;
+use crate::net::shutdown::{self, Stop};
 use crate::net::tls::ClientTls;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
@@ -40,9 +44,6 @@ use crate::telemetry::{self, LogFormat};
 /// The cluster name recorded in the data directories.
 const CLUSTER: &str = "dev";
 
-/// Number of shards, the default of every cluster.
-const SHARDS: u16 = 16;
-
 /// The policy without `--policy`.
 const POLICY: &str = include_str!("dev/dev.toml");
 
@@ -54,9 +55,6 @@ const REGION: &str = "local";
 
 /// The largest request body of a protected request, the default of every gateway.
 const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(1);
-
-/// The size of the generated cluster secret.
-const SECRET_BYTES: usize = 32;
 
 /// The startup timeout, which allows for elections and for replaying a long log.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -104,8 +102,6 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
             (Policy::parse(file, &text)?.0, text)
         }
     };
-    // There is only one region, regardless of the policy's preferences.
-    policy.fits(file, SHARDS, [REGION])?;
     let first = InitialPolicy::of(&policy, text);
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
@@ -120,6 +116,24 @@ fn options() -> ProcessOptions {
     options
 }
 
+fn context(
+    folder: PathBuf,
+    metrics: PrometheusHandle,
+    edge: Stop,
+    limits: ConnectionLimits,
+) -> ProcessContext {
+    ProcessContext {
+        folder,
+        metrics,
+        edge,
+        memory: BodyMemory::new(BodyMemory::DEFAULT),
+        limits,
+        options: options().into(),
+        encryption: Default::default(),
+        gateway_serves: Some(Default::default()),
+    }
+}
+
 async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), CliError> {
     let limits = ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() })?;
     let (edge, stop) = shutdown::channel();
@@ -128,18 +142,7 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
     let apis: Vec<SocketAddr> =
         nodes.iter().filter_map(|ports| ports.api.local_addr().ok()).collect();
     let plans = plans(&args.data_dir, nodes, &first)?;
-    let metrics = telemetry::metrics()?;
-    let memory = BodyMemory::new(BodyMemory::DEFAULT);
-    let shared = ProcessContext {
-        folder: folder.clone(),
-        metrics,
-        edge: stop.clone(),
-        memory,
-        limits,
-        options: options().into(),
-        encryption: Default::default(),
-        gateway_serves: Some(Default::default()),
-    };
+    let shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), limits);
     let nodes = start_nodes(plans, &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, FINISH_WITHIN.to_std())?;
@@ -269,15 +272,15 @@ fn plans(
     first: &InitialPolicy,
 ) -> Result<Vec<NodePlan>, CliError> {
     let peers = peers(&ports)?;
-    check_node_count(data_dir, ports.len())?;
     let secret = secret(data_dir)?;
+    let shards = shard_count(data_dir, ports.len(), &first.homes)?;
     let plan = |(ports, peer): (NodePorts, &Peer)| {
         let config = NodeConfig {
             cluster: CLUSTER.to_owned(),
             id: peer.id,
             data_dir: node_dir(data_dir, peer.id.0),
             peers: peers.clone(),
-            shards: SHARDS,
+            shards,
             secret: secret.clone(),
             tls: None,
             first_policy: Some(first.policy.clone()),
@@ -300,45 +303,6 @@ fn peers(ports: &[NodePorts]) -> Result<Vec<Peer>, CliError> {
         peers.push(Peer { id: NodeId(id), addr, region: REGION.to_owned() });
     }
     Ok(peers)
-}
-
-fn node_dir(data_dir: &Path, id: u64) -> PathBuf {
-    data_dir.join(format!("node-{id}"))
-}
-
-/// Rejects a directory created for a different node count, because replicas would be missing.
-fn check_node_count(data_dir: &Path, nodes: usize) -> Result<(), CliError> {
-    let made_for = (1..=3).filter(|id| node_dir(data_dir, *id).exists()).count();
-    if made_for == 0 || made_for == nodes {
-        return Ok(());
-    }
-    Err(CliError::Message(format!(
-        "{} was created for {made_for} node(s); use --nodes {made_for} or another --data-dir",
-        data_dir.display()
-    )))
-}
-
-/// Loads the cluster secret, creating it with mode 0600 on the first start.
-fn secret(data_dir: &Path) -> Result<Secret, CliError> {
-    let path = data_dir.join("cluster.secret");
-    let at_path = |error: io::Error| CliError::Message(format!("{}: {error}", path.display()));
-    fs::create_dir_all(data_dir).map_err(at_path)?;
-    let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    match made {
-        Ok(mut file) => {
-            let random: [u8; SECRET_BYTES] = rand::random();
-            file.write_all(hex(&random).as_bytes())
-                .and_then(|()| file.sync_all())
-                .map_err(at_path)?;
-        }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        Err(error) => return Err(at_path(error)),
-    }
-    let bytes = fs::read(&path).map_err(at_path)?;
-    Secret::new(bytes.trim_ascii().to_vec()).ok_or_else(|| {
-        let remedy = "delete it to generate a new one";
-        CliError::Message(format!("{}: too short to be a secret; {remedy}", path.display()))
-    })
 }
 
 /// Resolves once every node sees a leader of every shard.

@@ -35,7 +35,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::net::text_file;
 use crate::net::tls::ServerFiles;
 
-/// Default shard count. Fewer shards are faster on few cores; more balance leaders better.
+/// The shard count of a file that names none. Existing clusters depend on it.
 const SHARDS_DEFAULT: u64 = 16;
 
 /// Default API port.

@@ -34,9 +34,9 @@ pub(super) struct InitArgs {
     /// ",zone=ZONE"; pass one, three or five times
     #[arg(long = "node", value_name = "ADDR=REGION", value_parser = parse_member, required = true)]
     nodes: Vec<FirstMember>,
-    /// Number of shards; `oncegate cluster reshard` changes it later
-    #[arg(long, default_value_t = 16, value_parser = shard_count())]
-    shards: u16,
+    /// Number of shards; `oncegate cluster reshard` changes it later [default: one per node]
+    #[arg(long, value_parser = shard_count())]
+    shards: Option<u16>,
     /// Run a gateway on every node in front of this API
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
@@ -123,6 +123,7 @@ const ANSWERS_FROM: &str = "# Set this if a sidecar, mesh or load balancer is be
 /// Generates the process file of an initial member.
 fn process(args: &InitArgs, id: usize) -> String {
     let InitArgs { name, shards, nodes, .. } = args;
+    let shards = shards.map_or(nodes.len(), usize::from);
     let peer = |(member, id): (&FirstMember, usize)| {
         let FirstMember { addr, region, zone } = member;
         // A JSON string is also a TOML string.
@@ -216,7 +217,7 @@ mod tests {
         let args = InitArgs {
             name: "payments".to_owned(),
             nodes: vec![member("eu,zone=eu-1a", 7101), member("us", 7102), member("ap", 7103)],
-            shards: 32,
+            shards: None,
             upstream: Some("http://127.0.0.1:9999".to_owned()),
             tls: false,
             encrypt: false,
@@ -231,7 +232,7 @@ mod tests {
             assert_eq!(process.cluster.peers[0].region, "eu");
             assert_eq!(Vec::from_iter(options.network.zones.values()), ["eu-1a"]);
             assert!(warnings.is_empty(), "{warnings:?}");
-            assert_eq!((process.cluster.shards, process.cluster.peers.len()), (32, 3));
+            assert_eq!((process.cluster.shards, process.cluster.peers.len()), (3, 3));
             assert_eq!(process.node.unwrap().id.0, id);
         }
         let text = fs::read_to_string(folder.path().join("node-1.toml")).unwrap();
@@ -252,7 +253,7 @@ mod tests {
             let args = InitArgs {
                 name: "payments".to_owned(),
                 nodes,
-                shards: 32,
+                shards: Some(32),
                 upstream: args.upstream.clone(),
                 tls: false,
                 encrypt: false,

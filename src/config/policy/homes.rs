@@ -137,7 +137,10 @@ impl Policy {
         regions: impl IntoIterator<Item = &'a str>,
     ) -> Result<Vec<Diagnostic>, ConfigError> {
         match crowded(&self.homes, shards) {
-            Some(message) => Err(Diagnostic::of_file(file, "home-shards", message).into()),
+            Some(message) => {
+                let remedy = "raise cluster.shards, or add the homes once the cluster is running";
+                Err(Diagnostic::of_file(file, "home-shards", format!("{message}; {remedy}")).into())
+            }
             None => Ok(self.unknown_regions(file, regions)),
         }
     }

@@ -17,7 +17,6 @@ use crate::connection::{ADMIN_TOKEN, API_KEY};
 use crate::scenario::Plan;
 use crate::{Options, Result};
 
-pub(crate) const SHARDS: usize = 16;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Node {
@@ -170,9 +169,10 @@ fn write_configuration(dir: &Path, nodes: &[Node]) -> Result {
         format!(r#"{{ id = {id}, addr = "{peer}", region = "region-{id}" }}"#)
     });
     let peers = peers.collect::<Vec<_>>().join(", ");
+    let shards = nodes.len();
     for Node { id, api, peer, .. } in nodes {
         let text = format!(
-            "[cluster]\nname = \"soak\"\nshards = {SHARDS}\nsecret_file = \"cluster.secret\"\n\
+            "[cluster]\nname = \"soak\"\nshards = {shards}\nsecret_file = \"cluster.secret\"\n\
              peers = [{peers}]\n\n\
              [node]\nid = {id}\ndata_dir = \"data/{id}\"\npeer_listen = \"{peer}\"\n\n\
              [api]\nlisten = \"{api}\"\n"

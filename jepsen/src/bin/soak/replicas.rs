@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::Result;
 use crate::connection::{API_KEY, Connection, get};
 use crate::dataset::key;
-use crate::nodes::{Node, SHARDS};
+use crate::nodes::Node;
 
 /// A node that takes longer than this to start, catch up or converge has failed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -72,7 +72,7 @@ pub(crate) async fn caught_up(node: &Node, peers: &[Node]) -> Result {
 
 /// Requires the replicas of each shard to reach one log index and have the same digest there.
 pub(crate) async fn converged(nodes: &[Node]) -> Result {
-    for shard in 0..SHARDS {
+    for shard in 0..nodes.len() {
         let digests = retry(&format!("shard {shard} has not converged"), async || {
             let digests = try_join_all(nodes.iter().map(|node| digest(node, shard))).await?;
             if digests.iter().any(|other| other.applied_index != digests[0].applied_index) {
@@ -99,8 +99,8 @@ pub(crate) async fn record_count(node: &Node) -> Option<u64> {
 async fn applied_indexes(node: &Node) -> Result<Vec<u64>> {
     let status = get(node.api, "/v1/admin/cluster", PROBE_TIMEOUT).await?;
     let Status { shards } = serde_json::from_str(&status)?;
-    if shards.len() != SHARDS {
-        return Err(format!("node {} lists {} of {SHARDS} shards", node.id, shards.len()).into());
+    if shards.is_empty() {
+        return Err(format!("node {} lists no shards", node.id).into());
     }
     Ok(shards.iter().map(|shard| shard.applied_index).collect())
 }
