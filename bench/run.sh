@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
-# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers shards nodes cores proxy)
+# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
 #   --warm-up S       unmeasured time before each case [0.5]
 #   --servers A,B     replaces each suite's servers, such as oncegate+threads=2,baseline,nats
 #   --cases A,B       replaces each server's WORKLOAD:CLIENTS cases, such as claim:64,cycle:64
-#   --baseline FILE   another oncegate binary, added to the peers and proxy suites
+#   --baseline FILE   another oncegate binary, added to the peers, disk and proxy suites
 #   --batch-size N    claims per batch, at most 256 [32]
-#   --replay-keys N   completed keys for the replay workload [10000]
+#   --replay-keys N   completed keys for the replay workload; cold has four times as many [10000]
 #   --port N          first of 22 free loopback ports [17400]
 #   --out DIR         output directory; existing results are extended [.oncegate/bench/TIME]
 # Environment: ONCEGATE_BIN (skips the build), NATS_SERVER, POSTGRES_BIN (a directory),
@@ -27,10 +27,10 @@ fail() {
 runs=3 seconds=3 warm_up=0.5 batch_size=32 replay_keys=10000 port=17400
 servers='' cases='' baseline='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
 integer='[1-9][0-9]*'
-one_case="(claim|cycle|replay|contend|batch|passthrough|protected):$integer"
+one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected):$integer"
 while (($#)); do
     case $1 in
-    peers | shards | nodes | cores | proxy) suites+=("$1") && shift && continue ;;
+    peers | disk | shards | nodes | cores | proxy) suites+=("$1") && shift && continue ;;
     -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
     --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
     --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
@@ -49,7 +49,7 @@ done
 ((port <= 65514)) || fail "--port must be at most 65514"
 if ((${#suites[@]} == 0)); then
     suites=(peers)
-    [[ -n $servers$cases ]] || suites+=(shards nodes cores proxy)
+    [[ -n $servers$cases ]] || suites+=(disk shards nodes cores proxy)
 fi
 
 # shellcheck source=bench/servers/process.sh
@@ -63,10 +63,11 @@ suite_servers() { # SUITE
     [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
     case $1 in
     peers) echo oncegate ${baseline:+baseline} etcd nats redis postgres postgres-standby ;;
+    disk) echo oncegate ${baseline:+baseline} postgres ;;
     shards) echo oncegate+shards={1,3,16,64} ;;
     nodes) echo oncegate+nodes={1,3,5,9} ;;
     cores) echo oncegate{,+nodes=1}+cores={1,2} ;;
-    proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx upstream ;;
+    proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx hyper-proxy hyper upstream ;;
     esac
 }
 
@@ -74,10 +75,11 @@ default_cases() { # SUITE SERVER
     local single=claim:1,claim:16,claim:64,claim:256,cycle:64,replay:64,contend:64
     case $1/$2 in
     *+gateway*) echo passthrough:64,protected:64 ;;
-    */nginx | */upstream) echo passthrough:64 ;;
+    */nginx | */hyper* | */upstream) echo passthrough:64 ;;
     peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
     peers/postgres-standby) echo "${single%,replay*}" ;;
     peers/*) echo "$single" ;;
+    disk/*) echo cold:64 ;;
     *) echo claim:64 ;;
     esac
 }
@@ -117,7 +119,7 @@ versions=$(for server in $selected; do check_server "$server"; done | sort -u)
 if [[ $selected == *oncegate* && -z ${ONCEGATE_BIN:-} ]]; then
     ONCEGATE_BIN=$(build "$root" oncegate)
 fi
-peerbench=$(build "$here" peerbench)
+peerbench=$(build "$here" peerbench) floor=$(build "$here" floor)
 
 mkdir -p "$out"
 cat >>"$out/environment.txt" <<END

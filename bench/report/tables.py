@@ -42,7 +42,7 @@ def by_workload(suite: Results) -> list[tuple[Case, Runs]]:
 def performance(suite: Results) -> str:
     first = next(iter(suite))
     # Other products show oncegate's multiple. Variants are shown relative to the first one.
-    variants = first.suite not in ("peers", "proxy")
+    variants = first.suite not in ("peers", "disk", "proxy")
     rows = []
     for case, runs in by_workload(suite):
         row = labels(case, runs)
@@ -64,6 +64,7 @@ def cost(suite: Results) -> str:
         "Context switches/op": "context_switches_per_op",
         "Fsyncs/op": "fsyncs_per_op",
         "Log entries/op": "entries_per_op",
+        "Disk reads/op": "disk_reads_per_op",
     }
     rows = []
     for case, runs in by_workload(suite):

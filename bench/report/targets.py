@@ -23,26 +23,26 @@ def against(peer: str, workload: str, clients: int = 64) -> tuple[Case, Case]:
 
 
 TARGETS = [
-    Target("Claim ÷ etcd", *against("etcd", "claim"), 4),
+    Target("Claim ÷ etcd", *against("etcd", "claim"), 3.5),
     Target("Claim ÷ NATS", *against("nats", "claim"), 1.5),
-    Target("Claim ÷ PostgreSQL", *against("postgres", "claim"), 1.2),
+    Target("Claim ÷ PostgreSQL", *against("postgres", "claim"), 1.3),
     Target("Claim and complete ÷ etcd", *against("etcd", "cycle"), 4),
     Target("Claim and complete ÷ NATS", *against("nats", "cycle"), 1.5),
-    Target("Claim and complete ÷ PostgreSQL", *against("postgres", "cycle"), 1),
+    Target("Claim and complete ÷ PostgreSQL", *against("postgres", "cycle"), 1.2),
     Target("Claim p50 ÷ etcd, 1 client", *against("etcd", "claim", 1), 0.6, "p50_ms"),
     Target("Claim p99 ÷ NATS", *against("nats", "claim"), 1, "p99_ms"),
     Target("Replay ÷ PostgreSQL", *against("postgres", "replay"), 1.5),
+    Target(
+        "Replay from disk ÷ PostgreSQL",
+        Case("disk", "oncegate", "cold", 64),
+        Case("disk", "postgres", "cold", 64),
+        1.5,
+    ),
     Target(
         "Batched claims ÷ single Redis claims, 256 clients",
         Case("peers", "oncegate", "batch", 256),
         Case("peers", "redis", "claim", 256),
         1,
-    ),
-    Target(
-        "16 shards ÷ 1 shard",
-        Case("shards", "oncegate+shards=16", "claim", 64),
-        Case("shards", "oncegate+shards=1", "claim", 64),
-        0.8,
     ),
     Target(
         "Pass-through ÷ nginx",

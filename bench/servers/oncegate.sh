@@ -34,7 +34,7 @@ write_node_config() { # NODE PEERS
 name = "bench"
 secret_file = "secret"
 peers = [$2]
-${shards:+shards = $shards}
+shards = $shards
 
 [node]
 id = $1
@@ -69,6 +69,13 @@ cluster_is_stable() {
     [[ -n $state ]] && ((now - last_change >= ${state%% *} * 1000000))
 }
 
+initial_shards() { # NODES: prints the shard count that `cluster init` writes
+    local node members=()
+    for ((node = 1; node <= $1; node++)); do members+=(--node "$(address $((10 + node)))=region-$node"); done
+    "$(realpath "$binary")" cluster init bench "${members[@]}" --dir "$work/init" >"$work/init.log"
+    sed -n 's/^shards = //p' "$work/init/node-1.toml"
+}
+
 start_oncegate() {
     parse_variant "$1"
     # A cluster forms with one, three or five members. The others join afterwards.
@@ -77,6 +84,7 @@ start_oncegate() {
     for ((node = 1; node <= initial; node++)); do
         peers+="{ id = $node, addr = \"$(address $((10 + node)))\", region = \"region-$node\" }, "
     done
+    [[ -n $shards ]] || shards=$(initial_shards "$initial")
     if [[ -n $cores ]]; then
         pin=(taskset -c "$(python3 -c "import os; print(*sorted(os.sched_getaffinity(0))[:$cores], sep=',')")")
     fi

@@ -13,7 +13,8 @@ check_peer() {
         ;;
     redis) require redis-server redis-server && redis-server --version | cut -d ' ' -f 1-3 ;;
     postgres | postgres-standby) require "$postgres_bin/postgres" postgresql && "$postgres_bin/postgres" --version ;;
-    nginx | upstream) require nginx nginx-light && nginx -v 2>&1 ;;
+    hyper) ;;
+    nginx | hyper-proxy | upstream) require nginx nginx-light && nginx -v 2>&1 ;;
     *) fail "unknown server '$1'; see bench/README.md" ;;
     esac
 }
@@ -129,4 +130,14 @@ start_nginx() {
     launch_nginx nginx "$proxy_address" "$(nproc)" \
         'proxy_pass http://api; proxy_http_version 1.1; proxy_set_header Connection "";'
     driver=http endpoints=("$proxy_address") node_pids=($!)
+}
+
+start_hyper() { # [UPSTREAM]
+    launch_node hyper KILL "$floor" "$proxy_address" "$@"
+    driver=http endpoints=("$proxy_address")
+}
+
+start_hyper_proxy() {
+    launch_upstream
+    start_hyper "$upstream_address"
 }

@@ -39,18 +39,24 @@ impl NewKeys {
     }
 }
 
-/// Completed keys, selected with a Zipf distribution.
+/// Completed keys. The default selects them uniformly.
 #[derive(Default)]
 pub struct Catalog {
+    exponent: f64,
     keys: Vec<Key>,
     cumulative_weights: Vec<f64>,
     total_weight: f64,
 }
 
 impl Catalog {
+    /// A catalog that selects keys with a Zipf distribution.
+    pub fn zipf() -> Self {
+        Self { exponent: ZIPF_EXPONENT, ..Self::default() }
+    }
+
     pub fn push(&mut self, key: Key) {
         self.keys.push(key);
-        self.total_weight += (self.keys.len() as f64).powf(-ZIPF_EXPONENT);
+        self.total_weight += (self.keys.len() as f64).powf(-self.exponent);
         self.cumulative_weights.push(self.total_weight);
     }
 

@@ -44,13 +44,15 @@ struct Row<'a> {
     node_peak_rss_mib: Vec<f64>,
     fsyncs_per_op: Option<f64>,
     entries_per_op: Option<f64>,
+    disk_reads_per_op: Option<f64>,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let options = Options::parse();
-    let server = Server::connect(&options).await?;
+    let mut server = Server::connect(&options).await?;
     for &case in &options.cases {
+        server.preload(case.workload, options.replay_keys.get()).await?;
         let row = measure(&options, &server, case).await?;
         println!("{}", serde_json::to_string(&row)?);
         eprintln!(
@@ -110,5 +112,6 @@ async fn measure<'a>(options: &'a Options, server: &Server, case: Case) -> Resul
         node_peak_rss_mib: trees.iter().map(|pids| procfs::peak_memory_mib(pids)).collect(),
         fsyncs_per_op: per_op(log_before.fsyncs, log_after.fsyncs),
         entries_per_op: per_op(log_before.entries, log_after.entries),
+        disk_reads_per_op: per_op(log_before.disk_reads, log_after.disk_reads),
     })
 }

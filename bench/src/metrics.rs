@@ -1,4 +1,4 @@
-//! Reads oncegate's write-ahead log counters from /metrics.
+//! Reads oncegate's storage counters from /metrics.
 
 use anyhow::{Result, ensure};
 use hyper::Request;
@@ -10,6 +10,7 @@ use crate::http::{Connection, unexpected};
 pub struct LogCounters {
     pub fsyncs: Option<f64>,
     pub entries: Option<f64>,
+    pub disk_reads: Option<f64>,
 }
 
 pub async fn scrape(endpoints: &[String]) -> Result<LogCounters> {
@@ -23,6 +24,7 @@ pub async fn scrape(endpoints: &[String]) -> Result<LogCounters> {
     Ok(LogCounters {
         fsyncs: sum(&text, "oncegate_wal_fsync_seconds_count"),
         entries: sum(&text, "oncegate_entry_commands_count"),
+        disk_reads: sum(&text, "oncegate_store_disk_reads_total"),
     })
 }
 

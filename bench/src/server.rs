@@ -10,12 +10,15 @@ use crate::load::{Client, with_timeout};
 use crate::options::{Driver, Options};
 use crate::stores::{Store, etcd, nats, oncegate, postgres, redis};
 use crate::workloads::Workload;
-use crate::workloads::claims::{Operation, StoreClient, preload};
+use crate::workloads::claims::{Operation, StoreClient, preload, preload_cold};
 use crate::workloads::contend::Race;
 use crate::workloads::proxy::ProxyClient;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How many times more keys the cold workload reads. At the default, they exceed the block cache.
+const COLD_FACTOR: usize = 4;
 
 pub enum Server {
     Store { store: Box<dyn Store>, catalog: Arc<Catalog>, batch_size: usize },
@@ -23,22 +26,27 @@ pub enum Server {
 }
 
 impl Server {
-    /// Waits until the server is ready, and preloads keys if a case replays them.
+    /// Waits until the server is ready.
     pub async fn connect(options: &Options) -> Result<Self> {
         let deadline = Instant::now() + READY_TIMEOUT;
-        let mut server = loop {
+        loop {
             match with_timeout(Self::try_connect(options)).await {
-                Ok(server) => break server,
+                Ok(server) => return Ok(server),
                 Err(error) if Instant::now() > deadline => return Err(error.context("not ready")),
                 Err(_) => tokio::time::sleep(READY_INTERVAL).await,
             }
-        };
-        if let Self::Store { store, catalog, .. } = &mut server
-            && options.cases.iter().any(|case| case.workload == Workload::Replay)
-        {
-            *catalog = Arc::new(preload(store.as_ref(), options.replay_keys.get()).await?);
         }
-        Ok(server)
+    }
+
+    /// Stores the records that `workload` replays.
+    pub async fn preload(&mut self, workload: Workload, keys: usize) -> Result<()> {
+        let Self::Store { store, catalog, .. } = self else { return Ok(()) };
+        *catalog = Arc::new(match workload {
+            Workload::Replay => preload(store.as_ref(), keys).await?,
+            Workload::Cold => preload_cold(store.as_ref(), COLD_FACTOR * keys).await?,
+            _ => return Ok(()),
+        });
+        Ok(())
     }
 
     async fn try_connect(options: &Options) -> Result<Self> {
@@ -75,7 +83,7 @@ impl Server {
                 let operation = match workload {
                     Workload::Claim => Operation::Claim,
                     Workload::Cycle => Operation::Cycle,
-                    Workload::Replay => Operation::Replay(Arc::clone(catalog)),
+                    Workload::Replay | Workload::Cold => Operation::Replay(Arc::clone(catalog)),
                     Workload::Batch => Operation::Batch(*batch_size),
                     Workload::Contend => return Ok(race.client(session)),
                     Workload::Passthrough | Workload::Protected => {

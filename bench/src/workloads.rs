@@ -12,6 +12,7 @@ pub enum Workload {
     Claim,
     Cycle,
     Replay,
+    Cold,
     Contend,
     Batch,
     Passthrough,

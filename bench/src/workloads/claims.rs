@@ -13,6 +13,10 @@ use crate::stores::{Session, Store, Token};
 const RESPONSE: [u8; 512] = [b's'; 512];
 const PRELOAD_CLIENTS: usize = 64;
 
+/// 96 MiB in all: more than the 4 MiB after which each of 16 shards writes its records to disk.
+const FILLER: [u8; 32 << 10] = [b'f'; 32 << 10];
+const FILLER_KEYS: usize = 3072;
+
 pub enum Operation {
     Claim,
     Cycle,
@@ -40,7 +44,7 @@ impl Client for StoreClient {
             Operation::Claim => {
                 claim(session, &self.keys.next()).await?;
             }
-            Operation::Cycle => cycle(session, &self.keys.next()).await?,
+            Operation::Cycle => cycle(session, &self.keys.next(), &RESPONSE).await?,
             Operation::Replay(catalog) => {
                 let key = catalog.pick().context("no keys were preloaded")?;
                 let response = session.replay(key).await?.context("a completed key is missing")?;
@@ -60,14 +64,30 @@ async fn claim(session: &mut dyn Session, key: &Key) -> Result<Token> {
     session.claim(key).await?.context("a new key was not granted")
 }
 
-async fn cycle(session: &mut dyn Session, key: &Key) -> Result<()> {
+async fn cycle(session: &mut dyn Session, key: &Key, response: &[u8]) -> Result<()> {
     let token = claim(session, key).await?;
-    ensure!(session.complete(key, token, &RESPONSE).await?, "the claim was lost");
+    ensure!(session.complete(key, token, response).await?, "the claim was lost");
     Ok(())
 }
 
 /// Claims and completes `size` keys for the replay workload.
 pub async fn preload(store: &dyn Store, size: usize) -> Result<Catalog> {
+    fill(store, size, &RESPONSE, Catalog::zipf()).await
+}
+
+/// Like [`preload`], then pushes those records out of the store's write buffers.
+pub async fn preload_cold(store: &dyn Store, size: usize) -> Result<Catalog> {
+    let catalog = fill(store, size, &RESPONSE, Catalog::default()).await?;
+    fill(store, FILLER_KEYS, &FILLER, Catalog::default()).await?;
+    Ok(catalog)
+}
+
+async fn fill(
+    store: &dyn Store,
+    size: usize,
+    response: &'static [u8],
+    mut catalog: Catalog,
+) -> Result<Catalog> {
     let mut tasks = JoinSet::new();
     let mut new_keys = NewKeys::new();
     for client in 0..PRELOAD_CLIENTS.min(size) {
@@ -77,7 +97,7 @@ pub async fn preload(store: &dyn Store, size: usize) -> Result<Catalog> {
         tasks.spawn(async move {
             let (mut completed, mut failures) = (Vec::new(), 0);
             for key in &keys {
-                let result = with_timeout(cycle(session.as_mut(), key)).await;
+                let result = with_timeout(cycle(session.as_mut(), key, response)).await;
                 completed.push(result.is_ok());
                 failures += usize::from(result.is_err());
                 // Skip occasional failures: they are not part of a measurement.
@@ -88,7 +108,6 @@ pub async fn preload(store: &dyn Store, size: usize) -> Result<Catalog> {
             anyhow::Ok(keys.into_iter().zip(completed).filter_map(|(key, ok)| ok.then_some(key)))
         });
     }
-    let mut catalog = Catalog::default();
     for keys in tasks.join_all().await {
         keys?.for_each(|key| catalog.push(key));
     }
