@@ -2,7 +2,7 @@
 # Writes a release archive and its SHA-256, and prints the archive's path.
 #
 # usage: scripts/release.sh [--binary FILE] [--out DIR]
-#   --binary  a binary for this machine to pack, instead of building one
+#   --binary  a binary for this machine to pack, instead of building one with optimize.sh
 #   --out     the output directory [target/dist]
 set -euo pipefail
 binary='' out=''
@@ -18,8 +18,7 @@ cd "$(dirname "$0")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 out=${out:-$target/dist}
 if [[ -z $binary ]]; then
-    cargo build --release --locked --package oncegate --target-dir "$target"
-    binary=$target/release/oncegate
+    binary=$(scripts/optimize.sh)
 fi
 
 version=$("$binary" --version | cut -d ' ' -f 2)

@@ -80,6 +80,9 @@ struct ClaimsArgs {
     api_key: String,
     #[command(flatten)]
     load: Load,
+    /// Also complete each claim and replay it once
+    #[arg(long)]
+    complete: bool,
     /// Also print the maximum latency for each second
     #[arg(long)]
     by_second: bool,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{ClaimsArgs, Latency, fresh_key, latency, print, record, summary};
 use crate::net::client::Client;
@@ -16,7 +16,7 @@ pub(super) async fn run(args: &ClaimsArgs) -> Result<(), String> {
     for number in 0..usize::from(args.load.connections) {
         let address = args.api[number % args.api.len()];
         let client = Client::connect(address).await?;
-        clients.spawn(claim_until(client, args.api_key.clone(), begin, end));
+        clients.spawn(claim_until(client, args.api_key.clone(), args.complete, begin, end));
     }
     let mut all = Measured::default();
     while let Some(measured) = clients.join_next().await {
@@ -74,6 +74,7 @@ pub(super) fn claim_body(key: &str, attempt: &str) -> Bytes {
 async fn claim_until(
     mut client: Client,
     api_key: String,
+    completes: bool,
     begin: Instant,
     end: Instant,
 ) -> Result<Measured, String> {
@@ -85,13 +86,34 @@ async fn claim_until(
         if sent >= end {
             return Ok(measured);
         }
-        let body = claim_body(&fresh_key(), &fresh_key());
-        let (status, response) = client.post("/v1/claims", &headers, body).await?;
-        if status != StatusCode::CREATED {
-            return Err(format!("claim: {status}: {}", String::from_utf8_lossy(&response)));
-        }
+        let key = fresh_key();
+        let claim = claim_body(&key, &fresh_key());
+        let grant = client.post("/v1/claims", &headers, claim.clone()).await?;
+        let grant = expect("claim", StatusCode::CREATED, grant)?;
         if sent >= begin {
             measured.record(sent.duration_since(begin).as_secs() as usize, sent.elapsed());
         }
+        if completes {
+            let completed = client.post("/v1/claims/complete", &headers, completion(&key, &grant)?);
+            expect("complete", StatusCode::OK, completed.await?)?;
+            expect("replay", StatusCode::OK, client.post("/v1/claims", &headers, claim).await?)?;
+        }
+    }
+}
+
+fn completion(key: &str, grant: &[u8]) -> Result<Bytes, String> {
+    let grant: Value = serde_json::from_slice(grant).map_err(|error| format!("claim: {error}"))?;
+    let (fence, token) = (&grant["fence"], &grant["token"]);
+    let response = json!({ "status": 201, "json": { "order": key } });
+    let body = json!({
+        "operation": "bench", "key": key, "fence": fence, "token": token, "response": response
+    });
+    Ok(body.to_string().into())
+}
+
+fn expect(call: &str, expected: StatusCode, reply: (StatusCode, Bytes)) -> Result<Bytes, String> {
+    match reply {
+        (status, body) if status == expected => Ok(body),
+        (status, body) => Err(format!("{call}: {status}: {}", String::from_utf8_lossy(&body))),
     }
 }
