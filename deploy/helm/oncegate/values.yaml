@@ -6,9 +6,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Neither can change after the first start.
-shards: 16
-# One entry per initial member (one, three or five), by pod ordinal.
+# The shard count of a new cluster: by default one per initial member, but 16 with `helm template`.
+# Change it later with `oncegate cluster reshard`, not here.
+shards: null
+# One entry per initial member (one, three or five), by pod ordinal. Fixed after the first start.
 regions: [a, b, c]
 # Empty, or the zone of each initial member within its region.
 zones: []

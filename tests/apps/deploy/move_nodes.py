@@ -25,7 +25,7 @@ def configure(gateway):
     # The gateway lists only node 1, and learns the other names from the cluster.
     gateway.shell(r"""
         openssl rand -hex 32 > api.key
-        sed -i 's/shards = 16/shards = 4/' node-?.toml
+        sed -i 's/shards = 3/shards = 4/' node-?.toml
         sed -E '/id = [23],/d; /^\[node\]/,/^$/d; s/node-1\./gateway./g' node-1.toml > gateway.toml
         sed -i 's/0.0.0.0:7101/node2.internal:7101/' node-2.toml
         deploy/certificate.sh gateway gateway.internal

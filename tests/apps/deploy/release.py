@@ -187,6 +187,12 @@ def previous_chart(release):
     assert release.kubelet.stopped["node"] == [f"oncegate-node-{it}" for it in (2, 1, 0)]
     assert release.gateway().status_with(old_key) == 401
     release.refuse(f"{UPGRADE} --set shards=8", "with the new settings")
+    release.change(f"{UPGRADE} --set shards=null")
+    assert "shards = 16\n" in gateway_config()
+
+
+def gateway_config():
+    return call("GET", f"{NAMESPACE}/configmaps/oncegate-config")["data"]["gateway.toml"]
 
 
 def under_load(release, *steps):
@@ -223,6 +229,7 @@ def scenario():
     match sys.argv[2]:
         case "policy":
             run(release, Release.install, policy)
+            assert "shards = 3\n" in gateway_config()
         case "rollout":
             run(release, Release.install)
             under_load(release, rollout, failed_rollout)

@@ -2,6 +2,22 @@
 tls = { cert_file = "/run/oncegate/tls/tls.crt", key_file = "/run/oncegate/tls/tls.key" }
 {{- end }}
 
+{{/*
+The default shard count: that of the installed release, or one per initial member for a new one. It is empty, which means
+16, if volumes were left behind, or if there is no API server to tell whether the release exists.
+*/}}
+{{- define "oncegate.shards" -}}
+{{- $name := include "oncegate.name" . }}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" $name) }}
+{{- if $installed }}
+{{- get $installed.data "gateway.toml" | regexFind "(?m)^shards = [0-9]+" | trimPrefix "shards = " }}
+{{- else if and .Release.IsInstall (lookup "v1" "ConfigMap" .Release.Namespace "") }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-node-0" $name)) }}
+{{- len .Values.regions }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The part of the process file that nodes and gateways share. */}}
 {{- define "oncegate.config" -}}
 {{- if and .Values.zones (ne (len .Values.zones) (len .Values.regions)) }}
@@ -10,7 +26,7 @@ tls = { cert_file = "/run/oncegate/tls/tls.crt", key_file = "/run/oncegate/tls/t
 {{- $name := include "oncegate.name" . -}}
 [cluster]
 name = {{ $name | quote }}
-{{- with .Values.shards }}
+{{- with .Values.shards | default (include "oncegate.shards" .) }}
 shards = {{ int . }}
 {{- end }}
 secret_file = "/run/oncegate/secret/{{ .Values.secret.clusterSecret }}"
