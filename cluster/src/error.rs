@@ -115,7 +115,7 @@ pub enum StartError {
     /// The log or the records are damaged.
     #[error(
         "{file}: damaged at byte {offset}: {what}; \
-         if the node does not start again, remove it from the cluster and add it again with an \
+         if it does not start again, remove this node from the cluster and add it again with an \
          empty data_dir"
     )]
     Damaged {
