@@ -33,11 +33,15 @@ BEGIN {
     record = 445       # bytes on disk for a key, without its response
     request = 2        # the cost of a claim and its completion, in claims
     shard = 8000       # commands a second that one shard was seen to take
-    merging = 2.4      # disk per byte of live data: garbage and the free-space reserve
+    merging = 2        # disk per byte of live data, with its garbage
+    size = 8 * 2 ^ 30  # bytes of records in a shard
     other = 1          # GB of a node for the Raft log
 
     commands = 2 * rate
-    for_disk = up(replicas * keys * (record + response) * merging / 1e9 / ((disk - other) * (1 - spare)))
+    bytes = keys * (record + response)
+    reserve = 2 * merging * (bytes / 3 < size ? bytes / 3 : size) / 1e9
+    if (disk <= other + reserve) { printf "a disk must be larger than %.0f GB\n", other + reserve > "/dev/stderr"; exit 2 }
+    for_disk = up(replicas * bytes * merging / 1e9 / ((disk - other - reserve) * (1 - spare)))
     engines = most(1, int(processors / 2))
     usable = engines / 0.57 < processors ? engines / 0.57 : processors  # engine threads do 57% of the work
     demand = rate * request / (usable * (1 - spare))
@@ -45,8 +49,7 @@ BEGIN {
     while (for_processors < 9 && for_processors < demand * claim(for_processors)) for_processors++
     for_processors = most(for_processors, up(demand * claim(for_processors)))
     nodes = most(3, most(for_disk, for_processors))
-    shards = 16
-    while (shards < most(4, engines) * nodes || shards < 2 * commands / shard) shards *= 2
+    shards = most(nodes, most(up(bytes / size), up(2 * commands / shard)))
     printf "records on disk, all replicas   %.0f GB\n", replicas * keys * (record + response) / 1e9
     printf "nodes for their disks           %d\n", for_disk
     printf "nodes for their processors      %d\n", for_processors
