@@ -59,11 +59,16 @@ impl<T> Batcher<T> {
 }
 
 impl<T: Send + 'static> Batcher<T> {
-    /// Runs `work` on the blocking pool. `None` if its batch panics or a runtime is shutting down.
+    /// Runs `work` on the blocking pool, or inline in a simulation. `None` if its batch panics or a
+    /// runtime is shutting down.
     pub(crate) async fn run(
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        #[cfg(feature = "testing")]
+        if crate::testing::simulation::Machine::current().is_some() {
+            return Some(work());
+        }
         let permit = Arc::clone(&self.calls).acquire_owned().await.ok()?;
         let (caller, result) = oneshot::channel();
         let is_first = {
