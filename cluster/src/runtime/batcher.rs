@@ -150,6 +150,7 @@ mod tests {
     async fn slow_calls_run_in_parallel() {
         let batcher = Arc::new(Batcher::default());
         batcher.batch_size.store(BATCH_MAX, Ordering::Relaxed);
+        #[expect(clippy::disallowed_methods, reason = "it stands for a slow disk")]
         batcher.run(|| thread::sleep(BATCH_TIME)).await.unwrap();
         assert_eq!(batcher.batch_size.load(Ordering::Relaxed), 1);
         let barrier = Arc::new(Barrier::new(8));
