@@ -14,7 +14,7 @@ const RESPONSE: [u8; 512] = [b's'; 512];
 const PRELOAD_CLIENTS: usize = 64;
 
 /// 96 MiB in all: more than the 4 MiB after which each of 16 shards writes its records to disk.
-const FILLER: [u8; 32 << 10] = [b'f'; 32 << 10];
+static FILLER: [u8; 32 << 10] = [b'f'; 32 << 10];
 const FILLER_KEYS: usize = 3072;
 
 pub enum Operation {
