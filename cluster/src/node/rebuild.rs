@@ -53,7 +53,8 @@ impl ReplicaFactory {
 /// Whether the local replica of a shard is to be emptied now. `begin` is the process start time.
 pub(super) async fn is_due(inner: &Inner, id: ShardId, begin: Instant) -> bool {
     if inner.starter.is_damaged(id) {
-        // The replica has not run since then, so the quorum that confirmed the leader excludes it.
+        // A damaged replica is never started, so a leader confirmed after `begin` has a quorum
+        // without it.
         if inner.router.members_since(id, begin).now_or_never().is_none() {
             return false;
         }
