@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use ::cluster::PeerTls;
 use ::cluster::meta::{Home, PolicyDocument};
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use nix::sys::stat::{Mode, umask};
 use thiserror::Error;
 
@@ -31,6 +31,7 @@ mod chart_hook;
 mod cluster;
 mod completions;
 mod config_check;
+mod dashes;
 pub(crate) mod dev;
 mod erase;
 mod former_namings;
@@ -199,7 +200,8 @@ enum CliError {
 pub fn run() -> ExitCode {
     // Also covers the storage engine, which has no setting for file modes.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
-    let arguments = Arguments::try_parse().unwrap_or_else(|error| output::exit_with_usage(&error));
+    let words: Vec<_> = std::env::args_os().collect();
+    let arguments = parse(&words).unwrap_or_else(|error| output::exit_with_usage(&error));
     let result = match arguments.command {
         Command::Dev(args) => dev::run(args),
         Command::Serve(args) => serve::run(args),
@@ -224,6 +226,12 @@ pub fn run() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
+    let mut command = dashes::accept_in_values(Arguments::command(), words);
+    let matches = command.try_get_matches_from_mut(words)?;
+    Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Binds a listener. Call it before writing any data.

@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod fair_share;
 pub(crate) mod file_watch;
 pub(crate) mod idle;
+pub(crate) mod json;
 pub mod listener;
 pub(crate) mod offload;
 pub(crate) mod otlp;

@@ -5,6 +5,7 @@ use http::Uri;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::net::json;
 use crate::problem::Problem;
 
 /// Reads a body.
@@ -16,7 +17,7 @@ pub(super) fn body<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem>
     if body.trim_ascii_start().first() == Some(&b'[') {
         return Err(Problem::invalid("the body must be a JSON object"));
     }
-    serde_json::from_slice(body).map_err(|error| Problem::invalid(format!("invalid body: {error}")))
+    json::parse(body).map_err(|error| Problem::invalid(format!("invalid body: {error}")))
 }
 
 /// Reads a query.

@@ -59,8 +59,11 @@ enum LineOutcome {
 }
 
 pub(super) fn run(args: &ImportArgs) -> Result<(), CliError> {
-    let failed =
-        |error: std::io::Error| CliError::Message(format!("{}: {error}", args.file.display()));
+    let failed = |error: std::io::Error| {
+        let advice = "save the sheet as CSV, then convert each row to a JSON object on one line";
+        let error = text_file::explain(&error, advice);
+        CliError::Message(format!("{}: {error}", args.file.display()))
+    };
     let file = File::open(&args.file).map(|file| super::progress::reader("importing", file));
     let reader = file.and_then(text_file::stream).map_err(failed)?;
     let lines = Mutex::new(Lines { reader, number: 0, imported: 0, expired: 0, refused: 0 });
@@ -139,7 +142,7 @@ async fn send(
                     200 => return Ok(LineOutcome::Imported),
                     401 | 403 | 404 => return Err(detail.to_owned()),
                     429 | 500.. => detail.clone_into(&mut last_error),
-                    _ => return Ok(LineOutcome::Refused(detail.to_owned())),
+                    _ => return Ok(LineOutcome::Refused(detail.replace("at line 1 ", "at "))),
                 }
             }
             Err(error) => last_error = error,

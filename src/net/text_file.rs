@@ -7,7 +7,22 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 use std::path::Path;
 
+use thiserror::Error;
+
 const SECRET_BYTES_MAX: usize = 64 << 10;
+
+/// A ZIP archive, such as .xlsx, .ods and .numbers files are, or a compound file, such as .xls.
+#[derive(Debug, Error)]
+#[error("the file is a workbook or another archive, not text")]
+struct Workbook;
+
+/// Describes an error of this module. If the file is a workbook, `advice` follows.
+pub(crate) fn explain(error: &io::Error, advice: &str) -> String {
+    match error.get_ref().is_some_and(|cause| cause.is::<Workbook>()) {
+        true => format!("{error}; {advice}"),
+        false => error.to_string(),
+    }
+}
 
 /// Reads a file of at most `max` bytes. Errors do not include the path.
 pub(crate) fn read(path: &Path, max: usize) -> io::Result<String> {
@@ -44,6 +59,9 @@ pub(crate) fn stream<'a>(mut source: impl Read + 'a) -> io::Result<Box<dyn BufRe
     let mut head = Vec::new();
     source.by_ref().take(4).read_to_end(&mut head)?;
     let (mark, code_unit): (usize, Option<CodeUnit>) = match head.as_slice() {
+        b"PK\x03\x04" | [0xd0, 0xcf, 0x11, 0xe0] => {
+            return Err(io::Error::new(ErrorKind::InvalidData, Workbook));
+        }
         [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => return Err(not_utf8("the text is UTF-32")),
         [1..=255, 0, 1..=255, 0] | [0, 1..=255, 0, 1..=255] => {
             return Err(not_utf8("the text looks like UTF-16 without a byte order mark"));
@@ -138,6 +156,15 @@ mod tests {
             let error = decode(bytes, 100).unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn only_workbooks_get_the_advice_for_them() {
+        let explained = |bytes: &[u8]| explain(&decode(bytes, 100).unwrap_err(), "save it as CSV");
+        for workbook in [b"PK\x03\x04\x14\0\xff\xff", b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"] {
+            assert!(explained(workbook).ends_with("not text; save it as CSV"));
+        }
+        assert!(explained(b"PK,caf\xe9").ends_with("save the file as UTF-8"));
     }
 
     #[test]

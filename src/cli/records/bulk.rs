@@ -41,11 +41,11 @@ enum RowOutcome {
 pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
     let ResolveArgs { released, force, dry_run, .. } = *args;
     let defaults = Defaults { released, reason: args.reason.as_deref(), force, dry_run };
-    let rows =
-        decisions::parse(&read_input(file, FILE_BYTES_MAX)?, &defaults).map_err(|errors| {
-            errors.iter().for_each(|error| eprintln!("{}", printable(error)));
-            CliError::Message(format!("{} is invalid; nothing was changed", file.display()))
-        })?;
+    let text = read_input(file, FILE_BYTES_MAX, "save the sheet as CSV")?;
+    let rows = decisions::parse(&text, &defaults).map_err(|errors| {
+        errors.iter().for_each(|error| eprintln!("{}", printable(error)));
+        CliError::Message(format!("{} is invalid; nothing was changed", file.display()))
+    })?;
     let (decided, skipped): (Vec<_>, Vec<_>) =
         rows.iter().rev().partition(|it| it.verdict.is_some());
     if decided.is_empty() && !skipped.is_empty() {

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::net::json;
+
 /// One row. Other fields, such as those of an export, are ignored.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Decision {
@@ -62,9 +64,9 @@ pub(super) fn parse(text: &str, defaults: &Defaults<'_>) -> Result<Vec<Decision>
 }
 
 fn ndjson_rows(text: &str) -> Vec<Row> {
-    let invalid = |error: serde_json::Error| error.to_string().replace("at line 1 ", "at ");
+    let invalid = |error: String| error.replace("at line 1 ", "at ");
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
-    lines.map(|(number, line)| (number, serde_json::from_str(line).map_err(invalid))).collect()
+    lines.map(|(number, line)| (number, json::parse(line.as_bytes()).map_err(invalid))).collect()
 }
 
 /// Spreadsheets separate fields with commas, semicolons or tabs, depending on the locale.
@@ -187,6 +189,14 @@ mod tests {
             let text =
                 format!("sep=|${table}$||||$  $$").replace('|', delimiter).replace('$', newline);
             assert_eq!(bodies(&text).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn ndjson_type_errors_name_the_field() {
+        for (field, value) in [("fence", "\"7\""), ("fence", "7.5"), ("key", "7"), ("force", "1")] {
+            let error = bodies(&format!("{{\"record\":\"AQ\",\"{field}\":{value}}}")).unwrap_err();
+            assert!(error.starts_with(&format!("line 1: \"{field}\": invalid")), "{error}");
         }
     }
 
