@@ -15,6 +15,7 @@ use claims::lease_stats::LeaseStats;
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
 use crate::config::Policy;
+use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
 use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
@@ -29,6 +30,7 @@ pub(crate) mod health;
 pub mod metrics;
 mod openapi;
 pub(crate) mod record_view;
+mod sso;
 
 /// The media type of all responses except problems and metrics.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -44,6 +46,21 @@ pub(crate) struct Api<B> {
     terms: TermsPage,
     memory: BodyMemory,
     lease_stats: LeaseStats,
+    reconciler: ReconcilerSettings,
+}
+
+/// What the routers of a process's successive policies share.
+#[derive(Default)]
+pub(crate) struct ProcessState {
+    /// The admins of the latest policy, with the keys of their identity provider.
+    admins: Admins,
+    reconciler: ReconcilerSettings,
+}
+
+impl ProcessState {
+    pub(crate) fn new(reconciler: &ReconcilerSettings) -> Self {
+        Self { admins: Admins::default(), reconciler: reconciler.clone() }
+    }
 }
 
 /// The router of the API, for [`listener::serve`](crate::net::listener::serve). Bodies take their
@@ -54,7 +71,20 @@ pub fn router<B: Backend>(
     metrics: PrometheusHandle,
     memory: BodyMemory,
 ) -> Router {
+    next_router(&mut ProcessState::default(), backend, policy, metrics, memory)
+}
+
+/// Like [`router`], for the next policy of a running process.
+pub(crate) fn next_router<B: Backend>(
+    process: &mut ProcessState,
+    backend: B,
+    policy: Arc<Policy>,
+    metrics: PrometheusHandle,
+    memory: BodyMemory,
+) -> Router {
     let (tenants, admins) = (Tenants::new(&policy), Admins::new(&policy));
+    admins.inherit(&process.admins);
+    process.admins = admins.clone();
     let backend = backend.under_policy(&policy);
     let clock = boot_clock(&backend);
     let rates = RateLimits::new(&policy, Arc::clone(&clock));
@@ -70,10 +100,12 @@ pub fn router<B: Backend>(
         terms,
         memory,
         lease_stats,
+        reconciler: process.reconciler.clone(),
     });
     claims::routes()
         .merge(admin_routes())
         .merge(console::router())
+        .merge(sso::routes())
         .route(health::PATH, get(health::alive))
         .route("/readyz", get(health::ready::<B>))
         .route("/readyz/traffic", get(health::traffic::<B>))

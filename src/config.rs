@@ -28,6 +28,7 @@ pub(crate) use auth::TENANT_PLACEHOLDER;
 pub(crate) use auth::options::{
     AuthOptions, CredentialSource, Endpoint, ForwardAuth, ForwardTenant, JwtOptions, Rotation,
 };
+pub(crate) use auth::sso::{SSO_PREFIX, SsoSettings};
 pub use auth::{AuthSettings, JwtSettings, SharedSecret, TrustedHeader};
 pub(crate) use operation::KEY_MAX;
 pub(crate) use operation::callers::{CallerKind, Callers};
@@ -38,6 +39,7 @@ pub(crate) use operation::scope_by::Source;
 pub(crate) use operation::settings::OperationSettings;
 pub(crate) use operation::stored::is_always_stored;
 pub(crate) use operation::timing::ResponseTiming;
+pub(crate) use policy::admins::Permission;
 pub use policy::cors::Cors;
 pub(crate) use policy::homes::HomePlacement;
 pub use policy::homes::HomeSettings;
@@ -164,8 +166,10 @@ pub struct Policy {
     pub(crate) confined_homes: BTreeSet<String>,
     /// The tenants. Names and API keys are unique.
     pub tenants: Vec<TenantSettings>,
-    /// The admins, who have access to all tenants' records. Names and tokens are unique.
+    /// The admins whose token gives access to all tenants' records. Names and tokens are unique.
     pub admins: Vec<AdminSettings>,
+    /// The other admins: groups, and tokens that are limited to tenants.
+    pub(crate) admin_options: policy::admins::AdminOptions,
     /// Home names by tenant.
     at_home: HashMap<String, String>,
     /// The operations, most specific route first. The first match wins.

@@ -1,6 +1,10 @@
 //! The admin API, under `/v1/admin`.
 //!
 //! It exposes every tenant's records, so it accepts only admin tokens, never tenant API keys.
+//!
+//! [`Api::admin`] and [`Call::receive`] refuse admins who are limited to tenants. A handler serves
+//! them only by using [`Api::tenant_admin`] or [`Call::receive_for_tenants`], and must then check
+//! every tenant that it reads or changes. [`RecordSelector::find`] does that.
 
 use std::time::Instant;
 
@@ -8,6 +12,7 @@ use axum::extract::Request;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use http::HeaderMap;
 use protocol::{RecordName, Scope};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -15,9 +20,10 @@ use utoipa::IntoParams;
 use super::Api;
 use super::claims::{BODY_MAX, SUBMIT_TIMEOUT};
 use super::record_view::unnamed_operation;
+use crate::auth::admin::Principal;
 use crate::auth::tenant::Identity;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{AdminSettings, KEY_MAX, Mode, Policy, Role, RouteMatch};
+use crate::config::{KEY_MAX, Mode, Policy, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
 use crate::service::backend::Backend;
@@ -73,20 +79,51 @@ pub(super) use whoami::whoami;
 /// The maximum length of a reason in bytes. Reasons are stored in the record's history.
 const REASON_MAX: usize = 500;
 
+impl<B: Backend> Api<B> {
+    /// Authenticates an admin who has the `needed` role for the whole cluster.
+    async fn admin(&self, headers: &HeaderMap, needed: Role) -> Result<Principal, Problem> {
+        self.tenant_admin(headers, needed).await?.unrestricted()
+    }
+
+    /// Authenticates an admin who has the `needed` role for at least one tenant.
+    async fn tenant_admin(&self, headers: &HeaderMap, needed: Role) -> Result<Principal, Problem> {
+        self.admins.identify(headers, self.backend.wall()).await?.acting_as(needed)
+    }
+}
+
 /// An authenticated admin request with its buffered body.
 struct Call<'a> {
     policy: &'a Policy,
-    admin: &'a AdminSettings,
+    admin: Principal,
     body: Bytes,
     /// The request deadline.
     deadline: Instant,
 }
 
 impl<'a> Call<'a> {
-    async fn receive<B>(api: &'a Api<B>, request: Request, needed: Role) -> Result<Self, Problem> {
-        let (head, body) = request.into_parts();
-        let admin = api.admins.authenticate(&head.headers, needed)?;
-        let body = buffer::read(body, BODY_MAX, api.memory.for_in_flight_work()).await?;
+    /// Accepts the admins of [`Api::admin`].
+    async fn receive<B: Backend>(
+        api: &'a Api<B>,
+        request: Request,
+        needed: Role,
+    ) -> Result<Self, Problem> {
+        let admin = api.admin(request.headers(), needed).await?;
+        Self::read(api, request, admin).await
+    }
+
+    /// Accepts the admins of [`Api::tenant_admin`].
+    async fn receive_for_tenants<B: Backend>(
+        api: &'a Api<B>,
+        request: Request,
+        needed: Role,
+    ) -> Result<Self, Problem> {
+        let admin = api.tenant_admin(request.headers(), needed).await?;
+        Self::read(api, request, admin).await
+    }
+
+    async fn read<B>(api: &'a Api<B>, request: Request, admin: Principal) -> Result<Self, Problem> {
+        let reservation = api.memory.for_in_flight_work();
+        let body = buffer::read(request.into_body(), BODY_MAX, reservation).await?;
         Ok(Self { policy: &api.policy, admin, body, deadline: Instant::now() + SUBMIT_TIMEOUT })
     }
 }
@@ -115,12 +152,18 @@ struct Target<'a> {
 }
 
 impl RecordSelector {
-    async fn find<'a, B: Backend>(&self, api: &'a Api<B>) -> Result<Target<'a>, Problem> {
+    /// Fails for a tenant that `admin` may not access, whether or not the record exists.
+    async fn find<'a, B: Backend>(
+        &self,
+        api: &'a Api<B>,
+        admin: &Principal,
+    ) -> Result<Target<'a>, Problem> {
         match (&self.record, &self.tenant, &self.operation, &self.key) {
             (Some(id), None, None, None)
                 if self.credential.is_none() && self.sub_account.is_none() =>
             {
-                named(&api.policy, from_id(id)?)
+                let target = named(&api.policy, from_id(id)?)?;
+                admin.require_tenant(&target.scope.tenant).map(|()| target)
             }
             (None, Some(tenant), Some(operation), Some(key)) => {
                 let matched = api.policy.of_stored(operation);
@@ -131,7 +174,7 @@ impl RecordSelector {
                 let credential = self.credential.as_deref().unwrap_or_default();
                 let identity =
                     Identity { tenant: tenant.as_str().into(), credential: credential.into() };
-                let located = locate(api, &identity, call).await?;
+                let located = locate(api, admin, &identity, call).await?;
                 if !located.is_former {
                     self.check_credential(&matched)?;
                 }
@@ -162,9 +205,11 @@ impl RecordSelector {
 /// Finds the record that a request of this caller would find.
 async fn locate<B: Backend>(
     api: &Api<B>,
+    admin: &Principal,
     identity: &Identity,
     call: naming::Call,
 ) -> Result<Located<B>, Problem> {
+    admin.require_tenant(&identity.tenant)?;
     let search = Search {
         policy: &api.policy,
         store: &api.backend,
@@ -173,7 +218,10 @@ async fn locate<B: Backend>(
         is_linearizable: true,
         deadline: Instant::now() + SUBMIT_TIMEOUT,
     };
-    search.locate(Subject::Call(call)).await
+    let located = search.locate(Subject::Call(call)).await?;
+    // A former naming may lead to another tenant, to which the credential once belonged.
+    admin.require_tenant(located.record.name.tenant().unwrap_or_default())?;
+    Ok(located)
 }
 
 impl<'a> Target<'a> {

@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/overview.js",
     "pages/queue.js",
     "pages/record.js",
+    "sign-in.js",
     "template.js",
 ];
 

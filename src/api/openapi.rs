@@ -45,7 +45,7 @@ fn document() -> Value {
     let bearer = |text: &str| json!({ "type": "http", "scheme": "bearer", "description": text });
     components["securitySchemes"] = json!({
         "claims": bearer("A tenant's API key with `use = [\"claims\"]`"),
-        "admin": bearer("An admin token"),
+        "admin": bearer("An admin token, or a JWT of the identity provider in `[sso]`"),
     });
     document
 }

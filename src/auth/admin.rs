@@ -1,51 +1,123 @@
-//! Authenticates administrators by bearer token.
+//! Authenticates administrators by a static token, or by a token of their identity provider.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use http::HeaderMap;
+use protocol::Timestamp;
 
-use crate::auth::tenant::{bearer_digest, unauthenticated};
-use crate::config::{AdminSettings, Policy, Role};
+pub(crate) use self::principal::{Principal, ProviderUser};
+pub(crate) use self::provider::Provider;
+pub(crate) use self::sign_in::{Authorization, TokenRequest, Tokens};
+use crate::auth::tenant::{bearer, bearer_digest, unauthenticated};
+use crate::auth::token::claimed_issuer;
+use crate::config::{AdminSettings, Permission, Policy, Role};
 use crate::problem::{Code, Problem};
+
+mod principal;
+mod provider;
+mod sign_in;
 
 /// The policy's admins, indexed by token digest. [`Tenants`](crate::auth::tenant::Tenants) explains
 /// why the lookup is safe from timing attacks.
 #[derive(Clone, Debug, Default)]
 pub struct Admins {
-    by_token: Arc<HashMap<[u8; 32], AdminSettings>>,
+    by_token: Arc<HashMap<[u8; 32], (AdminSettings, Permission)>>,
+    provider: Option<Arc<Provider>>,
 }
 
 impl Admins {
     /// The admins of a policy.
     pub fn new(policy: &Policy) -> Self {
-        let admins = policy.admins.iter();
-        let by_token = admins.map(|admin| (admin.token_sha256, admin.clone())).collect();
-        Self { by_token: Arc::new(by_token) }
+        let options = &policy.admin_options;
+        let unlimited = policy.admins.iter();
+        let unlimited =
+            unlimited.map(|admin| (admin.clone(), Permission { role: admin.role, tenants: None }));
+        let all = unlimited.chain(options.limited.iter().cloned());
+        Self {
+            by_token: Arc::new(all.map(|entry| (entry.0.token_sha256, entry)).collect()),
+            provider: options.sso.as_ref().map(|it| Arc::new(Provider::new(it, &options.groups))),
+        }
     }
 
-    /// Authenticates the `Authorization: Bearer TOKEN` header.
+    /// Keeps the keys that `previous` has fetched, so that a reload does not need the provider.
+    pub(crate) fn inherit(&self, previous: &Self) {
+        if let (Some(own), Some(previous)) = (&self.provider, &previous.provider) {
+            own.keys.inherit(&previous.keys);
+        }
+    }
+
+    /// Authenticates the `Authorization: Bearer TOKEN` header as one of [`Policy::admins`].
     ///
     /// # Errors
     ///
     /// `unauthenticated` unless there is exactly one such header with a known token; `forbidden` if
-    /// the admin's role is below `needed`, or a browser sent the request from another origin.
+    /// the admin's role is below `needed` or limited to tenants, or a browser sent the request from
+    /// another origin.
     pub fn authenticate(
         &self,
         headers: &HeaderMap,
         needed: Role,
     ) -> Result<&AdminSettings, Problem> {
-        let Some(admin) = self.by_token.get(&bearer_digest(headers)?) else {
-            return Err(unauthenticated("invalid admin token"));
-        };
-        if is_cross_origin(headers) {
-            let detail = "the admin API rejects browser requests from other origins; a proxy in \
-                          front of the console must use HTTPS or preserve the Host header";
-            return Err(Problem::new(Code::Forbidden, detail));
-        }
-        authorize(admin, needed)?;
-        Ok(admin)
+        let entry = self.by_token.get(&bearer_digest(headers)?).ok_or_else(unknown_token)?;
+        require_same_origin(headers)?;
+        Principal::of_token(entry).acting_as(needed)?.unrestricted()?;
+        Ok(&entry.0)
     }
+
+    /// Identifies an admin of any kind, who then acts as a viewer.
+    pub(crate) async fn identify(
+        &self,
+        headers: &HeaderMap,
+        now: Timestamp,
+    ) -> Result<Principal, Problem> {
+        let token = str::from_utf8(bearer(headers)?).unwrap_or_default();
+        let known = bearer_digest(headers).ok().and_then(|digest| self.by_token.get(&digest));
+        let principal = match (known, &self.provider) {
+            (Some(entry), _) => Principal::of_token(entry),
+            (None, Some(provider)) if claimed_issuer(token).is_some() => {
+                provider.principal(&provider.verify(token, now).await?)?
+            }
+            (None, _) => return Err(unknown_token()),
+        };
+        require_same_origin(headers)?;
+        Ok(principal)
+    }
+
+    /// Whether this policy lets an admin of an earlier request change `tenant`. A user's groups are
+    /// those that the provider listed then.
+    pub(crate) fn is_operator(
+        &self,
+        name: &str,
+        user: Option<&ProviderUser>,
+        tenant: &str,
+    ) -> bool {
+        let principal = match user {
+            Some(user) => self.provider.as_ref().and_then(|it| it.principal_of(name, user)),
+            None => self.by_token.values().find(|it| it.0.name == name).map(Principal::of_token),
+        };
+        let operator = principal.and_then(|it| it.acting_as(Role::Operator).ok());
+        operator.is_some_and(|it| it.may_access(tenant))
+    }
+
+    /// The identity provider, if the policy has one.
+    pub(crate) fn provider(&self) -> Option<&Provider> {
+        self.provider.as_deref()
+    }
+}
+
+fn unknown_token() -> Problem {
+    unauthenticated("invalid admin token")
+}
+
+/// Rejects a request that a browser sent from another origin.
+pub(crate) fn require_same_origin(headers: &HeaderMap) -> Result<(), Problem> {
+    if is_cross_origin(headers) {
+        let detail = "the admin API rejects browser requests from other origins; a proxy in front \
+                      of the console must use HTTPS or preserve the Host header";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    Ok(())
 }
 
 /// Detects cross-site request forgery. Browsers never add a bearer token by themselves, but an
@@ -62,15 +134,5 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Checks an admin's role.
-///
-/// # Errors
-///
-/// `forbidden` if the role is below `needed`.
-pub(crate) fn authorize(admin: &AdminSettings, needed: Role) -> Result<(), Problem> {
-    if admin.role < needed {
-        let detail = "this admin's role is read-only; use a token whose role allows changes";
-        return Err(Problem::new(Code::Forbidden, detail));
-    }
-    Ok(())
-}
+#[cfg(test)]
+pub(crate) mod tests;

@@ -22,13 +22,14 @@ use ring::digest::SHA256;
 
 pub(crate) use credentials::Credentials;
 use forward::Forwarder;
-use jwt::{Bearer, TOKEN_BYTES_MAX, TokenError, TokenVerifier};
+use jwt::{Bearer, TokenVerifier};
 use reachable::is_fixed;
 pub(crate) use reachable::{
     has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
 };
 
+use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
@@ -37,11 +38,9 @@ use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 
 mod credentials;
-mod endpoint;
 mod former;
 mod forward;
 mod jwks_file;
-mod jwks_url;
 mod jwt;
 mod reachable;
 mod trusted_header;
@@ -386,7 +385,7 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a st
 
 /// The credential name of the caller that a header names.
 fn named_caller(headers: &HeaderMap, name: &HeaderName) -> Option<Arc<str>> {
-    let caller = single_header(headers, name).filter(|caller| jwt::is_subject(caller))?;
+    let caller = single_header(headers, name).filter(|caller| is_subject(caller))?;
     Some(format!("{CALLER_PREFIX}{caller}").into())
 }
 
@@ -427,7 +426,7 @@ fn basic_user(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 /// Extracts the secret from a single `Authorization: Bearer` header.
-fn bearer(headers: &HeaderMap) -> Result<&[u8], Problem> {
+pub(super) fn bearer(headers: &HeaderMap) -> Result<&[u8], Problem> {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let Some(line) = lines.next() else {
         return Err(unauthenticated("no Authorization header"));

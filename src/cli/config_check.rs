@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use cluster::NodeId;
 use serde_json::json;
 
 use super::CliError;
+use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
 use crate::config::{ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Severity};
 use crate::service::policy;
@@ -38,11 +40,13 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), CliError> {
     // If a process file is given, also validate policies against the cluster that it would form.
     let is_process =
         |file: &&PathBuf| read_file(file).is_ok_and(|it| Kind::of(&it) == Some(Kind::Process));
-    let process =
-        args.files.iter().filter(is_process).find_map(|file| Some(Process::load(file).ok()?.0));
+    let processes = args.files.iter().filter(is_process);
+    let processes: Vec<_> = processes.flat_map(|it| Process::load_with_options(it).ok()).collect();
     let has_run = |it: &Process| it.node.is_some() && !super::may_form_cluster(it);
-    let cluster = process.filter(|it| !has_run(it)).map(|process| process.cluster);
-    let diagnostics = args.files.iter().flat_map(|file| check(file, cluster.as_ref()));
+    let cluster = processes.first().map(|it| &it.0).filter(|it| !has_run(it)).map(|it| &it.cluster);
+    let nodes = processes.iter().filter_map(|it| Some((it.0.node.as_ref()?.id, &it.1.reconciler)));
+    let nodes: Vec<_> = nodes.collect();
+    let diagnostics = args.files.iter().flat_map(|file| check(file, cluster, &nodes));
     let diagnostics: Vec<Diagnostic> = diagnostics.collect();
     let refused = diagnostics.iter().any(|finding| finding.severity == Severity::Error);
     if args.json {
@@ -59,7 +63,11 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), CliError> {
 }
 
 /// Returns all diagnostics for a file.
-fn check(file: &Path, cluster: Option<&ClusterSettings>) -> Vec<Diagnostic> {
+fn check(
+    file: &Path,
+    cluster: Option<&ClusterSettings>,
+    nodes: &[(NodeId, &ReconcilerSettings)],
+) -> Vec<Diagnostic> {
     let text = match read_file(file) {
         Ok(text) => text,
         Err(error) => return vec![error],
@@ -71,6 +79,9 @@ fn check(file: &Path, cluster: Option<&ClusterSettings>) -> Vec<Diagnostic> {
             if let Some(cluster) = cluster {
                 let regions = cluster.peers.iter().map(|peer| peer.region.as_str());
                 warnings.extend(policy.fits(file, cluster.shards, regions)?);
+            }
+            for (id, reconciler) in nodes {
+                warnings.extend(reconciler.check_secrets(Some(*id), file, &text));
             }
             Ok(warnings)
         }),
@@ -87,7 +98,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("policy.toml");
         std::fs::write(&file, "[[operation]]\nmatch = 'POST /x/{*rest}'\n").unwrap();
-        let findings = check(&file, None);
+        let findings = check(&file, None, &[]);
         assert!(findings.is_empty(), "{findings:?}");
     }
 }

@@ -159,6 +159,8 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
     print_warnings(&warnings);
     let text = read_text(&args.file)?;
     policy::refuse_empty(&args.file, &text).map_err(ConfigError::from)?;
+    let node = process.node.as_ref().map(|node| node.id);
+    let secrets = options.reconciler.check_secrets(node, &args.file, &text);
     let update = PolicyUpdate {
         text,
         folder: folder(config),
@@ -193,7 +195,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         "renames": applied.renames,
         "former_namings": applied.former_namings,
         "difference": applied.difference,
-        "warnings": of_file(applied.warnings),
+        "warnings": of_file([applied.warnings, secrets].concat()),
     });
     print(&document, args.api.json);
     Ok(())

@@ -16,6 +16,7 @@ use super::{Field, Operation, operation};
 pub(super) mod checks;
 mod delegated;
 pub(super) mod options;
+pub(super) mod sso;
 
 /// Stands for the tenant in an issuer, as in Microsoft Entra's metadata.
 pub(crate) const TENANT_PLACEHOLDER: &str = "{tenantid}";
@@ -64,6 +65,16 @@ pub struct SharedSecret {
     pub header: HeaderName,
     /// Its SHA-256.
     pub sha256: [u8; 32],
+}
+
+impl JwtSettings {
+    /// Whether this is the configured issuer, for any tenant.
+    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
+        match self.issuer.split_once(TENANT_PLACEHOLDER) {
+            Some((prefix, suffix)) => issuer.starts_with(prefix) && issuer.ends_with(suffix),
+            None => issuer == self.issuer,
+        }
+    }
 }
 
 impl TrustedHeader {
@@ -148,7 +159,7 @@ fn optional<T>(
 }
 
 /// Reads an optional setting with the reader of a required one.
-fn if_set<T>(
+pub(super) fn if_set<T>(
     section: &Section<'_>,
     name: &'static str,
     read: impl FnOnce(&Section<'_>, &'static str) -> Option<T>,
@@ -157,7 +168,7 @@ fn if_set<T>(
 }
 
 /// Reports an error unless exactly one of two settings is present.
-fn exactly_one(section: &Section<'_>, first: &'static str, second: &'static str) {
+pub(super) fn exactly_one(section: &Section<'_>, first: &'static str, second: &'static str) {
     match (section.has(first), section.has(second)) {
         (true, true) => {
             section
@@ -269,7 +280,7 @@ fn client_names(section: &Section<'_>) -> Option<Vec<String>> {
     Some(texts.iter().map(|text| name(text.value)).collect())
 }
 
-fn text(section: &Section<'_>, name: &'static str) -> Option<Located<String>> {
+pub(super) fn text(section: &Section<'_>, name: &'static str) -> Option<Located<String>> {
     let text = section.require(name, section.text(name))?;
     if text.value.is_empty() || text.value.len() > TEXT_MAX {
         section.wrong_value(name, &format!("must be a string of 1 to {TEXT_MAX} bytes"));

@@ -1,6 +1,7 @@
 //! Reads `policy.toml`.
 
 pub(super) mod active;
+pub(super) mod admins;
 pub(crate) mod baseline;
 pub(super) mod cors;
 pub(super) mod homes;
@@ -29,8 +30,8 @@ use super::syntax::file::document;
 use super::syntax::limits;
 use super::syntax::section::{Located, Section};
 use super::{
-    AdminSettings, AuthSettings, CredentialSettings, HomeSettings, Operation, Policy, Protect,
-    RateLimit, Role, TenantBlocks, TenantSettings, auth, operation,
+    AuthSettings, CredentialSettings, HomeSettings, Operation, Policy, Protect, RateLimit,
+    TenantBlocks, TenantSettings, auth, operation,
 };
 
 /// Maximum configurable requests per second, far above what one process serves.
@@ -120,7 +121,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let mut keys = HashMap::new();
     let (auth, auth_options) = auth::read(section, &mut keys).unzip();
     let tenants = all_tenants(section, tenant_blocks, &mut keys, homes.as_deref());
-    let admins = admins(section, &mut keys);
+    let admins = admins::read(section, &mut keys, auth.as_ref());
     let empty = DeTable::new();
     let services = Services::read(section);
     let (unlisted, operations) = operations(section, &empty, auth.as_ref(), &services);
@@ -129,7 +130,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let at_home = tenants.iter().filter_map(|it| Some((it.name.clone(), it.home.clone()?)));
     let forwarded =
         operations.iter().chain([&unlisted]).filter_map(|it| it.forward.tenant_header.clone());
-    let auth_options = auth_options?;
+    let (auth_options, (admins, admin_options)) = (auth_options?, admins?);
     let tenant_headers: HashSet<_> = forwarded.chain(auth_options.trusted_caller.clone()).collect();
     let by_name =
         operations.iter().enumerate().map(|(index, it)| (it.name.clone(), index)).collect();
@@ -145,7 +146,8 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         tenant_index: tenants.iter().map(|it| it.name.clone()).zip(0..).collect(),
         disabled: Disabled::default(),
         tenants,
-        admins: admins?,
+        admins,
+        admin_options,
         services,
         naming: 0,
         former: Default::default(),
@@ -359,34 +361,6 @@ fn api_key_digests(section: &Section<'_>) -> Option<Vec<Located<[u8; DIGEST_BYTE
         return None;
     }
     texts.into_iter().map(|text| checked_digest(section, SETTING, text)).collect()
-}
-
-fn admins(section: &Section<'_>, keys: &mut Keys) -> Option<Vec<AdminSettings>> {
-    let Some(tables) = section.tables("admin", "[[admin]]", None) else {
-        return (!section.has("admin")).then(Vec::new);
-    };
-    let mut names = HashSet::new();
-    let mut admins = Vec::with_capacity(tables.len());
-    for mut table in tables {
-        let name = name(&table);
-        if let Some(name) = &name {
-            table.label = format!("admin \"{}\"", name.value);
-            unique(&table, &mut names, name, "admins");
-        }
-        let digest = digest(&table, "token_sha256");
-        if let Some(digest) = &digest {
-            only_one(&table, keys, digest, table.label.clone());
-        }
-        let role = table.choice("role", &[("viewer", Role::Viewer), ("operator", Role::Operator)]);
-        let role = table.require("role", role);
-        table.finish();
-        admins.push(name.zip(digest).zip(role).map(|((name, digest), role)| AdminSettings {
-            name: name.value.to_owned(),
-            token_sha256: digest.value,
-            role: role.value,
-        }));
-    }
-    admins.into_iter().collect()
 }
 
 /// Registers a secret digest and reports a duplicate.

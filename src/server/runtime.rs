@@ -306,11 +306,12 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
         request_log::wrap(reloadable.routes(backend.meta()), Listener::Api, backend.clone());
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
+    let mut process = api::ProcessState::new(&context.options.reconciler);
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);
         loaded.send_replace(Some(Arc::clone(&policy)));
-        reloadable
-            .put(api::router(backend.clone(), policy, metrics.clone(), memory.clone()), version);
+        let (backend, metrics, memory) = (backend.clone(), metrics.clone(), memory.clone());
+        reloadable.put(api::next_router(&mut process, backend, policy, metrics, memory), version);
     });
     tokio::spawn(async move {
         // The API reports the process as ready, which must include its gateway.

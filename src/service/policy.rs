@@ -17,7 +17,7 @@ mod tests;
 mod upgrade;
 
 pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
-pub(crate) use diff::difference;
+pub(crate) use diff::{difference, widened_access};
 use document::read;
 pub(crate) use document::{document, place, refuse_empty};
 pub(crate) use progress::NamingProgress;

@@ -25,6 +25,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::{time, unnamed_operation};
 use crate::api::{Api, extract};
+use crate::auth::admin::ProviderUser;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Backend;
@@ -50,6 +51,16 @@ pub(super) struct PendingApproval {
     force: bool,
     at: String,
     expires_at: String,
+}
+
+/// A request as it is stored. Earlier releases ignore `user`.
+#[derive(Serialize, Deserialize)]
+struct StoredRequest {
+    #[serde(flatten)]
+    request: PendingApproval,
+    /// The requester, unless they used a static token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<ProviderUser>,
 }
 
 /// The state of a request for approval. The record itself is unchanged.
@@ -92,10 +103,11 @@ impl Proposal<'_> {
     /// Stores the proposal, or approves it if another operator made it first.
     pub(super) async fn review<B: Backend>(
         &self,
-        backend: &B,
+        api: &Api<B>,
         call: &Call<'_>,
         target: &Target<'_>,
     ) -> Result<Review, Problem> {
+        let backend = &api.backend;
         if !target.matched.settings.second_approval {
             return Ok(Review::Approved(self.reason.to_owned()));
         }
@@ -110,8 +122,8 @@ impl Proposal<'_> {
             let detail = "the record has changed: read it again for its current fence";
             return Err(Problem::new(Code::StaleFence, detail));
         }
-        let request = match slot.load(backend, call.deadline).await? {
-            Some((_, request)) => request,
+        let StoredRequest { request, user } = match slot.load(backend, call.deadline).await? {
+            Some((_, stored)) => stored,
             None => self.store(backend, call, &slot).await?,
         };
         if self.force && !request.force {
@@ -120,7 +132,7 @@ impl Proposal<'_> {
                  forced one",
             ));
         }
-        if request.by == call.admin.name {
+        if call.admin.is_same(&request.by, user.as_ref()) {
             if !self.dry_run {
                 audit(call, backend.log_id(&target.name), &request, self.reason, "requested");
             }
@@ -129,7 +141,7 @@ impl Proposal<'_> {
             return Ok(Review::Pending((StatusCode::ACCEPTED, rendered(&state)).into_response()));
         }
         let PendingApproval { by, reason, .. } = request;
-        if !call.policy.admins.iter().any(|it| it.name == by && it.role == Role::Operator) {
+        if !api.admins.is_operator(&by, user.as_ref(), &target.scope.tenant) {
             return Err(conflict("the requester is no longer an operator; reject the request"));
         }
         Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason)))
@@ -140,7 +152,7 @@ impl Proposal<'_> {
         backend: &B,
         call: &Call<'_>,
         slot: &Slot,
-    ) -> Result<PendingApproval, Problem> {
+    ) -> Result<StoredRequest, Problem> {
         let now = backend.time();
         let request = PendingApproval {
             action: self.action,
@@ -150,6 +162,7 @@ impl Proposal<'_> {
             at: time(now),
             expires_at: time(now.plus(VALIDITY)),
         };
+        let request = StoredRequest { request, user: call.admin.user.clone() };
         if self.dry_run {
             return Ok(request);
         }
@@ -219,7 +232,7 @@ impl Slot {
         &self,
         backend: &B,
         deadline: Instant,
-    ) -> Result<Option<(Fence, PendingApproval)>, Problem> {
+    ) -> Result<Option<(Fence, StoredRequest)>, Problem> {
         let found = backend.read(&self.name, deadline).await?;
         if let RecordStatus::Completed = standing(found.basis.time, found.record.as_ref())
             && let Some(Record::Live(generation)) = &found.record
@@ -251,7 +264,7 @@ pub(super) async fn pending<B: Backend>(
     let Some(slot) = Slot::of(&target.scope, &name, now, record) else { return Ok(None) };
     match slot.load(&api.backend, deadline).await {
         Err(problem) if problem.code() == Code::ConfigMismatch => Ok(None),
-        loaded => Ok(loaded?.map(|(_, request)| request)),
+        loaded => Ok(loaded?.map(|(_, stored)| stored.request)),
     }
 }
 
@@ -265,18 +278,19 @@ pub(in crate::api) async fn reject<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let call = Call::receive(&api, request, Role::Operator).await?;
+    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: RejectBody = extract::body(&call.body)?;
     let (target, reason) = (named(call.policy, from_id(&body.record)?)?, reason_of(&body.reason)?);
+    call.admin.require_tenant(&target.scope.tenant)?;
     let none = || conflict("this record has no request that awaits approval");
     let slot = Slot::read(&api.backend, &target, call.deadline).await?.ok_or_else(none)?;
-    let (fence, request) = slot.load(&api.backend, call.deadline).await?.ok_or_else(none)?;
+    let (fence, stored) = slot.load(&api.backend, call.deadline).await?.ok_or_else(none)?;
     let command = Command::Forget { name: slot.name, fence };
     let output = submit::command(&api.backend, command, call.deadline).await?;
     if !matches!(output.outcome, Outcome::Forgotten { .. }) {
         return Err(not_applied(&output.outcome, output.basis.time));
     }
-    audit(&call, api.backend.log_id(&target.name), &request, reason, "rejected");
+    audit(&call, api.backend.log_id(&target.name), &stored.request, reason, "rejected");
     Ok(rendered(&ApprovalState { state: "rejected", fence: slot.fence, pending_approval: None }))
 }
 

@@ -130,7 +130,7 @@ pub(in crate::api) async fn status<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let metadata = api.backend.meta().borrow().clone();
     let quarantine = match &metadata.quarantine {
         Some(it) => Some(quarantine::QuarantineView::load(&api.backend, it).await),

@@ -44,11 +44,12 @@ pub(in crate::api) async fn name_credential<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     // Viewers could otherwise test guessed credentials against record names.
-    let call = Call::receive(&api, request, Role::Operator).await?;
+    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: CredentialBody = extract::body(&call.body)?;
     let Some(passthrough) = &call.policy.auth_options.passthrough else {
         return Err(Problem::invalid("the policy has no [auth.passthrough]"));
     };
+    call.admin.require_tenant(&passthrough.tenant)?;
     let headers: HeaderMap = (&body.headers)
         .try_into()
         .map_err(|_| Problem::invalid("\"headers\" has an invalid name or value"))?;

@@ -45,7 +45,7 @@ pub(in crate::api) async fn digest<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let DigestQuery { shard }: DigestQuery = extract::query(request.uri())?;
     let Some(found) = api.backend.digest(ShardId(shard)).await? else {
         return Err(Problem::new(Code::NotFound, "this process has no replica of the shard"));

@@ -61,12 +61,13 @@ pub(in crate::api) async fn erase<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let call = Call::receive(&api, request, Role::Operator).await?;
+    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let EraseBody { tenant, reason, dry_run, after } = extract::body(&call.body)?;
     let reason = reason_of(&reason)?;
     if tenant.is_empty() {
         return Err(Problem::invalid("\"tenant\" must not be empty"));
     }
+    call.admin.require_tenant(&tenant)?;
     let cursor = after.as_deref().map(decode).transpose()?.unwrap_or_default();
     let Some(page) = api.backend.scan_erasable(&tenant, cursor, call.deadline).await? else {
         let detail = "erasing requires cluster feature version 6; upgrade every node and gateway";

@@ -20,6 +20,7 @@ use crate::api::claims::body::{ClaimBody, RequestBody, ResponseBody};
 use crate::api::claims::outcome::{StateResponse, rendered};
 use crate::api::claims::{input, response};
 use crate::api::extract;
+use crate::auth::admin::Principal;
 use crate::auth::tenant::{
     Identity, has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
@@ -81,13 +82,16 @@ pub(in crate::api) async fn import<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let call = Call::receive(&api, Request::from_parts(head.clone(), body), Role::Operator).await?;
+    let call =
+        Call::receive_for_tenants(&api, Request::from_parts(head.clone(), body), Role::Operator)
+            .await?;
     let response = store(&api, &call).await.into_response();
     Ok(BufferedRequest::new(head, call.body).attach_if_retryable(response))
 }
 
 async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Problem> {
     let body: ImportBody<'_> = extract::body(&call.body)?;
+    call.admin.require_tenant(&body.tenant)?;
     require_keys(&api.backend, call.policy)?;
     let until = body.expires_at.map(instant).transpose()?;
     let clock = api.backend.cluster_time();
@@ -97,7 +101,7 @@ async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Pr
     }
     // While cluster time is ahead of the wall clocks, the record must outlast the date on both.
     let until = until.map(|until| until.plus(now.since(clock.earliest())));
-    let (import, store) = build_import(api, body, until, now).await?;
+    let (import, store) = build_import(api, &call.admin, body, until, now).await?;
     let command = Command::Import(Box::new(import));
     match submit::command(&store, command, call.deadline).await?.outcome {
         Outcome::Kept => Ok(rendered(&StateResponse { state: "completed" })),
@@ -114,6 +118,7 @@ async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Pr
 /// Validates the body and builds the import command. Also returns the store to submit it to.
 async fn build_import<B: Backend>(
     api: &Api<B>,
+    admin: &Principal,
     body: ImportBody<'_>,
     until: Option<Timestamp>,
     now: Timestamp,
@@ -144,7 +149,7 @@ async fn build_import<B: Backend>(
         fingerprint: body.fingerprint,
     };
     let content = content(&claim, known, body.any_request, api.memory.for_in_flight_work())?;
-    let located = locate(api, &identity, input::call(&claim, content)).await?;
+    let located = locate(api, admin, &identity, input::call(&claim, content)).await?;
     let Located { record, store, subject, is_former } = located;
     if record.name.is_too_long() {
         return Err(not_an_id());

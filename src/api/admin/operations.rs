@@ -34,6 +34,8 @@ struct OperationSummary {
 }
 
 /// Lists every operation with its terms, including those in shadow mode.
+///
+/// The webhooks of tenants that the admin may not access are left out.
 #[utoipa::path(
     get, path = "/v1/admin/operations", operation_id = "list_operations",
     responses((status = 200, description = "The operations", body = OperationList))
@@ -42,7 +44,7 @@ pub(in crate::api) async fn operations<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(&headers, Role::Viewer)?;
+    let admin = api.tenant_admin(&headers, Role::Viewer).await?;
     let policy = &*api.policy;
     let summary = |name: &str, operation: &OperationSettings| OperationSummary {
         name: name.to_owned(),
@@ -52,7 +54,12 @@ pub(in crate::api) async fn operations<B: Backend>(
         reconciled: operation.reconcile.is_some(),
         terms: terms::of_operation(operation),
     };
-    let listed = policy.listed().filter(|it| !it.is_exempt).map(|it| summary(&it.name, it));
+    let is_visible = |operation: &&OperationSettings| {
+        let callers = &operation.callers;
+        let owner = callers.tenant.as_deref().filter(|_| callers.ignores_credentials);
+        !operation.is_exempt && owner.is_none_or(|tenant| admin.may_access(tenant))
+    };
+    let listed = policy.listed().filter(is_visible).map(|it| summary(&it.name, it));
     let unlisted = (policy.protect == Protect::Keyed).then(|| summary("", policy.defaults()));
     Ok(rendered(&OperationList { operations: listed.chain(unlisted).collect() }))
 }

@@ -16,7 +16,6 @@ use super::policy_history;
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
-use crate::auth::admin::authorize;
 use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
 use crate::config::{Diagnostic, Role};
 use crate::net::body::budget::BodyMemory;
@@ -104,7 +103,7 @@ pub(in crate::api) async fn show_policy<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let PolicyQuery { version } = extract::query(request.uri())?;
     let policy = policy_history::find(&api.backend, version).await?;
     let renaming = api.backend.meta().borrow().renaming.is_some();
@@ -135,16 +134,15 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let admin = api.admins.authenticate(&head.headers, Role::Viewer)?;
+    let admin = api.admin(&head.headers, Role::Viewer).await?;
     let json =
         buffer::read(body, POLICY_JSON_BYTES_MAX as u64, UPLOADS.for_in_flight_work()).await?;
     let (folder, received) = (api.policy.folder().to_owned(), json.clone());
     let file = policy::place(&folder);
     let body =
         offload::run_unqueued(json.len(), move || PolicyBody::parse(&received, &file)).await?;
-    if !body.check {
-        authorize(admin, Role::Operator)?;
-    }
+    let admin = if body.check { admin } else { admin.acting_as(Role::Operator)?.unrestricted()? };
+    let unreadable_secrets = check_secrets(&api, &body.policy).await;
     let update = PolicyUpdate {
         text: body.policy,
         folder,
@@ -156,7 +154,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
         backup_namings: Default::default(),
         placements: Vec::new(),
     };
-    let (backend, admin, check) = (api.backend.clone(), admin.name.clone(), body.check);
+    let (backend, admin, check) = (api.backend.clone(), admin.name, body.check);
     // Spawn the update so that it finishes even if the client disconnects.
     let applied = tokio::spawn(async move {
         let applied = policy::apply(&backend, update).await;
@@ -173,12 +171,20 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
         renames: applied.renames,
         former_namings: applied.former_namings,
         difference: applied.difference,
-        warnings: applied.warnings,
+        warnings: [applied.warnings, unreadable_secrets].concat(),
     });
     if !body.check {
         response.extensions_mut().insert(policy::PolicyApplied(applied.version));
     }
     Ok(response)
+}
+
+/// Warns of the secrets of lookups that this node cannot read.
+async fn check_secrets<B: Backend>(api: &Api<B>, text: &str) -> Vec<Diagnostic> {
+    let (settings, node) = (api.reconciler.clone(), api.backend.status().id);
+    let (file, text) = (policy::place(api.policy.folder()), text.to_owned());
+    let check = move || settings.check_secrets(node, &file, &text);
+    tokio::task::spawn_blocking(check).await.unwrap_or_default()
 }
 
 pub(super) fn apply_problem(error: ApplyError) -> Problem {

@@ -51,7 +51,7 @@ pub(in crate::api) async fn policy_history<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let metadata = api.backend.meta().borrow().clone();
     let earlier = api.backend.client().map(|it| it.policy_history()).unwrap_or_default();
     let active = metadata.policy.as_ref();

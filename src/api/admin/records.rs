@@ -26,6 +26,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::{RecordView, time, unnamed_operation, view};
+use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Backend;
@@ -118,9 +119,9 @@ pub(in crate::api) async fn get<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
     let wanted: RecordSelector = extract::query(request.uri())?;
-    let target = wanted.find(&api).await?;
+    let target = wanted.find(&api, &admin).await?;
     let found = api.backend.read(&target.name, Instant::now() + SUBMIT_TIMEOUT).await?;
     match with_approval(&api, &target, found.basis.time, found.record.as_ref()).await? {
         Some(item) => Ok(rendered(&item)),
@@ -128,7 +129,7 @@ pub(in crate::api) async fn get<B: Backend>(
     }
 }
 
-/// `GET /v1/admin/records`: the indeterminate records of all tenants, oldest first.
+/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first.
 #[utoipa::path(
     get,
     path = "/v1/admin/records",
@@ -140,8 +141,8 @@ pub(in crate::api) async fn list<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
-    let (found, next) = search(&api, &extract::query(request.uri())?).await?;
+    let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
+    let (found, next) = search(&api, &admin, &extract::query(request.uri())?).await?;
     let targets: Vec<_> =
         found.iter().map(|it| named(&api.policy, it.name.clone())).collect::<Result<_, _>>()?;
     let records = found.iter().zip(&targets);
@@ -155,32 +156,57 @@ pub(in crate::api) async fn list<B: Backend>(
 /// Returns the records that match `query`, and the cursor at which to continue.
 async fn search<B: Backend>(
     api: &Api<B>,
+    admin: &Principal,
     query: &ListQuery,
 ) -> Result<(Vec<IndeterminateRecord>, Option<String>), Problem> {
     let Bounds { limit, earliest, latest } = query.validate(api.backend.time())?;
     let start = earliest.map(|since| (since, RecordName::from_bytes(Vec::new())));
     let mut after = query.after.as_deref().map(from_cursor).transpose()?.max(start);
+    let first = after.clone();
     let (started, mut found, mut size) = (Instant::now(), Vec::new(), limit);
     loop {
         let page = api.backend.unsettled(after, size, Instant::now() + SUBMIT_TIMEOUT).await?;
         for listed in page.iter().take_while(|listed| listed.since <= latest) {
             let target = named(&api.policy, listed.name.clone())?;
-            if item(&api.backend, &target, listed.since, &listed.record)
-                .is_some_and(|it| it.matches(query))
+            if admin.may_access(&target.scope.tenant)
+                && item(&api.backend, &target, listed.since, &listed.record)
+                    .is_some_and(|it| it.matches(query))
             {
                 found.push(listed.clone());
                 if found.len() == limit {
-                    return Ok((found, Some(cursor(listed))));
+                    return Ok((found, Some(cursor(&position(listed)))));
                 }
             }
         }
-        match page.get(size - 1).filter(|last| last.since <= latest) {
-            Some(last) if started.elapsed() < SEARCH_TIME => {
-                (after, size) = (Some((last.since, last.name.clone())), LIST_MAX);
-            }
-            last => return Ok((found, last.map(cursor))),
+        let Some(last) = page.get(size - 1).filter(|last| last.since <= latest) else {
+            return Ok((found, None));
+        };
+        let next = visible_position(admin, position(last), found.last().map(position));
+        if started.elapsed() >= SEARCH_TIME && Some(&next) > first.as_ref() {
+            return Ok((found, Some(cursor(&next))));
         }
+        (after, size) = (Some(position(last)), LIST_MAX);
     }
+}
+
+/// A place in the list of indeterminate records.
+type Position = (Timestamp, RecordName);
+
+fn position(listed: &IndeterminateRecord) -> Position {
+    (listed.since, listed.name.clone())
+}
+
+/// Where to continue after scanning up to `last` and returning up to `found`. A cursor reveals a
+/// key, so it stops short of another tenant's record.
+pub(super) fn visible_position(
+    admin: &Principal,
+    last: Position,
+    found: Option<Position>,
+) -> Position {
+    if admin.may_access(last.1.tenant().unwrap_or_default()) {
+        return last;
+    }
+    found.into_iter().fold((last.0, RecordName::from_bytes(Vec::new())), Ord::max)
 }
 
 impl Item<'_> {
@@ -270,10 +296,10 @@ impl Target<'_> {
     }
 }
 
-/// The cursor of the page after this record.
-fn cursor(last: &IndeterminateRecord) -> String {
-    let since = last.since.as_millis().to_be_bytes();
-    URL_SAFE_NO_PAD.encode([&since, last.name.as_bytes()].concat())
+/// The cursor of the page after this position.
+fn cursor((since, name): &Position) -> String {
+    let since = since.as_millis().to_be_bytes();
+    URL_SAFE_NO_PAD.encode([&since, name.as_bytes()].concat())
 }
 
 fn from_cursor(cursor: &str) -> Result<(Timestamp, RecordName), Problem> {

@@ -39,7 +39,7 @@ pub(in crate::api) async fn replicas<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(&headers, Role::Viewer)?;
+    api.admin(&headers, Role::Viewer).await?;
     let nodes = api.backend.replication().into_iter().map(|it| NodeReplicas {
         id: it.node.0,
         fault: it.fault.map(|fault| format!("node {} {fault}", it.node)),

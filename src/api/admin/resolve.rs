@@ -100,12 +100,12 @@ pub(in crate::api) async fn resolve<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let call = Call::receive(&api, request, Role::Operator).await?;
+    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: ResolveBody<'_> = extract::body(&call.body)?;
     let ResolveBody { record, tenant, credential, operation, key, sub_account, .. } = body;
     let ResolveBody { fence, verdict, response, reason, force, dry_run, .. } = body;
     let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
-        .find(&api)
+        .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let verdict = match (&*verdict, response) {
@@ -123,7 +123,7 @@ pub(in crate::api) async fn resolve<B: Backend>(
     if matches!(verdict, Verdict::Released) {
         let action = ApprovalAction::Release;
         let proposal = Proposal { action, fence, reason: &reason, force, dry_run };
-        match proposal.review(&api.backend, &call, &target).await? {
+        match proposal.review(&api, &call, &target).await? {
             Review::Approved(with_request) => reason = with_request,
             Review::Pending(response) => return Ok(response),
         }
@@ -165,18 +165,18 @@ pub(in crate::api) async fn forget<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let call = Call::receive(&api, request, Role::Operator).await?;
+    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: ForgetBody<'_> = extract::body(&call.body)?;
     let ForgetBody { record, tenant, credential, operation, key, sub_account, fence, reason } =
         body;
     let reason = reason_of(&reason)?;
     let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
-        .find(&api)
+        .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let action = ApprovalAction::Forget;
     let proposal = Proposal { action, fence, reason, force: false, dry_run: false };
-    let reason = match proposal.review(&api.backend, &call, &target).await? {
+    let reason = match proposal.review(&api, &call, &target).await? {
         Review::Approved(reason) => reason,
         Review::Pending(response) => return Ok(response),
     };

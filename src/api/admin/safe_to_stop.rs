@@ -12,7 +12,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClusterAdmin;
+use crate::service::backend::Backend;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -48,11 +48,11 @@ struct GroupAtRisk {
     params(NodeQuery),
     responses((status = 200, description = "The result of the check", body = SafeToStopResponse))
 )]
-pub(in crate::api) async fn safe_to_stop<B: ClusterAdmin>(
+pub(in crate::api) async fn safe_to_stop<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let NodeQuery { node } = extract::query(request.uri())?;
     let status = api.backend.status();
     let node = node.map(NodeId).or(status.id).ok_or_else(|| {

@@ -98,7 +98,7 @@ pub(in crate::api) async fn stats<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     request: Request,
 ) -> Result<Response, Problem> {
-    api.admins.authenticate(request.headers(), Role::Viewer)?;
+    api.admin(request.headers(), Role::Viewer).await?;
     let query: StatsQuery = extract::query(request.uri())?;
     let (window, max) = (query.window_s.unwrap_or(WINDOW_DEFAULT_S), RETENTION.get() / 1000);
     if !(1..=max).contains(&window) {

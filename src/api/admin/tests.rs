@@ -17,6 +17,7 @@ use crate::api::claims::tests::backend::MemoryBackend;
 use crate::config::Policy;
 use crate::net::body::budget::BodyMemory;
 
+mod access;
 mod import;
 mod metadata;
 mod records;
@@ -54,8 +55,11 @@ fn policy() -> String {
 }
 
 fn serve() -> Served {
-    let backend = MemoryBackend::default();
-    let (policy, _) = Policy::parse(Path::new("policy.toml"), &policy()).unwrap();
+    serve_under(&policy(), MemoryBackend::default())
+}
+
+fn serve_under(policy: &str, backend: MemoryBackend) -> Served {
+    let (policy, _) = Policy::parse(Path::new("policy.toml"), policy).unwrap();
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let memory = BodyMemory::new(BodyMemory::DEFAULT);
     let router = crate::api::router(backend.clone(), Arc::new(policy), metrics, memory);
@@ -342,6 +346,7 @@ async fn invalid_decisions_are_rejected() {
         (with(good.clone(), "operation", json!("a".repeat(70_000))), "record"),
         (long_id(), "record"),
         (with(good.clone(), "verdict", json!("maybe")), "verdict"),
+        (with(good.clone(), "response", json!({ "status": "201" })), "\"response.status\""),
         (with(good.clone(), "verdict", json!("released")), "response"),
         (without(good.clone(), "response"), "response"),
         (with(good.clone(), "key", json!("")), "key"),

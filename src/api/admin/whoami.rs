@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
+use crate::api::record_view::time;
 use crate::config::Role;
 use crate::problem::Problem;
 use crate::service::backend::Backend;
@@ -17,8 +18,16 @@ use crate::service::backend::Backend;
 #[derive(Serialize, ToSchema)]
 struct AdminIdentity<'a> {
     name: &'a str,
-    /// `viewer` or `operator`.
+    /// `viewer` or `operator`: the highest role for any tenant.
     role: &'a str,
+    /// The tenants that the admin may read, unless that is all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenants: Option<Vec<&'a str>>,
+    /// The tenants that an operator may change, unless that is all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operator_tenants: Option<Vec<&'a str>>,
+    /// The server's time.
+    now: String,
 }
 
 /// Returns the admin that the token belongs to.
@@ -30,10 +39,17 @@ pub(in crate::api) async fn whoami<B: Backend>(
     State(api): State<Arc<Api<B>>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let admin = api.admins.authenticate(&headers, Role::Viewer)?;
-    let role = match admin.role {
+    let admin = api.tenant_admin(&headers, Role::Viewer).await?;
+    let role = match admin.role() {
         Role::Viewer => "viewer",
         Role::Operator => "operator",
     };
-    Ok(rendered(&AdminIdentity { name: &admin.name, role }))
+    let tenants = |role| admin.tenants(role).filter(|it| !it.is_empty()).map(Vec::from_iter);
+    Ok(rendered(&AdminIdentity {
+        name: &admin.name,
+        role,
+        tenants: tenants(Role::Viewer),
+        operator_tenants: tenants(Role::Operator),
+        now: time(api.backend.wall()),
+    }))
 }

@@ -3,6 +3,18 @@
 interface Admin {
   name: string;
   role: "viewer" | "operator";
+  /** Absent if the admin may read all tenants and the cluster. */
+  tenants?: string[];
+  /** Absent for a viewer, and for an operator of all tenants. */
+  operator_tenants?: string[];
+  now: string;
+}
+
+interface Authorization {
+  url: string;
+  state: string;
+  nonce: string;
+  verifier: string;
 }
 
 interface ClusterNode {

@@ -13,8 +13,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::credentials::Credentials;
-use super::endpoint::EndpointClient;
 use super::{Identity, named_caller, single_header, unauthenticated};
+use crate::auth::endpoint::EndpointClient;
 use crate::config::{ForwardAuth, ForwardTenant, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};

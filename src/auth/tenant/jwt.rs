@@ -1,31 +1,17 @@
-//! Verifies JSON Web Tokens (RFC 7519) from the issuer configured in the policy.
+//! Verifies tenants' JSON Web Tokens from the issuer configured in the policy.
 //!
-//! Only asymmetric algorithms are accepted, and only those of the key that `kid` selects.
-//! Claims are validated against a caller-supplied time, and all except `nbf` are required.
+//! All claims except `nbf` are required.
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{Millis, Timestamp};
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use protocol::Timestamp;
 use serde_json::Value;
-use thiserror::Error;
 
 use super::jwks_file::JwksFile;
-use super::jwks_url::JwksUrl;
-use crate::config::jwks::{VerifyingKey, parse_algorithm};
+use crate::auth::jwks_url::JwksUrl;
+use crate::auth::token::{SignedToken, TokenError, audiences, claim, claimed_issuer, is_subject};
+use crate::config::jwks::VerifyingKey;
 use crate::config::{JwtOptions, JwtSettings, TENANT_PLACEHOLDER};
-
-/// Maximum token length, matching common limits on header lines.
-pub(super) const TOKEN_BYTES_MAX: usize = 8 * 1024;
-
-/// Allowed clock skew relative to the issuer.
-const LEEWAY: Millis = Millis::from_secs(30);
-
-/// Maximum subject length, as defined by OpenID Connect.
-const SUBJECT_BYTES_MAX: usize = 255;
 
 /// How the issuer of Microsoft Entra's v1.0 tokens starts.
 const ENTRA_V1: &str = "https://sts.windows.net/";
@@ -45,15 +31,6 @@ enum KeySource {
     Url(JwksUrl),
 }
 
-/// The token header. The library's type rejects the algorithm name `Ed25519` (RFC 9864).
-#[derive(Deserialize)]
-struct TokenHeader {
-    alg: String,
-    kid: Option<String>,
-    /// Extensions that a verifier must understand. None is supported.
-    crit: Option<IgnoredAny>,
-}
-
 /// The identity in a verified token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Bearer {
@@ -61,47 +38,6 @@ pub(super) struct Bearer {
     pub(super) tenant: String,
     /// The `sub` claim.
     pub(super) subject: String,
-}
-
-/// Why a token was rejected. Messages never include token contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(super) enum TokenError {
-    /// The token is not a well-formed signed JWT.
-    #[error("the token is malformed")]
-    Malformed,
-    /// The header has no `kid`.
-    #[error("the token has no key ID (kid)")]
-    Unnamed,
-    /// The `kid` is not in the key set.
-    #[error("the token's key ID (kid) is not in the issuer's key set")]
-    UnknownKey,
-    /// The key set cannot be fetched, so the token may be valid.
-    #[error("the issuer's keys cannot be fetched; the request was not executed, retry later")]
-    KeysUnavailable,
-    /// The signature is invalid, or the algorithm does not match the key.
-    #[error("the token's signature or algorithm is invalid")]
-    Signature,
-    /// `exp` is missing, invalid or in the past.
-    #[error("the token has expired or has no valid expiry (exp)")]
-    Expired,
-    /// `nbf` is invalid or in the future.
-    #[error("the token is not valid yet")]
-    Early,
-    /// `iss` does not match.
-    #[error("the token's issuer (iss) does not match the configured issuer")]
-    Issuer,
-    /// `aud` does not match.
-    #[error("the token's audience (aud) does not match the configured audience")]
-    Audience,
-    /// Amazon Cognito marks the token as an ID token.
-    #[error("the token is an ID token; send an access token, or set auth.jwt.accept_id_tokens")]
-    IdToken,
-    /// `sub` is missing or invalid.
-    #[error("the token needs a subject (sub) of 1 to {SUBJECT_BYTES_MAX} printable bytes")]
-    Subject,
-    /// The tenant claim is missing or ambiguous.
-    #[error("the token's tenant claim must name exactly one tenant")]
-    Tenant,
 }
 
 impl TokenVerifier {
@@ -148,59 +84,29 @@ impl TokenVerifier {
 
     /// Whether the token claims to be from this issuer. Verifies nothing.
     pub(super) fn is_issuer_of(&self, token: &str) -> bool {
-        let claims = token.split('.').nth(1).and_then(|part| decode::<Value>(part).ok());
-        let issuer = claims.as_ref().and_then(|claims| claims.get("iss")?.as_str());
-        issuer.is_some_and(|issuer| match self.settings.issuer.split_once(TENANT_PLACEHOLDER) {
-            Some((prefix, suffix)) => issuer.starts_with(prefix) && issuer.ends_with(suffix),
-            None => issuer == self.settings.issuer,
-        })
+        claimed_issuer(token).is_some_and(|issuer| self.settings.is_issuer(&issuer))
     }
 
     /// Verifies `token` as of `now`.
     pub(super) async fn verify(&self, token: &str, now: Timestamp) -> Result<Bearer, TokenError> {
-        let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
-        let (header, claims) = message.split_once('.').ok_or(TokenError::Malformed)?;
-        let TokenHeader { alg, kid, crit: None } = decode(header)? else {
-            return Err(TokenError::Malformed);
-        };
-        let algorithm = parse_algorithm(&alg).ok_or(TokenError::Malformed)?;
-        let kid = kid.ok_or(TokenError::Unnamed)?;
+        let token = SignedToken::parse(token)?;
+        let kid = &token.kid;
         let key = match &*self.keys {
-            KeySource::File(file) => file.key(&kid).await,
-            KeySource::Url(url) => url.key(&kid).await.map_err(|_| TokenError::KeysUnavailable)?,
+            KeySource::File(file) => file.key(kid).await,
+            KeySource::Url(url) => url.key(kid).await.map_err(|_| TokenError::KeysUnavailable)?,
         };
         let key = key.ok_or(TokenError::UnknownKey)?;
-        if !key.verifies(algorithm, message, signature) {
-            return Err(TokenError::Signature);
-        }
-        self.check(&decode(claims)?, &key, now)
+        self.check(&token.verify(&key, now)?, &key)
     }
 
-    fn check(
-        &self,
-        claims: &Value,
-        key: &VerifyingKey,
-        now: Timestamp,
-    ) -> Result<Bearer, TokenError> {
-        let instant = |name: &str| claims.get(name).map(|value| value.as_f64());
-        let seconds = |at: Timestamp| at.as_millis() as f64 / 1000.0;
-        let (early, late) = (now.minus(LEEWAY).unwrap_or(Timestamp::ZERO), now.plus(LEEWAY));
-        // Anything that is not a number fails both comparisons.
-        if !instant("exp").flatten().is_some_and(|exp| seconds(early) < exp) {
-            return Err(TokenError::Expired);
-        }
-        if !instant("nbf").is_none_or(|nbf| nbf.is_some_and(|nbf| nbf <= seconds(late))) {
-            return Err(TokenError::Early);
-        }
+    fn check(&self, claims: &Value, key: &VerifyingKey) -> Result<Bearer, TokenError> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         let claimed = || claim(claims, &self.settings.tenant_claim).and_then(sole_name);
         let tenant = self.fixed_tenant.as_deref().or_else(claimed).ok_or(TokenError::Tenant)?;
         if !text("iss").is_some_and(|issuer| self.is_issuer(issuer, tenant, key)) {
             return Err(TokenError::Issuer);
         }
-        // Amazon Cognito's access tokens have `client_id` instead of `aud`.
-        let audience = claims.get("aud").or_else(|| claims.get("client_id"));
-        if !audience.is_some_and(|aud| self.is_audience(aud)) {
+        if !audiences(claims).any(|name| self.is_audience(name)) {
             return Err(TokenError::Audience);
         }
         if text("token_use") == Some("id") && !self.accepts_id_tokens {
@@ -223,26 +129,12 @@ impl TokenVerifier {
         issuer == of_tenant(&self.settings.issuer) && restriction.is_none_or(allows)
     }
 
-    /// Whether `aud`, a string or an array of strings (RFC 7519, 4.1.3), includes the audience.
-    fn is_audience(&self, aud: &Value) -> bool {
+    fn is_audience(&self, name: &str) -> bool {
         // Entra's v1.0 tokens have the client ID or its default URI, whichever was requested.
         let is_entra_v1 = self.settings.issuer.starts_with(ENTRA_V1);
         let own = Some(self.settings.audience.as_str());
-        let names = aud.as_array().map_or(std::slice::from_ref(aud), Vec::as_slice);
-        let mut names = names.iter().filter_map(Value::as_str);
-        names.any(|name| Some(name) == own || (is_entra_v1 && name.strip_prefix("api://") == own))
+        Some(name) == own || (is_entra_v1 && name.strip_prefix("api://") == own)
     }
-}
-
-fn decode<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
-    let json = URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed)?;
-    serde_json::from_slice(&json).map_err(|_| TokenError::Malformed)
-}
-
-/// Finds a claim by its literal name, which is often a URL, or by JSON Pointer or dotted path.
-fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    let dotted = || name.split('.').try_fold(claims, |value, member| value.get(member));
-    claims.get(name).or_else(|| claims.pointer(name)).or_else(dotted)
 }
 
 /// The name in `"acme"`, `["acme"]` or `{"acme": {…}}`. `{"id": "acme"}` has none: reading it as
@@ -255,10 +147,6 @@ fn sole_name(claim: &Value) -> Option<&str> {
         }
         other => other.as_str(),
     }
-}
-
-pub(super) fn is_subject(subject: &str) -> bool {
-    (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(char::is_control)
 }
 
 #[cfg(test)]

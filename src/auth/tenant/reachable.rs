@@ -1,6 +1,6 @@
 //! Which identities a policy can produce. A record imported for any other would be unreachable.
 
-use super::jwt;
+use crate::auth::token::is_subject;
 use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX,
     TRUSTED_CREDENTIAL,
@@ -35,7 +35,7 @@ pub(crate) fn may_prove(
     let after = |prefix: &str| credential.strip_prefix(prefix).unwrap_or_default();
     match matched.caller_kind(credential) {
         CallerKind::Anonymous => true,
-        CallerKind::Named => jwt::is_subject(after(CALLER_PREFIX)),
+        CallerKind::Named => is_subject(after(CALLER_PREFIX)),
         CallerKind::Stable | CallerKind::Rotating => {
             let is_session = policy.auth_options.rotation() == Some(Rotation::Mixed)
                 && credential.starts_with(SESSION_PREFIX);
@@ -46,7 +46,7 @@ pub(crate) fn may_prove(
             let mut api_keys = policy.tenant(tenant).into_iter().flat_map(|it| &it.credentials);
             // Middleware names the users of an application that has a claims credential.
             let has_middleware = api_keys.clone().any(|it| it.claims);
-            (has_middleware && jwt::is_subject(after(CALLER_PREFIX)))
+            (has_middleware && is_subject(after(CALLER_PREFIX)))
                 || (!after(JWT_PREFIX).is_empty() && policy.auth.jwt.is_some())
                 || (credential == TRUSTED_CREDENTIAL && policy.auth.trusted_header.is_some())
                 || api_keys.any(|it| it.name == credential)

@@ -12,7 +12,7 @@ use crate::api::record_view::time;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::toml_text::escapable;
-use crate::service::policy::difference;
+use crate::service::policy::{difference, widened_access};
 use crate::telemetry::text::printable;
 
 /// Allows for downloading the largest policy.
@@ -51,7 +51,7 @@ pub(super) struct RollbackArgs {
     /// Only show what would change
     #[arg(long)]
     check: bool,
-    /// Allow it to bring back API keys or admin tokens that the active policy lacks
+    /// Allow it to bring back API keys, admin tokens or admins' access that the active policy lacks
     #[arg(long)]
     revive_credentials: bool,
     /// As for `policy apply`
@@ -132,7 +132,8 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The settings of `earlier` that hold the digest of a secret which `active` does not mention.
+/// The settings of `earlier` that hold the digest of a secret which `active` does not mention, or
+/// that may give admins more access.
 pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String> {
     let digests = |text: &str| -> std::collections::HashSet<String> {
         let words = text.split(|it: char| !it.is_ascii_hexdigit()).filter(|word| word.len() == 64);
@@ -144,5 +145,29 @@ pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String
         let (setting, value) = line.strip_prefix("+ ")?.split_once("_sha256 = ")?;
         (!digests(value).is_subset(&known)).then(|| format!("{setting}_sha256"))
     };
-    difference("", earlier).iter().filter_map(revives).collect()
+    let changes = difference(active, earlier);
+    let access = widened_access(&changes).into_iter().map(str::to_owned);
+    difference("", earlier).iter().filter_map(revives).chain(access).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn withdrawn_access_of_groups_counts_as_revived() {
+        let sso = "[sso]\nissuer = 'https://id.test'\n";
+        let group = format!("{sso}[[admin]]\nname = 'x'\ngroup = 'g'\nrole = 'viewer'\n");
+        let limited = format!("{group}tenants = ['a']\n");
+        for (active, earlier, expected) in [
+            (sso, limited.as_str(), r#"admin["x"].group"#),
+            (&limited, &group, r#"admin["x"].tenants"#),
+            (&limited, &limited.replace("'a'", "'b'"), r#"admin["x"].tenants"#),
+            (&group, &group.replace("id.test", "old.test"), "sso.issuer"),
+            (&group, &limited, ""),
+            (&limited, "", ""),
+        ] {
+            assert_eq!(revived_secrets(active, earlier).concat(), expected);
+        }
+    }
 }

@@ -121,7 +121,7 @@ impl Disabled {
         if !errors.contains(&key.span().start) && !has_error(value, errors) {
             return true;
         }
-        self.all_operations |= !matches!(name, "cors" | "rate_limit" | "admin");
+        self.all_operations |= !matches!(name, "cors" | "rate_limit" | "admin" | "sso");
         self.passthrough |= matches!(name, "auth" | "operation" | "service")
             || value.get_ref().get("forward").is_some();
         false

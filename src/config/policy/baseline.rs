@@ -20,8 +20,9 @@ const OPERATION: &str = "answer_within downstream error_body fingerprint forward
     scope_by short_retention store store_headers";
 
 /// The settings that 0.2.0 added, by table. `[defaults]` counts as an operation.
-const ADDED_IN_0_2: [(&str, &str); 11] = [
+const ADDED_IN_0_2: [(&str, &str); 12] = [
     ("", "encryption service"),
+    ("admin", ""),
     ("auth", "api_key_header forward passthrough unlisted_tenants"),
     ("auth.forward", "ca_file cache caller_header from tenant tenant_header timeout url"),
     ("auth.jwt", "ca_file jwks_url tenant"),
@@ -42,6 +43,7 @@ const ADDED_IN_0_2: [(&str, &str); 11] = [
 fn original_settings(path: &str) -> Option<&'static str> {
     match path {
         "" => Some(ROOT),
+        "admin" => Some("name role token_sha256"),
         "auth" => Some(AUTH),
         "auth.jwt" => Some(JWT),
         "auth.trusted_header" => Some(TRUSTED_HEADER),
@@ -166,6 +168,9 @@ mod tests {
         assert_eq!(setting_after_0_2(released), None);
         for (text, setting) in [
             ("new = 1", "new"),
+            ("[sso]", "sso"),
+            ("[[admin]]\nname = 'a'\nrole = 'viewer'\ntenants = ['a']", "admin.tenants"),
+            ("[[admin]]\ntoken_sha256 = 'a'\n[[admin]]\ngroup = 'a'", "admin.group"),
             ("auth.forward.new = 1", "auth.forward.new"),
             ("auth.passthrough.credentials = 'mixed'", "auth.passthrough.credentials = \"mixed\""),
             ("[[operation]]\nprofile = 'graphql'", "operation.profile = \"graphql\""),

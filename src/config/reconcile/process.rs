@@ -1,10 +1,16 @@
 //! Reads `[reconciler]` in a process file. Files are named here rather than in the policy, so that
 //! applying a policy cannot make a node send an arbitrary file.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
+use cluster::NodeId;
+
+use super::Placeholder;
 use crate::config::process::beside;
 use crate::config::syntax::section::Section;
+use crate::config::{Diagnostic, Policy, Severity, TenantBlocks};
+use crate::net::text_file;
 use crate::net::tls::ClientTls;
 
 /// What a node needs to send lookups.
@@ -29,5 +35,46 @@ impl ReconcilerSettings {
         let tls = ca_file.map(|file| ClientTls::new(Some(&file), None)).transpose();
         let tls = tls.map_err(|error| section.wrong_value("ca_file", &error.to_string())).ok()?;
         Some(Self { secrets_dir, tls })
+    }
+
+    /// Reads the value of `{secret:NAME}`. Blocks on the file system.
+    pub(crate) fn secret(&self, name: &str) -> Result<String, String> {
+        let dir = self.secrets_dir.as_ref();
+        let file = dir.ok_or("set reconciler.secrets_dir in this node's process file")?.join(name);
+        text_file::read_secret(&file).map_err(|error| format!("{}: {error}", file.display()))
+    }
+
+    /// Warns of each secret in the policy `text` that this process cannot read. `node` is `None`
+    /// for a standalone gateway, which sends no lookups. Blocks on the file system.
+    pub(crate) fn check_secrets(
+        &self,
+        node: Option<NodeId>,
+        file: &Path,
+        text: &str,
+    ) -> Vec<Diagnostic> {
+        let Ok((policy, _)) = Policy::parse_accepted(file, &TenantBlocks::without_tenants(text))
+        else {
+            return Vec::new();
+        };
+        let lookups = policy.listed().filter_map(|operation| operation.reconcile.as_ref());
+        let names = lookups.flat_map(|it| it.request.placeholders()).filter_map(|it| match it {
+            Placeholder::Secret(name) => Some(name),
+            _ => None,
+        });
+        let warning = |name: &String| {
+            let message = match node {
+                Some(node) => format!(
+                    "node {node} cannot read the secret \"{name}\", so its lookups fail: {}",
+                    self.secret(name).err()?
+                ),
+                None => format!(
+                    "a standalone gateway cannot tell whether the nodes have the secret \
+                     \"{name}\"; run `oncegate policy check` against each node"
+                ),
+            };
+            let finding = Diagnostic::of_file(file, "lookup-secret", message);
+            Some(Diagnostic { severity: Severity::Warning, ..finding })
+        };
+        BTreeSet::from_iter(names).into_iter().filter_map(warning).collect()
     }
 }

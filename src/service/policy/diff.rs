@@ -30,6 +30,29 @@ pub(crate) fn difference(before: &str, after: &str) -> Vec<String> {
     lines.into_values().take(LINES_MAX).chain(note).collect()
 }
 
+/// The settings in a [`difference`] that may give an admin or a group access that it lacked. New
+/// tokens are not included.
+pub(crate) fn widened_access(changes: &[String]) -> Vec<&str> {
+    fn setting(line: &str) -> Option<(&str, &str)> {
+        let (sign, rest) = line.split_once(' ')?;
+        // The name of an admin may contain a separator.
+        let name_end = rest.strip_prefix("admin[").and(rest.find("\"].")).unwrap_or(0);
+        Some((sign, &rest[..name_end + rest[name_end..].find([' ', ':'])?]))
+    }
+    let settings: Vec<_> = changes.iter().filter_map(|line| setting(line)).collect();
+    let widens = |sign: &str, path: &str| match path.rsplit_once('.') {
+        Some(("sso", name)) => sign != "-" && name != "ca_file",
+        Some((admin, name)) if admin.starts_with("admin[") => match (sign, name) {
+            // Without its limit, an admin that stays has access to all tenants.
+            ("-", "tenants") => !settings.contains(&("-", &format!("{admin}.role"))),
+            ("+" | "~", "group") | ("~", "tenants" | "role") => true,
+            _ => false,
+        },
+        _ => false,
+    };
+    settings.iter().filter(|(sign, path)| widens(sign, path)).map(|(_, path)| *path).collect()
+}
+
 type Settings = BTreeMap<String, String>;
 
 /// The settings of both texts, without the tenants whose text is identical.

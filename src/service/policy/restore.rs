@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use cluster::meta::PolicyDocument;
 use thiserror::Error;
 
-use super::diff::difference;
+use super::diff::{difference, widened_access};
 use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, place, rejecting_unlisted};
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
@@ -163,7 +163,7 @@ fn may_weaken(active: Option<&PolicyDocument>, changes: &[String]) -> bool {
             || only('+', &["encryption"])
             || (only('+', &["operation"]) && only_lists && !lists_operations)
     };
-    !changes.iter().all(is_harmless)
+    !changes.iter().all(is_harmless) || !widened_access(changes).is_empty()
 }
 
 /// Whether a line of a difference concerns one of these top-level settings.
@@ -269,7 +269,14 @@ mod tests {
         let (a, b, operation) =
             (tenant("a", "a"), tenant("b", "b"), "[[operation]]\nmatch = 'POST /a'\n");
         let shadow = format!("{a}{operation}mode = 'shadow'\n");
+        let sso = format!("{a}[sso]\nissuer = 'https://id.test'\nclient_id = 'c'\n");
+        let group = format!("{sso}[[admin]]\nname = 'a: b'\ngroup = 'g'\nrole = 'viewer'\n");
+        let limited = format!("{group}tenants = ['a']\n");
         for (active, backup, expected) in [
+            (limited.as_str(), sso.clone(), false),
+            (&limited, group.clone(), true),
+            (&sso, limited.clone(), true),
+            (&a, sso.clone(), true),
             ("", shadow.clone(), false),
             (operation, a.clone() + operation, false),
             (&(a.clone() + &b), a.clone(), false),

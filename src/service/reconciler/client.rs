@@ -9,7 +9,6 @@ use tokio::task::spawn_blocking;
 use super::lookup::Lookup;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::net::outbound::Outbound;
-use crate::net::text_file;
 use crate::net::tls::ClientTls;
 
 /// The largest response that a record can store.
@@ -29,13 +28,8 @@ impl LookupClient {
 
     /// Secrets are read for each lookup, so they can be rotated without a restart.
     pub(super) async fn send(&self, lookup: Lookup) -> Result<Response<Bytes>, String> {
-        let (timeout, dir) = (lookup.target.settings.timeout, self.settings.secrets_dir.clone());
-        let secret = move |name: &str| {
-            let dir =
-                dir.as_ref().ok_or("set reconciler.secrets_dir in this node's process file")?;
-            let file = dir.join(name);
-            text_file::read_secret(&file).map_err(|error| format!("{}: {error}", file.display()))
-        };
+        let (timeout, settings) = (lookup.target.settings.timeout, self.settings.clone());
+        let secret = move |name: &str| settings.secret(name);
         let request = spawn_blocking(move || lookup.request(secret)).await;
         let request = request.map_err(|error| error.to_string())??;
         let client = if request.uri().scheme() == Some(&Scheme::HTTPS) {

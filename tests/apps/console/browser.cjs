@@ -18,15 +18,23 @@ exports.run = async (scenario) => {
   const browser = await exports.launch();
   const faults = [];
   let page;
-  async function signIn(address, token) {
+  /**
+   * Opens the console in a new browser profile, and returns the page. `credential` is an admin
+   * token, or `{ provider, user, groups }` for the provider in tests/apps/oidc.
+   */
+  async function signIn(address, credential, hash = "") {
+    const hosts = [address, credential.provider];
     page = await browser.newPage({ reducedMotion: "reduce" });
     page.setDefaultTimeout(60_000);
     page.on("pageerror", (error) => faults.push(error.stack));
     page.on("console", (it) => /Content Security Policy/.test(it.text()) && faults.push(it.text()));
-    page.on("request", (it) => new URL(it.url()).host === address || faults.push(it.url()));
-    await page.goto(`http://${address}/console`);
-    await page.getByLabel("Admin token").fill(token);
-    await page.keyboard.press("Enter");
+    page.on("request", (it) => hosts.includes(new URL(it.url()).host) || faults.push(it.url()));
+    await page.goto(`http://${address}/console${hash}`);
+    if (credential.provider) await exports.logIn(page, credential);
+    else {
+      await page.getByLabel("Admin token").fill(credential);
+      await page.keyboard.press("Enter");
+    }
     return page;
   }
   try {
@@ -43,3 +51,17 @@ exports.run = async (scenario) => {
 exports.see = (scope, text) => scope.getByText(text).first().waitFor();
 exports.click = (page, name) => page.getByRole("button", { name }).click();
 exports.follow = (page, name) => page.getByRole("link", { name }).first().click();
+
+/** Goes from the console's sign-in form through the provider's. */
+exports.logIn = async (page, { user, groups }) => {
+  await exports.click(page, "Sign in with SSO");
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Groups").fill(groups.join(","));
+  await exports.click(page, "Continue");
+};
+
+/** Saves a screenshot if SCREENSHOTS names a directory. */
+exports.capture = async (page, name) => {
+  if (process.env.SCREENSHOTS)
+    await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
+};

@@ -3,17 +3,29 @@
 import { withQuery } from "./format.js";
 
 const TOKEN = "oncegate.token";
+const REFRESH_TOKEN = "oncegate.refresh-token";
 const TIMEOUT_MS = 30_000;
 
 let clockOffset = 0;
+/** @type {Promise<void> | null} Shared, because a refresh token may be valid only once. */
+let renewal = null;
 
 /** The server's time, so that a wrong local clock cannot misstate a record's age. */
 export const now = () => Date.now() + clockOffset;
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
-/** @param {string} token */
-export const setToken = (token) => sessionStorage.setItem(TOKEN, token);
-export const clearToken = () => sessionStorage.removeItem(TOKEN);
+
+/** @type {(token: string, refreshToken?: string | null) => void} */
+export function setToken(token, refreshToken) {
+  clearToken();
+  sessionStorage.setItem(TOKEN, token);
+  if (refreshToken) sessionStorage.setItem(REFRESH_TOKEN, refreshToken);
+}
+
+export function clearToken() {
+  sessionStorage.removeItem(TOKEN);
+  sessionStorage.removeItem(REFRESH_TOKEN);
+}
 
 export class ApiError extends Error {
   /**
@@ -36,21 +48,23 @@ export const hasStatus = (error, status) => error instanceof ApiError && error.s
  * @param {object} [body]
  * @returns {Promise<T>}
  */
-async function call(path, body) {
+async function send(path, body, token = "") {
   // Header values are byte strings.
-  const token = String.fromCharCode(
-    ...new TextEncoder().encode(sessionStorage.getItem(TOKEN) ?? ""),
-  );
-  const response = await fetch(`/v1/admin/${path}`, {
+  const bytes = String.fromCharCode(...new TextEncoder().encode(token));
+  const response = await fetch(path, {
     method: body ? "POST" : "GET",
-    headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
+    headers: {
+      "content-type": "application/json",
+      ...(token && { authorization: `Bearer ${bytes}` }),
+    },
     body: body && JSON.stringify(body),
     cache: "no-store",
     signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch(() => {
-    const advice = body
-      ? "The change may have been applied; check the record."
-      : "Every node serves this console.";
+    const advice =
+      body && token
+        ? "The change may have been applied; check the record."
+        : "Every node serves this console.";
     throw new ApiError(0, `No response from ${location.host}. ${advice}`);
   });
   const document = await response.json().catch(() => null);
@@ -61,8 +75,48 @@ async function call(path, body) {
   );
 }
 
-/** @type {() => Promise<Admin>} */
-export const whoami = () => call("whoami");
+/**
+ * Calls the admin API. A call whose token has expired had no effect, so it is repeated with a
+ * renewed one.
+ * @template T
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<T>}
+ */
+async function call(path, body) {
+  const current = () => sessionStorage.getItem(TOKEN) ?? "";
+  const token = current();
+  try {
+    return await send(`/v1/admin/${path}`, body, token);
+  } catch (error) {
+    if (!hasStatus(error, 401) || !sessionStorage.getItem(REFRESH_TOKEN)) throw error;
+    if (current() === token) await (renewal ??= renew().finally(() => (renewal = null)));
+    return send(`/v1/admin/${path}`, body, current());
+  }
+}
+
+async function renew() {
+  const used = sessionStorage.getItem(REFRESH_TOKEN);
+  const { id_token, refresh_token } = await ssoTokens({ refresh_token: used });
+  // The user may have signed out meanwhile.
+  if (sessionStorage.getItem(REFRESH_TOKEN) === used) setToken(id_token, refresh_token ?? used);
+}
+
+/** @type {() => Promise<{issuer: string | null}>} */
+export const sso = () => send("/console/sso");
+
+/** @type {(body: object) => Promise<Authorization>} */
+export const ssoStart = (body) => send("/console/sso/start", body);
+
+/** @type {(body: object) => Promise<{id_token: string, refresh_token: string | null}>} */
+export const ssoTokens = (body) => send("/console/sso/token", body);
+
+export async function whoami() {
+  /** @type {Admin} */
+  const admin = await call("whoami");
+  clockOffset = Date.parse(admin.now) - Date.now();
+  return admin;
+}
 
 /** @type {() => Promise<{operations: Operation[]}>} */
 export const operations = () => call("operations");
@@ -83,9 +137,5 @@ export async function cluster() {
   return { ...status, replication };
 }
 
-export async function stats(windowSeconds = 1) {
-  /** @type {Stats} */
-  const result = await call(`stats?window_s=${windowSeconds}`);
-  clockOffset = Date.parse(result.now) - Date.now();
-  return result;
-}
+/** @type {(windowSeconds?: number) => Promise<Stats>} */
+export const stats = (windowSeconds = 1) => call(`stats?window_s=${windowSeconds}`);

@@ -31,6 +31,9 @@ export const icon = (name) =>
 export const iconButton = (name, label, onclick) =>
   h("button.quiet", { type: "button", title: label, "aria-label": label, onclick }, icon(name));
 
+export const brand = () =>
+  h("div.brand", {}, h("img", { src: "/console/logo.svg", alt: "" }), "oncegate");
+
 /** @type {(tone: string, text: Child) => Element} */
 export const badge = (tone, text) => h(`span.badge.${tone}`, {}, text);
 

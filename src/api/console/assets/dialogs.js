@@ -26,6 +26,9 @@ const CONCURRENCY = 4;
 export function actionButtons(context, records) {
   if (context.admin.role !== "operator")
     return h("span.muted", {}, "Viewers cannot change records");
+  const tenants = context.admin.operator_tenants;
+  const foreign = tenants && records.find((it) => !tenants.includes(it.tenant));
+  if (foreign) return h("span.muted", {}, `You cannot change records of ${foreign.tenant}`);
   /** @type {(label: string, action: typeof release, on: KeyRecord[], key?: string) => Element} */
   const button = (label, action, on, key) =>
     h(

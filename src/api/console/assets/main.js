@@ -1,8 +1,8 @@
 // Sign-in, navigation and the refresh loop.
 
 import * as api from "./api.js";
-import { badge, code, field, icon, iconButton, input, notice, pageHeader } from "./components.js";
-import { find, h, patch, withValues } from "./dom.js";
+import { badge, brand, icon, iconButton, notice, pageHeader } from "./components.js";
+import { find, h, patch } from "./dom.js";
 import { compact, message } from "./format.js";
 import { handleShortcut, showShortcuts } from "./keyboard.js";
 import { clusterPage } from "./pages/cluster.js";
@@ -10,6 +10,7 @@ import { operationsPage } from "./pages/operations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queuePage } from "./pages/queue.js";
 import { recordPage } from "./pages/record.js";
+import { requireCredentials, returnFromProvider, signInForm } from "./sign-in.js";
 
 const REFRESH_MS = 5000;
 const THEME = "oncegate.theme";
@@ -23,17 +24,27 @@ const PAGES = /** @type {const} */ ([
 ]);
 
 const root = /** @type {HTMLElement} */ (find("#app"));
-const brand = () => h("div.brand", {}, h("img", { src: "/console/logo.svg", alt: "" }), "oncegate");
+
+/** The pages about the whole cluster, which an admin who is limited to tenants cannot open. */
+const CLUSTER_PAGES = ["#/", "#/cluster"];
+
+/** @param {Admin} admin */
+const pagesOf = (admin) => PAGES.filter((it) => !admin.tenants || !CLUSTER_PAGES.includes(it.path));
+
+/** @type {(error: unknown) => boolean} */
+const isRefusal = (error) => api.hasStatus(error, 401) || api.hasStatus(error, 403);
 
 /** @type {PageContext | null} The open page, if signed in. */
 let current = null;
 let queueLength = "";
+/** @type {string | null} The identity provider, if the policy has one. */
+let issuer = null;
 
 async function signIn() {
   try {
     openPage(await api.whoami());
   } catch (error) {
-    if (api.hasStatus(error, 401)) api.clearToken();
+    if (isRefusal(error)) api.clearToken();
     showSignIn(message(error));
   }
 }
@@ -44,45 +55,24 @@ function signOut(problem = "") {
 }
 
 function showSignIn(problem = "") {
-  current = null;
+  [current, queueLength] = [null, ""];
   document.querySelector("dialog")?.close();
   document.title = "Sign in · oncegate";
-  const onsubmit = withValues(({ token }) => {
-    api.setToken(token.trim());
+  /** @param {string} token */
+  const onToken = (token) => {
+    api.setToken(token);
     signIn();
-  });
-  const form = h(
-    "form.card.stack",
-    { onsubmit },
-    brand(),
-    h("h1", {}, "Sign in to the console"),
-    field(
-      "Admin token",
-      input("token", "", { type: "password", required: true, autocomplete: "current-password" }),
-    ),
-    problem && notice("bad", problem),
-    !isSecureContext &&
-      notice("warn", "This connection is not encrypted. Enable TLS on the API listener."),
-    h("button.primary", {}, "Sign in"),
-    h(
-      "small.muted",
-      {},
-      "Use the token of an ",
-      code("[[admin]]"),
-      " in the policy. ",
-      code("oncegate dev"),
-      " prints one when it starts.",
-    ),
-  );
+  };
+  const form = signInForm({ issuer, problem, onToken, onProblem: showSignIn });
   patch(root, h("main.sign-in", {}, form));
-  find("input")?.focus();
+  find(issuer && !find("input:focus") ? "button" : "input")?.focus();
 }
 
 /** @param {Admin} admin */
 function openPage(admin) {
   const hash = location.hash;
   const [path] = hash.split("?");
-  const page = PAGES.find((it) => it.path === path) ?? PAGES[0];
+  const page = pagesOf(admin).find((it) => it.path === path) ?? pagesOf(admin)[0];
   const params = Object.fromEntries(new URLSearchParams(hash.slice(path.length)));
   const context = (current = { admin, params, redraw, refresh });
   const load = page.open(context);
@@ -112,14 +102,28 @@ function openPage(admin) {
     clearTimeout(timer);
     if (current !== context || (document.hidden && render)) return;
     const round = ++latest;
-    const [loaded] = await Promise.allSettled([Promise.all([load(), api.whoami(), api.stats()])]);
+    const [loaded, identified, stats] = await Promise.allSettled([
+      load(),
+      api.whoami(),
+      context.admin.tenants ? null : api.stats(),
+    ]);
     if (current !== context || round !== latest) return;
-    if (loaded.status === "fulfilled") {
-      [render, context.admin] = loaded.value;
-      const { records, complete } = loaded.value[2].indeterminate;
-      queueLength = records ? compact(records) + (complete ? "" : "+") : "";
-    } else if (api.hasStatus(loaded.reason, 401)) return signOut("Your token is no longer valid.");
-    problem = loaded.status === "rejected" ? message(loaded.reason) : "";
+    if (identified.status === "fulfilled") {
+      if (!identified.value.tenants !== !context.admin.tenants) return openPage(identified.value);
+      context.admin = identified.value;
+    } else if (isRefusal(identified.reason)) {
+      const hasExpired = api.hasStatus(identified.reason, 401);
+      return signOut(
+        hasExpired ? "Your token is no longer valid. Sign in again." : message(identified.reason),
+      );
+    }
+    if (loaded.status === "fulfilled") render = loaded.value;
+    if (stats.status === "fulfilled") {
+      const queue = stats.value?.indeterminate;
+      queueLength = queue?.records ? compact(queue.records) + (queue.complete ? "" : "+") : "";
+    }
+    const failed = [loaded, identified, stats].find((it) => it.status === "rejected");
+    problem = failed ? message(failed.reason) : "";
     timer = setTimeout(refresh, REFRESH_MS);
     redraw();
   }
@@ -133,7 +137,7 @@ function openPage(admin) {
 
 /** @type {(admin: Admin, path: string, isLive: boolean) => Element} */
 function sidebar(admin, path, isLive) {
-  const links = PAGES.map((page, index) =>
+  const links = pagesOf(admin).map((page, index) =>
     h(
       "a",
       {
@@ -146,6 +150,11 @@ function sidebar(admin, path, isLive) {
       page.open === queuePage && queueLength && badge("warn", queueLength),
     ),
   );
+  const tenants = (admin.role === "operator" ? admin.operator_tenants : admin.tenants)?.join(", ");
+  const leave = () => {
+    requireCredentials();
+    signOut();
+  };
   return h(
     "header.sidebar",
     {},
@@ -160,13 +169,19 @@ function sidebar(admin, path, isLive) {
         {},
         `${isLive ? "Live" : "Stale"} · ${location.host}`,
       ),
-      h("div.spread", {}, h("strong", {}, admin.name), badge("neutral", admin.role)),
+      h("strong", {}, admin.name),
+      h(
+        "div.row",
+        {},
+        badge("neutral", admin.role),
+        tenants && h("small.muted", { title: tenants }, `of ${tenants}`),
+      ),
       h(
         "div.row",
         {},
         iconButton("theme", "Switch theme", switchTheme),
         iconButton("keyboard", "Keyboard shortcuts", showShortcuts),
-        iconButton("exit", "Sign out", () => signOut()),
+        iconButton("exit", "Sign out", leave),
       ),
     ),
   );
@@ -187,5 +202,7 @@ addEventListener("hashchange", () => current && openPage(current.admin));
 addEventListener("visibilitychange", () => current?.refresh());
 addEventListener("keydown", handleShortcut);
 applyTheme();
+const [described, returned] = await Promise.allSettled([api.sso(), returnFromProvider()]);
+if (described.status === "fulfilled") issuer = described.value.issuer;
 if (api.hasToken()) signIn();
-else showSignIn();
+else showSignIn(returned.status === "rejected" ? message(returned.reason) : "");

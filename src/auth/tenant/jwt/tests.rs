@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::auth::tenant::tests::issuer::{AUDIENCE, ISSUER, Key, NOW, claims, jwks, with, without};
+use crate::auth::token::{LEEWAY, SUBJECT_BYTES_MAX};
 
 struct Bench {
     verifier: TokenVerifier,

@@ -19,6 +19,9 @@ import { duration } from "../format.js";
 
 const SHOWN_MAX = 50;
 
+/** @type {OperationStats} */
+const UNMEASURED = { shadow: {}, execution_p99_ms: null, held_p99_ms: null, lease_ms: null };
+
 /** @type {Record<string, string>} */
 const VERDICTS = {
   new: "would execute",
@@ -29,15 +32,20 @@ const VERDICTS = {
 };
 
 /** @type {(context: PageContext) => PageLoader} */
-export function operationsPage({ redraw }) {
+export function operationsPage({ admin, redraw }) {
   let query = "";
   const filter = withValues((values) => {
     query = values.query.toLowerCase();
     redraw();
   });
   return async () => {
-    const [{ operations }, stats] = await Promise.all([api.operations(), api.stats()]);
-    const measured = new Map(Object.entries(stats.operations));
+    const [{ operations }, stats] = await Promise.all([
+      api.operations(),
+      admin.tenants ? null : api.stats(),
+    ]);
+    const measured = new Map(Object.entries(stats?.operations ?? {}));
+    /** @param {Operation} operation */
+    const results = ({ name }) => stats && (measured.get(name) ?? UNMEASURED);
     return () => {
       const matches = operations.filter((it) =>
         `${it.name} ${route(it)} ${it.mode}`.toLowerCase().includes(query),
@@ -50,14 +58,15 @@ export function operationsPage({ redraw }) {
       return [
         pageHeader(
           "Operations",
-          ["Terms of the active policy, with results from the whole cluster · ", coverage(stats)],
+          [
+            "Terms of the active policy",
+            stats && [", with results from the whole cluster · ", coverage(stats)],
+          ],
           h("form", { role: "search", oninput: filter, onsubmit: filter }, search),
         ),
         matches
           .slice(0, SHOWN_MAX)
-          .map((it) =>
-            h("div.operation", { "data-key": it.name }, operationCard(it, measured.get(it.name))),
-          ),
+          .map((it) => h("div.operation", { "data-key": it.name }, operationCard(it, results(it)))),
         matches.length > SHOWN_MAX &&
           h("p.muted", {}, `Showing ${SHOWN_MAX} of ${matches.length}. Filter to see the others.`),
         matches.length === 0 &&
@@ -74,7 +83,7 @@ export function operationsPage({ redraw }) {
 /** @param {Operation} operation */
 const route = ({ terms }) => (terms.path ? `${terms.method} ${terms.path}` : "");
 
-/** @type {(operation: Operation, stats?: OperationStats) => Element} */
+/** @type {(operation: Operation, stats: OperationStats | null) => Element} */
 function operationCard(operation, stats) {
   const { name, mode, terms } = operation;
   const { header, scope, retention_ms, mismatch } = terms;
@@ -109,7 +118,7 @@ function operationCard(operation, stats) {
       Profile: terms.profile,
       "Measured p99": stats?.execution_p99_ms && duration(stats.execution_p99_ms),
     }),
-    mode === "shadow" && shadowResults(stats?.shadow ?? {}),
+    mode === "shadow" && stats && shadowResults(stats.shadow),
     h("details", {}, h("summary", {}, "All terms"), block(JSON.stringify(terms, null, 2))),
   );
 }

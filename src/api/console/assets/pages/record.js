@@ -41,7 +41,8 @@ export const recordPage = (context) => async () => {
       const record = await api.record(params);
       return () => details(context, record);
     } catch (error) {
-      if (api.hasStatus(error, 400)) result = () => notice("bad", message(error));
+      if (api.hasStatus(error, 400) || api.hasStatus(error, 403))
+        result = () => notice("bad", message(error));
       else if (!api.hasStatus(error, 404)) throw error;
       else
         result = () =>
@@ -55,7 +56,7 @@ export const recordPage = (context) => async () => {
   const { operations } = await api.operations();
   return () => [
     pageHeader("Records", "Look up a record by its idempotency key"),
-    search(params, operations),
+    search({ tenant: context.admin.tenants?.[0] ?? "", ...params }, operations),
     h("div.card", {}, result()),
   ];
 };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::USER_AGENT;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use tokio::sync::OnceCell;
 
 use crate::config::Endpoint;
@@ -26,7 +26,36 @@ impl EndpointClient {
 
     pub(super) async fn get(
         &self,
+        headers: HeaderMap,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, String> {
+        self.send(Method::GET, headers, Bytes::new(), timeout).await
+    }
+
+    /// Fetches a document. Any status but success is an error.
+    pub(super) async fn document(&self, timeout: Duration) -> Result<Bytes, String> {
+        let response = self.get(HeaderMap::new(), timeout).await?;
+        if !response.status().is_success() {
+            return Err(format!("the response has status {}", response.status()));
+        }
+        Ok(response.into_body())
+    }
+
+    pub(super) async fn post_form(
+        &self,
+        form: String,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, String> {
+        let media_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, media_type)]);
+        self.send(Method::POST, headers, form.into(), timeout).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
         mut headers: HeaderMap,
+        body: Bytes,
         timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let Endpoint { url, ca_file } = &self.endpoint;
@@ -37,7 +66,8 @@ impl EndpointClient {
         });
         // Web application firewalls often reject requests without one.
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
-        let mut request = Request::new(Bytes::new());
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
         *request.uri_mut() = url.clone();
         *request.headers_mut() = headers;
         client.await?.send(request, timeout, FILE_BYTES_MAX as usize).await

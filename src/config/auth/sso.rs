@@ -1,0 +1,59 @@
+//! Reads `[sso]`: the OpenID Connect provider of admins.
+
+use super::options::Endpoint;
+use super::{AuthSettings, JwtSettings, delegated, if_set, optional, text};
+use crate::config::syntax::section::Section;
+
+/// Starts the name of every user of the provider, and of no other admin.
+pub(crate) const SSO_PREFIX: &str = "sso:";
+
+#[derive(Clone, Debug)]
+pub(crate) struct SsoSettings {
+    /// The required `iss` claim.
+    pub(crate) issuer: String,
+    /// The issuer as a URL, and the CAs of all the provider's endpoints.
+    pub(crate) endpoint: Endpoint,
+    /// The console's client, which is the audience of its ID tokens.
+    pub(crate) client_id: String,
+    /// The audience of tokens that other clients obtain for the admin API.
+    pub(crate) audience: Option<String>,
+    pub(crate) groups_claim: String,
+    /// The audience of tenants' tokens, if the same issuer signs them.
+    pub(crate) tenant_audience: Option<String>,
+}
+
+/// Returns `Some(None)` if the table is absent and `None` if it is invalid.
+pub(in crate::config) fn read(
+    root: &Section<'_>,
+    auth: Option<&AuthSettings>,
+) -> Option<Option<SsoSettings>> {
+    optional(root, "sso", |section| settings(section, auth.and_then(|it| it.jwt.as_ref())))
+}
+
+fn settings(section: &Section<'_>, jwt: Option<&JwtSettings>) -> Option<SsoSettings> {
+    let endpoint = delegated::endpoint(section, "issuer");
+    let client_id = text(section, "client_id");
+    let audience = if_set(section, "audience", text);
+    let groups_claim = if_set(section, "groups_claim", text);
+    section.finish();
+    let (endpoint, issuer) = (endpoint?, section.text("issuer")?.value);
+    if issuer.contains(['?', '#', '{']) || issuer.contains("/.well-known/") {
+        section.wrong_value("issuer", "must be exactly the \"iss\" of the provider's tokens");
+    }
+    let tenant_audience = jwt.filter(|it| it.is_issuer(issuer)).map(|it| it.audience.clone());
+    for own in client_id.iter().chain(&audience) {
+        if tenant_audience.as_ref() == Some(&own.value) {
+            let message = "this is also the \"audience\" of [auth.jwt], so tenants' tokens would \
+                           look like admins'; register a separate application for [sso]";
+            section.findings.error(&own.at, "shared-audience", message);
+        }
+    }
+    Some(SsoSettings {
+        issuer: issuer.to_owned(),
+        endpoint,
+        client_id: client_id?.value,
+        audience: audience.map(|it| it.value),
+        groups_claim: groups_claim.map_or_else(|| "groups".to_owned(), |it| it.value),
+        tenant_audience,
+    })
+}

@@ -1,0 +1,48 @@
+//! Single sign-on against a real OpenID Connect provider.
+
+use std::fs;
+
+use crate::support::cluster::Setup;
+use crate::support::console::{Admin, Scenario};
+use crate::support::http::Order;
+use crate::support::policy::{admin, policy};
+use crate::support::sso::{Provider, group};
+use crate::support::upstream::Upstream;
+use crate::support::{run, until};
+
+#[test]
+fn users_sign_in_through_any_node_and_see_only_their_tenants() {
+    let Some(browser) = Scenario::find("sso.cjs") else { return };
+    run(async {
+        let Some(provider) = Provider::start().await else { return };
+        let upstream = Upstream::start().await;
+        let admins = [
+            admin("ops", "operator"),
+            provider.settings(),
+            group("platform", "viewer", &[]),
+            group("team-a", "operator", &["a"]),
+        ];
+        let policy = policy(&["a", "b"], &admins.concat());
+        let cluster = Setup::new(policy, upstream.address).start().await;
+        let ops = Admin("ops", cluster.api(0));
+        ops.features_active().await;
+        for (tenant, key) in [("a", "-key-of-a"), ("b", "key-of-b")] {
+            let order = Order::new(key).tenant(tenant).path("/orders?status=504");
+            order.deliver(cluster.gateway(0)).await;
+        }
+        until("both are queued", || async { ops.get("records").await["records"][1].is_object() })
+            .await;
+
+        let token = provider.token("ann", "team-a").await;
+        fs::write(cluster.folder.path().join("token"), token).unwrap();
+        let access = format!("--api {} --token-file token", cluster.api(1));
+        let listed = cluster.cli(&format!("records list {access}")).await.unwrap();
+        assert!(listed.contains("key-of-a") && !listed.contains("key-of-b"), "{listed}");
+        let found = cluster.cli(&format!("records list --key -key-of-a {access}")).await.unwrap();
+        assert_eq!(found, listed);
+        let refusal = cluster.cli(&format!("policy show {access}")).await.unwrap_err();
+        assert!(refusal.contains("limited to tenants"), "{refusal}");
+
+        browser.run(&[provider.address(), cluster.api(0), cluster.api(1), cluster.api(2)]).await;
+    });
+}
