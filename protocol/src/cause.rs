@@ -22,6 +22,8 @@ pub enum Cause {
     Reported,
     /// The request was in flight in the backup from which the cluster was restored.
     Restored,
+    /// The backup lacks the key, so the lost cluster may have executed the request.
+    Quarantined,
 }
 
 impl Cause {
@@ -33,6 +35,7 @@ impl Cause {
         "upstream_status",
         "reported",
         "restored",
+        "quarantined",
         "unrecorded",
     ];
 
@@ -46,6 +49,7 @@ impl Cause {
             Self::UpstreamStatus(_) => "upstream_status",
             Self::Reported => "reported",
             Self::Restored => "restored",
+            Self::Quarantined => "quarantined",
         }
     }
 

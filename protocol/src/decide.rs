@@ -7,6 +7,7 @@
 //! |---|---|
 //! | absent | no record, or an expired tombstone |
 //! | tombstone | the key became claimable again at a *watermark* |
+//! | released | a tombstone that keeps its generation's details; decided like any other |
 //! | leased | in flight with a valid lease |
 //! | over | lease expired or outcome reported unknown, and takeover is allowed |
 //! | indeterminate | as *over*, but takeover is not allowed |
@@ -76,7 +77,7 @@
 //! These load a record from a backup or an outcome from another store. Neither overwrites a live
 //! record. A restored shard stays in *quarantine* until an operator ends it. In quarantine, keys
 //! that were absent or free in the backup are *indeterminate*, unless the downstream deduplicates
-//! retries.
+//! retries. A claim on such a key is stored as a [held](Generation::is_held) generation.
 
 mod applied;
 mod claim;
@@ -84,9 +85,11 @@ mod expire;
 mod hold;
 mod kept_before;
 mod operator;
+mod quarantine;
 mod row;
 mod status;
 
+use crate::annex::Release;
 use crate::cause::Cause;
 use crate::command::{Command, Outcome};
 use crate::extension::Extension;
@@ -251,6 +254,14 @@ impl Generation {
     /// Returns the tombstone that makes the key claimable from this log entry.
     fn buried(&self, context: &Context) -> Tombstone {
         self.buried_with(context, self.history.clone())
+    }
+
+    /// Returns a record that is decided like `tombstone` and keeps this generation's details.
+    fn released(&self, tombstone: Tombstone) -> Record {
+        let Tombstone { watermark, keep_until, history } = tombstone;
+        let state = State::Forgotten { until: watermark.time };
+        let released = Self { holder: None, history, ..self.in_state(state).provisional(false) };
+        released.with_trail(|trail| trail.release = Some(Release { watermark, keep_until })).into()
     }
 
     /// Like `buried`, with the given history.

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod annex;
 pub mod cause;
 pub mod command;
 pub mod decide;

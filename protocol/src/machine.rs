@@ -184,12 +184,16 @@ impl Machine {
             if let Some(outcome) = qualifier.rejection(shard, before.as_ref(), command) {
                 return Ok(outcome);
             }
-            if let Some(raised) = qualifier.raised(before.as_ref()) {
-                records.replace(name, before.as_ref(), Some(&raised))?;
-                before = Some(raised);
+            if let Some(updated) = qualifier.updated(self.time, before.as_ref()) {
+                records.replace(name, before.as_ref(), Some(&updated))?;
+                before = Some(updated);
             }
         }
-        let decision = decide(&self.context(extension, index), before.as_ref(), command);
+        let mut context = self.context(extension, index);
+        if qualifier == Some(Qualifier::QuarantineEnded { epoch: self.epoch }) {
+            context.quarantine = None;
+        }
+        let decision = decide(&context, before.as_ref(), command);
         match &decision.next {
             Next::Keep => {}
             Next::Put(after) => records.replace(name, before.as_ref(), Some(after))?,
@@ -202,5 +206,7 @@ impl Machine {
     }
 }
 
+#[cfg(test)]
+mod annex_tests;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::annex::{Lookup, LookupResult};
 use crate::command::{Command, Outcome};
 use crate::decide::{RecordStatus, standing};
 use crate::fingerprint::Fingerprint;
@@ -39,6 +40,21 @@ pub enum Qualifier {
     Naming(u64),
     /// First keeps the record for at least this long after its completion.
     RaiseRetention(Retention),
+    /// First starts the [trail](Generation::trail) of an indeterminate record, so that its
+    /// resolution keeps the details.
+    KeepDetails,
+    /// First adds a lookup to the trail of an indeterminate record.
+    LookedUp {
+        /// The fence that was looked up.
+        fence: Fence,
+        /// The lookup.
+        lookup: Lookup,
+    },
+    /// The quarantine has ended for the record's tenant or operation.
+    QuarantineEnded {
+        /// The restore epoch of that quarantine.
+        epoch: u8,
+    },
 }
 
 /// What a replica that has applied the barrier knows about a name.
@@ -56,7 +72,7 @@ pub struct NameStatus {
 impl NameStatus {
     /// Summarizes `record`. `last_fence` must be read after it.
     pub fn new(record: Option<&Record>, last_fence: Fence) -> Self {
-        let generation = record.and_then(generation_of);
+        let generation = record.and_then(Record::generation);
         Self {
             generation: generation.map(|it| it.id),
             matches_any_request: generation
@@ -75,7 +91,7 @@ impl Qualifier {
     /// Whether the command may be decided from this record, in the log or by a replica.
     pub fn admits(&self, now: Timestamp, record: Option<&Record>) -> bool {
         let Self::FormerName { boundary, .. } = *self else { return true };
-        record.and_then(generation_of).is_some_and(|generation| generation.id <= boundary)
+        record.and_then(Record::generation).is_some_and(|generation| generation.id <= boundary)
             && standing(now, record) != RecordStatus::Absent
     }
 
@@ -83,7 +99,7 @@ impl Qualifier {
     pub(crate) const fn floor(&self) -> Option<Fence> {
         match *self {
             Self::FenceFloor(floor) | Self::FormerName { floor, .. } => Some(floor),
-            Self::Naming(_) | Self::RaiseRetention(_) => None,
+            _ => None,
         }
     }
 
@@ -101,7 +117,7 @@ impl Qualifier {
             _ if !self.admits(now, record) => Some(Outcome::OtherNaming { naming }),
             (Self::FormerName { takeover: false, .. }, Command::Claim(claim)) => {
                 // The holder still gets `Spent`, so that it can release a grant it did not use.
-                let is_holder = generation_of(record?)?.holder == Some(claim.holder);
+                let is_holder = record?.generation()?.holder == Some(claim.holder);
                 let is_claimable = standing(now, record) == RecordStatus::Claimable;
                 (is_claimable && !is_holder).then_some(Outcome::Indeterminate)
             }
@@ -109,26 +125,50 @@ impl Qualifier {
         }
     }
 
-    /// The record with its retention raised, if this qualifier changes it.
-    pub(crate) fn raised(&self, record: Option<&Record>) -> Option<Record> {
-        let Self::RaiseRetention(retention) = *self else { return None };
-        let current = generation_of(record?).filter(|it| retention > it.terms.retention)?;
-        let mut raised = current.clone();
-        raised.terms.retention = retention;
-        if let State::Done { completed_at, retain_until, .. } = &mut raised.state {
-            // An import may end later than its retention. `None` is forever.
-            let both = retain_until.zip(retention.until(*completed_at));
-            *retain_until = both.map(|(old, new)| old.max(new));
-        }
-        Some(raised.into())
+    /// The record as the command is to find it, if this qualifier changes it.
+    pub(crate) fn updated(&self, now: Timestamp, record: Option<&Record>) -> Option<Record> {
+        let generation = record?.generation()?;
+        let updated = match *self {
+            Self::RaiseRetention(retention) => raised(generation, retention)?,
+            Self::KeepDetails | Self::LookedUp { .. }
+                if standing(now, record) != RecordStatus::Indeterminate =>
+            {
+                return None;
+            }
+            Self::KeepDetails => traced(generation, now, None),
+            Self::LookedUp { fence, lookup } if fence == generation.fence => {
+                traced(generation, now, Some(lookup))
+            }
+            _ => return None,
+        };
+        Some(updated.into())
     }
 }
 
-fn generation_of(record: &Record) -> Option<&Generation> {
-    match record {
-        Record::Live(generation) => Some(generation),
-        Record::Tombstone(_) => None,
+fn raised(generation: &Generation, retention: Retention) -> Option<Generation> {
+    let mut raised = (retention > generation.terms.retention).then(|| generation.clone())?;
+    raised.terms.retention = retention;
+    if let State::Done { completed_at, retain_until, .. } = &mut raised.state {
+        // An import may end later than its retention. `None` is forever.
+        let both = retain_until.zip(retention.until(*completed_at));
+        *retain_until = both.map(|(old, new)| old.max(new));
     }
+    Some(raised)
+}
+
+/// An indeterminate generation with a trail, and with `lookup` in it.
+fn traced(generation: &Generation, now: Timestamp, lookup: Option<Lookup>) -> Generation {
+    let since = if let State::Indeterminate { since } = generation.state { since } else { now };
+    generation.clone().with_trail(|trail| {
+        trail.indeterminate_since = Some(since);
+        let Some(lookup) = lookup.filter(|it| trail.lookup != Some(*it)) else { return };
+        (trail.lookup, trail.lookups) = (Some(lookup), trail.lookups.saturating_add(1));
+        match lookup.result {
+            LookupResult::Inconclusive => trail.may_be_pending = true,
+            LookupResult::NotFound | LookupResult::Unproven => trail.may_be_pending = false,
+            LookupResult::Error | LookupResult::Skipped => {}
+        }
+    })
 }
 
 #[cfg(test)]

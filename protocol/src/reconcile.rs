@@ -45,6 +45,7 @@ pub struct Reconciliation {
     due_at: Timestamp,
     backoff: Millis,
     confirmations: u32,
+    is_held: bool,
 }
 
 impl Reconciliation {
@@ -53,7 +54,8 @@ impl Reconciliation {
     pub fn new(generation: &Generation) -> Self {
         let (granted_at, due_at) = (generation.granted_at, generation.drained_at());
         let (fence, drain) = (generation.fence, due_at.since(granted_at));
-        Self { fence, granted_at, drain, due_at, backoff: BACKOFF_MIN, confirmations: 0 }
+        let is_held = generation.is_held();
+        Self { fence, granted_at, drain, due_at, backoff: BACKOFF_MIN, confirmations: 0, is_held }
     }
 
     /// The fence that a verdict applies to.
@@ -79,9 +81,29 @@ impl Reconciliation {
             && now >= self.due_at
     }
 
+    /// Whether, in restore `epoch`, the key may have executed in a generation that a backup lacks.
+    pub fn spans_restore(&self, epoch: u8) -> bool {
+        self.is_held || self.fence.epoch() != epoch
+    }
+
     /// Takes the result of a lookup that was sent after the read at `read`, and returns the verdict
     /// that it justifies. Always schedules another lookup, in case the verdict is lost.
     pub fn observe(
+        &mut self,
+        read: ShardPosition,
+        finding: Finding,
+        release: Option<ReleasePolicy>,
+    ) -> Option<Verdict> {
+        let release = release.filter(|_| !self.spans_restore(read.epoch));
+        self.observe_any_generation(read, finding, release)
+    }
+
+    /// Like [`Self::observe`], for a lookup that finds the request whichever generation executed
+    /// it. Its misses count across a restore.
+    ///
+    /// One miss releases a held key. Every new request is held, and the lost cluster's last one
+    /// ended at the restore, not a moment ago.
+    pub fn observe_any_generation(
         &mut self,
         read: ShardPosition,
         finding: Finding,
@@ -93,8 +115,7 @@ impl Reconciliation {
         let release = match finding {
             Finding::Found(response) => return Some(Verdict::Completed(response)),
             Finding::Inconclusive => return None,
-            // After a restore, the key may have executed in a generation that the backup lacks.
-            Finding::NotFound => release.filter(|_| self.fence.epoch() == read.epoch)?,
+            Finding::NotFound => release?,
         };
         let counts_from = self.granted_at.plus(release.after.max(self.drain));
         if read.time < counts_from {
@@ -102,6 +123,9 @@ impl Reconciliation {
             return None;
         }
         self.confirmations = confirmed.saturating_add(1);
+        if self.is_held {
+            return Some(Verdict::Released);
+        }
         self.due_at = read.time.plus(self.drain);
         (self.confirmations >= release.confirmations).then_some(Verdict::Released)
     }

@@ -25,7 +25,7 @@ pub const REVISIONS_MAX: usize = 16;
 /// The state stored for a name. A name without a record is *absent*.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
-    /// A claimed or completed generation of the key.
+    /// A generation of the key. [`Record::generation`] leaves out released ones.
     Live(Box<Generation>),
     /// A marker for a key that became claimable again.
     Tombstone(Tombstone),
@@ -139,6 +139,9 @@ impl Generation {
     }
 
     fn due_at(&self) -> Option<Timestamp> {
+        if let Some(release) = self.release() {
+            return release.keep_until.following();
+        }
         match &self.state {
             State::InFlight { lease_until } => Some(*lease_until),
             State::Over { watermark: None } => Some(Timestamp::ZERO),
@@ -182,7 +185,7 @@ pub enum State {
         /// Whether an operator supplied the outcome.
         by_operator: bool,
     },
-    /// Removed by an operator.
+    /// Removed by an operator, or [released](Generation::tombstone).
     Forgotten {
         /// Claims are told to retry later until this time.
         until: Timestamp,

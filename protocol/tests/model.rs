@@ -10,6 +10,8 @@
 
 #[path = "model/mod.rs"]
 mod model;
+#[path = "model/quarantine.rs"]
+mod quarantine;
 #[path = "model/report.rs"]
 mod report;
 #[path = "model/withdrawal.rs"]

@@ -85,6 +85,7 @@ pub(super) fn view(now: Timestamp, record: &Record) -> Option<RecordView<'_>> {
         RecordStatus::Forgotten => "forgotten",
     };
     match record {
+        Record::Live(it) if record.generation().is_none() && it.history.is_empty() => None,
         Record::Live(generation) => Some(generation_view(now, generation, state)),
         Record::Tombstone(tombstone) if tombstone.history.is_empty() => None,
         Record::Tombstone(tombstone) => Some(RecordView {
@@ -117,6 +118,7 @@ fn generation_view<'a>(
             first_granted_at: time(generation.first_granted_at),
             granted_at: time(generation.granted_at),
         }),
+        indeterminate_since: generation.trail().and_then(|it| it.indeterminate_since).map(time),
         history: history(&generation.history),
         ..RecordView::default()
     };
@@ -137,6 +139,7 @@ fn generation_view<'a>(
                 revisions: revisions.iter().enumerate().map(revision).collect(),
             });
         }
+        State::Forgotten { .. } if state == "released" => {}
         State::Forgotten { until } => shown.free_at = Some(time(*until)),
     }
     shown

@@ -40,9 +40,8 @@ pub(crate) async fn is_from_holder(
     deadline: Instant,
 ) -> Result<bool, Problem> {
     let Some(proof) = headers.get(GRANT) else { return Ok(false) };
-    let Some(Record::Live(generation)) = store.read(name, deadline).await?.record else {
-        return Ok(false);
-    };
+    let record = store.read(name, deadline).await?.record;
+    let Some(generation) = record.as_ref().and_then(Record::generation) else { return Ok(false) };
     // Comparing digests takes a time that is independent of the proof.
     Ok(Sha256::digest(of(&generation.token)) == Sha256::digest(proof))
 }

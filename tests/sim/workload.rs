@@ -364,7 +364,7 @@ impl Users {
 }
 
 fn seen(record: Option<&Record>) -> Seen {
-    let Some(Record::Live(generation)) = record else { return Seen::Absent };
+    let Some(generation) = record.and_then(Record::generation) else { return Seen::Absent };
     let held = |state| Seen::Held { fence: generation.fence.as_number(), state };
     match &generation.state {
         State::Done { revisions, .. } => Seen::Done {

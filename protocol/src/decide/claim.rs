@@ -3,16 +3,19 @@
 use crate::command::{Claim, Grant, Outcome, Replay, ShardPosition};
 use crate::fingerprint::Fingerprint;
 use crate::lease::claim_ttl;
-use crate::record::{Generation, State, Tombstone, Watermark};
+use crate::record::{Generation, Resolution, State, Tombstone, Watermark};
 use crate::time::Timestamp;
 
 use super::row::Row;
-use super::{Context, Decision, kept_before};
+use super::{Context, Decision, quarantine};
 
 pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision {
     match row {
-        Row::Absent => begin(context, None, claim),
-        Row::Tombstone(tombstone) => begin(context, Some(tombstone), claim),
+        Row::Absent => begin(context, FreeKey::default(), claim),
+        Row::Tombstone(tombstone) => begin(context, FreeKey::of(tombstone), claim),
+        Row::Released(generation, release) => {
+            begin(context, FreeKey::released(generation, release.watermark, claim), claim)
+        }
         Row::Leased(generation, until) => leased(generation, until, claim),
         Row::Over(generation, watermark) => over(context, generation, watermark, claim),
         Row::Indeterminate(generation) => indeterminate(context, generation, claim),
@@ -22,33 +25,77 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
     }
 }
 
+/// A key that has no generation.
+#[derive(Clone, Copy, Default)]
+struct FreeKey<'a> {
+    watermark: Option<Watermark>,
+    history: &'a [Resolution],
+    /// Whether this shard has freed the key for this request, as opposed to the backup.
+    is_known: bool,
+    /// Whether the key was released for one request only.
+    is_reserved: bool,
+}
+
+impl<'a> FreeKey<'a> {
+    fn of(tombstone: &'a Tombstone) -> Self {
+        let (watermark, history) = (Some(tombstone.watermark), &tombstone.history[..]);
+        Self { watermark, history, is_known: !tombstone.is_of_backup(), is_reserved: false }
+    }
+
+    /// A lookup may have searched for this request's values alone, so it shows nothing about
+    /// another request with the key.
+    fn released(generation: &'a Generation, watermark: Watermark, claim: &Claim) -> Self {
+        let is_known = watermark.index > 0 && another(generation, claim).is_none();
+        Self {
+            watermark: Some(watermark),
+            history: &generation.history,
+            is_known,
+            is_reserved: true,
+        }
+    }
+}
+
 /// Starts a new generation on a free key. In quarantine, the key may have executed since the
 /// backup.
-fn begin(context: &Context, tombstone: Option<&Tombstone>, claim: &Claim) -> Decision {
-    let lost_since = kept_before::lost_since(context, tombstone, claim);
-    if lost_since.is_some_and(|since| !kept_before::is_recognised(context, claim, since)) {
-        return Decision::keep(Outcome::Indeterminate);
+fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
+    let known_until = quarantine::known_until(context, claim);
+    let lost_since = known_until.filter(|_| !key.is_known);
+    if let Some(since) = lost_since.filter(|it| !quarantine::is_recognised(context, claim, *it)) {
+        return quarantine::hold(context, claim, since, key.history);
     }
-    if !admitted(context, claim, tombstone.map(|tombstone| tombstone.watermark)) {
+    if !admitted(context, claim, key.watermark) {
         return Decision::keep(Outcome::Superseded);
     }
-    let fence = context.next_fence;
-    grant(Generation {
-        id: fence,
-        fence,
-        token: claim.token,
-        holder: Some(claim.holder),
-        print: claim.print.clone(),
-        terms: claim.terms,
-        first_granted_at: lost_since.unwrap_or(context.now),
-        granted_at: context.now,
-        lease: claim.lease,
-        attempts: if lost_since.is_some() { 2 } else { 1 },
-        tainted: lost_since.is_some(),
-        operation: claim.operation.clone(),
-        state: State::InFlight { lease_until: context.now.plus(claim.lease) },
-        history: tombstone.map_or_else(Vec::new, |tombstone| tombstone.history.clone()),
+    let first = Generation::first(context, claim, key.history);
+    grant(match lost_since {
+        Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first },
+        None if known_until.is_some() && key.is_reserved => first.with_trail(|_| {}),
+        None => first,
     })
+}
+
+impl Generation {
+    /// The generation that `claim` starts.
+    pub(super) fn first(context: &Context, claim: &Claim, history: &[Resolution]) -> Self {
+        let mut print = claim.print.clone();
+        print.set_quarantine_rule(None);
+        Self {
+            id: context.next_fence,
+            fence: context.next_fence,
+            token: claim.token,
+            holder: Some(claim.holder),
+            print,
+            terms: claim.terms,
+            first_granted_at: context.now,
+            granted_at: context.now,
+            lease: claim.lease,
+            attempts: 1,
+            tainted: false,
+            operation: claim.operation.clone(),
+            state: State::InFlight { lease_until: context.now.plus(claim.lease) },
+            history: history.to_vec(),
+        }
+    }
 }
 
 /// Decides a claim on a key with a valid lease.
@@ -106,9 +153,13 @@ fn over(
 
 /// Decides a claim on an indeterminate key, and persists that state if it is not stored yet.
 fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> Decision {
+    if generation.is_freed_by_quarantine_end() && quarantine::known_until(context, claim).is_none()
+    {
+        return Decision::put(generation.buried(context), Outcome::Superseded);
+    }
     let outcome = another(generation, claim)
         .or_else(|| spent(generation, claim))
-        .unwrap_or(Outcome::Indeterminate);
+        .unwrap_or_else(|| quarantine::rejection(context, generation, claim));
     match generation.state {
         State::Indeterminate { .. } => Decision::keep(outcome),
         _ => {

@@ -14,6 +14,11 @@ pub(super) fn expire(context: &Context, row: Row<'_>, record: Option<&Record>) -
         Row::Absent if record.is_some() => Decision::remove(Outcome::Expired),
         Row::Lapsed(generation) => Decision::put(generation.lapsed(context), Outcome::Expired),
         Row::Over(_, Some(_)) => nothing,
+        Row::Indeterminate(held)
+            if context.quarantine.is_none() && held.is_freed_by_quarantine_end() =>
+        {
+            Decision::put(held.buried(context), Outcome::Expired)
+        }
         Row::Over(generation, None) | Row::Indeterminate(generation) => match generation.state {
             State::Indeterminate { .. } => nothing,
             _ => Decision::put(
@@ -21,8 +26,7 @@ pub(super) fn expire(context: &Context, row: Row<'_>, record: Option<&Record>) -
                 Outcome::Expired,
             ),
         },
-        Row::Absent | Row::Tombstone(_) | Row::Leased(..) | Row::Done(..) | Row::Forgotten(..) => {
-            nothing
-        }
+        Row::Absent | Row::Tombstone(_) | Row::Released(..) => nothing,
+        Row::Leased(..) | Row::Done(..) | Row::Forgotten(..) => nothing,
     }
 }

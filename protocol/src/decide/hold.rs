@@ -63,7 +63,11 @@ pub(super) fn complete(
 pub(super) fn release(context: &Context, row: Row<'_>, grant: &Grant) -> Option<Decision> {
     let generation = unfinished(row, grant)?;
     if !generation.tainted {
-        return Some(Decision::put(generation.buried(context), Outcome::Released));
+        let tombstone = generation.buried(context);
+        // In quarantine, the key stays free only for the request that it was released for.
+        let keeps_request = context.quarantine.is_some() && generation.trail().is_some();
+        let record = if keeps_request { generation.released(tombstone) } else { tombstone.into() };
+        return Some(Decision::put(record, Outcome::Released));
     }
     let state = match generation.state {
         State::Indeterminate { since } => State::Indeterminate { since },
@@ -116,9 +120,8 @@ fn unfinished<'a>(row: Row<'a>, grant: &Grant) -> Option<&'a Generation> {
         Row::Leased(generation, _) | Row::Over(generation, _) | Row::Indeterminate(generation) => {
             holds(generation, grant).then_some(generation)
         }
-        Row::Absent | Row::Tombstone(_) | Row::Done(..) | Row::Forgotten(..) | Row::Lapsed(_) => {
-            None
-        }
+        Row::Absent | Row::Tombstone(_) | Row::Released(..) => None,
+        Row::Done(..) | Row::Forgotten(..) | Row::Lapsed(_) => None,
     }
 }
 

@@ -10,29 +10,12 @@
 //! generation.
 
 use crate::cause::Cause;
-use crate::command::{Claim, Import, Outcome};
+use crate::command::{Import, Outcome};
 use crate::record::{Generation, OnUnknown, Record, Revision, State, Tombstone, Watermark};
-use crate::time::{Millis, Timestamp};
+use crate::time::Millis;
 
 use super::row::Row;
 use super::{Context, Decision};
-
-/// Returns the time since which a free key may have been used without leaving a record. Returns
-/// `None` if that is impossible or the claim is in shadow mode.
-pub(super) fn lost_since(
-    context: &Context,
-    tombstone: Option<&Tombstone>,
-    claim: &Claim,
-) -> Option<Timestamp> {
-    let observed = claim.terms.on_unknown == OnUnknown::Forget;
-    context.quarantine.filter(|_| !observed && tombstone.is_none_or(Tombstone::is_of_backup))
-}
-
-/// Whether the downstream would deduplicate `claim` against an execution since `lost_since`.
-pub(super) fn is_recognised(context: &Context, claim: &Claim, lost_since: Timestamp) -> bool {
-    let last = claim.terms.repeatable_until(lost_since, claim.lease);
-    last.is_some_and(|last| context.now <= last)
-}
 
 /// Loads a backup record into a shard that is being restored. Idempotent.
 pub(super) fn restore(context: &Context, before: Option<&Record>, record: &Record) -> Decision {
@@ -41,6 +24,10 @@ pub(super) fn restore(context: &Context, before: Option<&Record>, record: &Recor
         // Shadow-mode records protect nothing and can be dropped.
         Record::Live(generation) if generation.terms.on_unknown == OnUnknown::Forget => {
             Decision::keep(Outcome::Kept)
+        }
+        Record::Live(generation) if let Some(tombstone) = generation.tombstone() => {
+            let watermark = Watermark { index: 0, time: context.now };
+            Decision::put(generation.released(Tombstone { watermark, ..tombstone }), Outcome::Kept)
         }
         Record::Live(generation) => Decision::put(generation.restored(context), Outcome::Kept),
         // A tombstone no longer proves that the key is free. Only its history is worth keeping.
@@ -54,12 +41,13 @@ pub(super) fn restore(context: &Context, before: Option<&Record>, record: &Recor
     }
 }
 
-/// Stores an imported outcome unless the key has a live record.
+/// Stores an imported outcome unless the key has a live record that is not held.
 pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decision {
     let history = match row {
         Row::Absent => Vec::new(),
         Row::Tombstone(tombstone) => tombstone.history.clone(),
-        Row::Lapsed(generation) => generation.history.clone(),
+        Row::Lapsed(generation) | Row::Released(generation, _) => generation.history.clone(),
+        Row::Indeterminate(held) if held.is_held() => held.history.clone(),
         Row::Done(generation, done)
             if generation.print.fingerprint == import.print.fingerprint
                 && generation.operation == import.operation
@@ -71,7 +59,8 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
     };
     let (now, fence) = (context.now, context.next_fence);
     let generation = Generation {
-        id: fence,
+        // Under a former name, only an ID from before the naming's boundary is found.
+        id: if let Row::Indeterminate(held) = row { held.id } else { fence },
         fence,
         token: import.token,
         holder: None,

@@ -50,7 +50,10 @@ pub(super) fn resolve(
     );
     let outcome = Outcome::Resolved { fence };
     let decision = match decree.verdict {
-        Verdict::Released => Decision::put(generation.buried_with(context, history), outcome),
+        Verdict::Released => match generation.buried_with(context, history) {
+            tombstone if generation.trail().is_none() => Decision::put(tombstone, outcome),
+            tombstone => Decision::put(generation.released(tombstone), outcome),
+        },
         Verdict::Completed(response) => {
             let state = generation.done(context, response.clone(), true);
             let resolved = Generation { fence, history, ..generation.in_state(state) };
@@ -107,10 +110,15 @@ pub(super) fn revise(
 }
 
 /// Removes the content of a completed generation. The fingerprint stays, so retries are still
-/// recognised and never execute.
+/// recognised and never execute. Of a released generation, only the tombstone stays.
 pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
     let (generation, done) = match row {
         Row::Done(generation, done) if generation.id == id => (generation, done),
+        Row::Released(generation, _)
+            if let Some(tombstone) = generation.tombstone().filter(|_| generation.id == id) =>
+        {
+            return Decision::put(tombstone, Outcome::Revised { revision: 0 });
+        }
         _ => return Decision::keep(Outcome::Conflict),
     };
     let Completion { completed_at, retain_until, revisions, by_operator } = done;
@@ -134,7 +142,7 @@ fn current(row: Row<'_>) -> Option<&Generation> {
         | Row::Indeterminate(generation)
         | Row::Done(generation, _)
         | Row::Forgotten(generation, _) => Some(generation),
-        Row::Absent | Row::Tombstone(_) | Row::Lapsed(_) => None,
+        Row::Absent | Row::Tombstone(_) | Row::Released(..) | Row::Lapsed(_) => None,
     }
 }
 

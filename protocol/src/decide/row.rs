@@ -1,5 +1,6 @@
 //! Maps a record to its row in the decision table.
 
+use crate::annex::Release;
 use crate::record::{Generation, OnUnknown, Record, Revision, State, Tombstone, Watermark};
 use crate::response::StoredResponse;
 use crate::time::Timestamp;
@@ -9,6 +10,7 @@ use crate::time::Timestamp;
 pub(super) enum Row<'a> {
     Absent,
     Tombstone(&'a Tombstone),
+    Released(&'a Generation, Release),
     Leased(&'a Generation, Timestamp),
     Over(&'a Generation, Option<Watermark>),
     Indeterminate(&'a Generation),
@@ -39,6 +41,11 @@ impl<'a> Row<'a> {
     }
 
     fn of(now: Timestamp, generation: &'a Generation) -> Self {
+        match generation.release() {
+            Some(release) if now > release.keep_until => return Self::Absent,
+            Some(release) => return Self::Released(generation, release),
+            None => {}
+        }
         match &generation.state {
             State::InFlight { lease_until } if now < *lease_until => {
                 Self::Leased(generation, *lease_until)

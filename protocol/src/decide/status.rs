@@ -27,7 +27,7 @@ pub enum RecordStatus {
 pub fn standing(now: Timestamp, record: Option<&Record>) -> RecordStatus {
     match Row::at(now, record) {
         Row::Absent | Row::Lapsed(_) => RecordStatus::Absent,
-        Row::Tombstone(_) => RecordStatus::Released,
+        Row::Tombstone(_) | Row::Released(..) => RecordStatus::Released,
         Row::Leased(..) => RecordStatus::Claimed,
         Row::Over(..) => RecordStatus::Claimable,
         Row::Indeterminate(_) => RecordStatus::Indeterminate,

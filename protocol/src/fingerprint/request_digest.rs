@@ -9,6 +9,7 @@ use super::body::CanonicalBody;
 use super::outline::{Outline, OutlineKey};
 use super::rules::Rules;
 use super::{Fingerprint, RequestParts};
+use crate::annex::Annex;
 use crate::cause::Cause;
 
 /// The size limit of [`RequestDigest::details`].
@@ -39,6 +40,9 @@ struct Notes {
     /// Encoded in the tag.
     #[serde(skip)]
     provisional: bool,
+    /// Encoded separately. Never empty.
+    #[serde(skip)]
+    annex: Option<Box<Annex>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -55,12 +59,13 @@ pub struct DetailsTooLarge;
 
 impl Notes {
     const fn new(rules: Rules, outline: Outline) -> Self {
-        Self { rules, outline, details: None, provisional: false }
+        Self { rules, outline, details: None, provisional: false, annex: None }
     }
 
     fn is_default(&self) -> bool {
         self.details.is_none()
             && !self.provisional
+            && self.annex.is_none()
             && self.outline.bytes() == 0
             && self.rules.are_default()
     }
@@ -132,6 +137,17 @@ impl RequestDigest {
         self.notes.take_if(|notes| notes.is_default());
     }
 
+    pub(crate) fn annex(&self) -> Option<&Annex> {
+        self.notes.as_ref()?.annex.as_deref()
+    }
+
+    pub(crate) fn update_annex(&mut self, update: impl FnOnce(&mut Annex)) {
+        self.update_notes(|notes| {
+            update(notes.annex.get_or_insert_default());
+            notes.annex.take_if(|annex| **annex == Annex::default());
+        });
+    }
+
     pub(crate) fn cause(&self) -> Option<Cause> {
         self.notes.as_ref()?.details.as_ref()?.cause
     }
@@ -143,16 +159,17 @@ impl RequestDigest {
         }
     }
 
-    /// Returns the digest without its outline and details.
+    /// Returns the digest without its outline, details and annex.
     pub(crate) fn erased(&self) -> Self {
         let notes = Notes::new(self.rules().clone(), Outline::default());
         Self { fingerprint: self.fingerprint, notes: (!notes.is_default()).then(|| notes.into()) }
     }
 
-    /// Returns the size of the rules, outline and details in bytes.
+    /// Returns the size of the rules, outline, details and search terms in bytes.
     pub fn bytes(&self) -> usize {
         self.notes.as_ref().map_or(0, |notes| notes.rules.bytes() + notes.outline.bytes())
             + self.details().map_or(0, <[u8]>::len)
+            + size_of_val(self.search_terms())
     }
 
     /// Whether a mismatch with `other` could be caused by different rules. Always false if this

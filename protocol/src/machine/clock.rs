@@ -146,7 +146,7 @@ impl ShardClock {
     /// Returns `record` with its deadlines corrected for the steps since its grant, or `None` if it
     /// needs no correction at shard time `now`.
     pub fn corrected(&self, record: &Record, now: Timestamp) -> Option<Record> {
-        let Record::Live(generation) = record else { return None };
+        let generation = record.generation()?;
         let first = self.steps.iter().position(|step| generation.fence < step.next_fence)?;
         let steps = &self.steps[first..];
         let corrected = match generation.state {
@@ -165,7 +165,7 @@ impl ShardClock {
             }
             _ => unfinished(generation, steps),
         };
-        (corrected != **generation).then(|| corrected.into())
+        (corrected != *generation).then(|| corrected.into())
     }
 }
 

@@ -101,6 +101,9 @@ fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize) {
                     commands.push(Command::erase(name, generation.id));
                 }
             }
+            _ if generation.tombstone().is_some() => {
+                commands.push(Command::erase(name, generation.id));
+            }
             record::State::Forgotten { .. } => {}
             _ => unfinished += 1,
         }

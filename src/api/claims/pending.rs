@@ -181,6 +181,9 @@ impl<B: ClaimStore> PendingClaim<B> {
         };
         let is_recent = |since: Timestamp| found.basis.time < since.plus(WITHDRAWAL_LAG);
         let is_changing = match &found.record {
+            Some(Record::Live(it)) if let Some(tombstone) = it.tombstone() => {
+                !tombstone.is_of_backup()
+            }
             Some(Record::Live(generation)) => match generation.state {
                 State::Indeterminate { since } => {
                     generation.print.is_provisional() && is_recent(since)

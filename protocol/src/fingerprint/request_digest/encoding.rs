@@ -1,7 +1,7 @@
 //! The encoding of a [`RequestDigest`], a superset of that of the first release.
 //!
 //! That release wrote the fingerprint and an `Option` of the notes, which bincode encodes as a tag
-//! of 0 or 1 and the value. A third tag adds the details, and a fourth marks a provisional grant.
+//! of 0 or 1 and the value. Further tags add the details, a provisional grant and the annex.
 //! Other digests keep their exact bytes, so no format that contains one needs a second version.
 
 use std::fmt;
@@ -11,12 +11,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Details, Notes, RequestDigest};
 use crate::Fingerprint;
+use crate::annex::Annex;
 
 const NO_NOTES: u8 = 0;
 const NOTES: u8 = 1;
 const NOTES_AND_DETAILS: u8 = 0x81;
 /// Followed by the notes and an `Option` of the details.
 const PROVISIONAL: u8 = 0x82;
+/// Followed by the notes, an `Option` of the details, the provisional flag and the annex.
+const ANNEX: u8 = 0x83;
 
 /// The representation in text formats, which can simply omit a field.
 #[derive(Serialize, Deserialize)]
@@ -27,13 +30,16 @@ struct Readable {
     details: Option<Details>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     provisional: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    annex: Option<Box<Annex>>,
 }
 
 impl From<Readable> for RequestDigest {
-    fn from(Readable { fingerprint, mut notes, details, provisional }: Readable) -> Self {
+    fn from(Readable { fingerprint, mut notes, details, provisional, annex }: Readable) -> Self {
         if let Some(notes) = &mut notes {
             notes.details = details;
             notes.provisional = provisional;
+            notes.annex = annex;
         }
         Self { fingerprint, notes }
     }
@@ -45,9 +51,13 @@ impl Serialize for RequestDigest {
         match (&self.notes, self.notes.as_ref().and_then(|notes| notes.details.as_ref())) {
             (notes, details) if serializer.is_human_readable() => {
                 let (notes, details) = (notes.clone(), details.cloned());
-                Readable { fingerprint, notes, details, provisional }.serialize(serializer)
+                let annex = self.annex().cloned().map(Box::new);
+                Readable { fingerprint, notes, details, provisional, annex }.serialize(serializer)
             }
             (None, _) => (fingerprint, NO_NOTES).serialize(serializer),
+            (Some(notes), details) if let Some(annex) = &notes.annex => {
+                (fingerprint, ANNEX, notes, details, provisional, annex).serialize(serializer)
+            }
             (Some(notes), details) if provisional => {
                 (fingerprint, PROVISIONAL, notes, details).serialize(serializer)
             }
@@ -64,7 +74,7 @@ impl<'de> Deserialize<'de> for RequestDigest {
         if deserializer.is_human_readable() {
             return Readable::deserialize(deserializer).map(Self::from);
         }
-        deserializer.deserialize_tuple(4, TaggedVisitor)
+        deserializer.deserialize_tuple(6, TaggedVisitor)
     }
 }
 
@@ -84,10 +94,14 @@ impl<'de> Visitor<'de> for TaggedVisitor {
             NO_NOTES => (None, None),
             NOTES => (Some(next(&mut fields)?), None),
             NOTES_AND_DETAILS => (Some(next(&mut fields)?), Some(next(&mut fields)?)),
-            PROVISIONAL => (Some(next(&mut fields)?), next(&mut fields)?),
+            PROVISIONAL | ANNEX => (Some(next(&mut fields)?), next(&mut fields)?),
             _ => return Err(A::Error::custom(format_args!("unknown request digest tag {tag}"))),
         };
-        Ok(Readable { fingerprint, notes, details, provisional: tag == PROVISIONAL }.into())
+        let (provisional, annex) = match tag {
+            ANNEX => (next(&mut fields)?, Some(next(&mut fields)?)),
+            _ => (tag == PROVISIONAL, None),
+        };
+        Ok(Readable { fingerprint, notes, details, provisional, annex }.into())
     }
 }
 

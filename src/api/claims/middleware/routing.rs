@@ -59,7 +59,7 @@ impl Routing {
         let reads = others.iter().map(|other| async {
             let Some(name) = &other.name else { return Ok(false) };
             let found = api.backend.read(name, call.deadline).await?;
-            Ok::<_, Problem>(matches!(found.record, Some(Record::Live(_))))
+            Ok::<_, Problem>(found.record.as_ref().and_then(Record::generation).is_some())
         });
         if let Some(index) = try_join_all(reads).await?.iter().position(|exists| *exists) {
             *incoming = others.swap_remove(index).incoming;
