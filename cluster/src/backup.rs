@@ -3,7 +3,8 @@
 //! A backup is a directory with one file per shard and a manifest, `backup`, that lists their
 //! digests. The manifest is replaced last and atomically, so an interrupted backup leaves the
 //! previous one intact. Each shard is a point-in-time copy. The times differ between shards, which
-//! is safe because a key belongs to one shard.
+//! is safe because a key belongs to one shard. A backup in an [`ObjectStore`] has a format of its
+//! own, and is downloaded into such a directory.
 //!
 //! A restore submits each record through the log of the shard that now owns its name, so all
 //! replicas receive it and the shard count may change. Shards refuse other commands until the
@@ -11,10 +12,12 @@
 //! metadata identifies the backup before the first record is written, so a restore cannot be
 //! resumed from a different one.
 
+mod audit_log;
 mod coverage;
 mod directory;
 mod fill;
 mod manifest;
+mod objects;
 mod origin;
 mod recover;
 mod restore;
@@ -30,7 +33,10 @@ pub use self::coverage::{Coverage, ShardCoverage};
 pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
-pub(crate) use self::manifest::{ExtendedManifest, Manifest, ManifestWithSets};
+pub(crate) use self::manifest::{ExtendedManifest, Manifest, ManifestAnnex, ManifestWithSets};
+#[cfg(feature = "testing")]
+pub(crate) use self::objects::Index;
+pub use self::objects::{BackupStatus, ObjectStore, download, run_continuously, upload};
 pub use self::recover::recover;
 pub use self::restore::{Restoration, begin_restore};
 pub use self::take::take;
@@ -134,7 +140,7 @@ fn of(shard: ShardId) -> impl Fn(SubmitError) -> BackupError {
     move |error| BackupError::Shard { shard, error }
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BackupError {
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BackupError + use<> {
     let path = path.to_path_buf();
     move |source| BackupError::Io { action, path, source }
 }

@@ -1,5 +1,6 @@
 //! The cluster client, used by nodes and standalone gateways.
 
+mod annex;
 mod backup;
 mod extension;
 pub(crate) mod gauges;
@@ -9,6 +10,7 @@ mod naming;
 mod queue;
 pub(crate) mod remote;
 pub(crate) mod scan;
+mod search;
 pub(crate) mod shard_sets;
 mod sizing;
 mod traffic;
@@ -26,6 +28,7 @@ use crate::control::ControlPlane;
 use crate::control::report::{NodeStatus, Readiness};
 use crate::control::stats::Stats;
 use crate::error::SubmitError;
+use crate::features::RECORD_ANNEX;
 use crate::health::{Health, NodeReplication, QuorumRisk};
 use crate::raft::{IndeterminateRecord, RecordLookup, ShardDigest};
 use crate::router::Router;
@@ -92,9 +95,14 @@ impl Client {
         command: Command,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        let is_qualified =
-            matches!(command, Command::Claim(_) | Command::Import(_) | Command::Expire { .. });
-        self.inner.router.submit(command, self.qualifier.filter(|_| is_qualified), deadline).await
+        let qualifier = match command {
+            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
+            Command::Resolve { .. } if self.feature_version() >= RECORD_ANNEX => {
+                Some(Qualifier::KeepDetails)
+            }
+            _ => None,
+        };
+        self.inner.router.submit(command, qualifier, deadline).await
     }
 
     /// Like [`Client::submit`], but a nearer replica may replay a completed request from its

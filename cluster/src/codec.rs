@@ -24,6 +24,10 @@
 //! | [`META_SUMMARY_WITH_HISTORY`], [`FORWARD_NAMINGS`] | `meta::history` | between processes |
 //! | [`META_LAYOUT_HEAD`], [`LAYOUT_PROPOSAL`] | `meta::layout` | the meta group, from version 7 |
 //! | [`META_SUMMARY_WITH_LAYOUT`], [`FORWARD_LAYOUT`] | `meta::layout` | between processes |
+//! | [`META_ANNEX_HEAD`], [`ANNEX_PROPOSAL`] | `meta::annex` | the meta group, from version 7 |
+//! | [`META_SUMMARY_WITH_ANNEX`], [`FORWARD_ANNEX`] | `meta::annex` | between processes |
+//! | [`AUDIT_ENTRY`] | opaque bytes | records of the meta group; backups |
+//! | [`QUERY`], [`ANSWER`] | `control::queries` | between processes |
 //! | [`FORWARD_QUALIFIED`] | `router` | between processes |
 //! | [`NAME_LOOKUP`], [`NAME_STATUS`] | `router::name_lookup` | between processes |
 //! | [`CENSUS`], [`CENSUS_PAGE`] | `control::census` | between processes |
@@ -56,6 +60,8 @@
 //! | [`BACKUP`], [`BACKUP_WITH_CONSTANTS`] | `backup::Manifest` | file `backup` of a backup |
 //! | [`EXTENDED_BACKUP`] | `backup::ExtendedManifest` | [`BACKUP`] from feature version 7 |
 //! | [`BACKUP_WITH_SETS`] | the same, and its shard sets | once the layout has changed |
+//! | [`BACKUP_WITH_ANNEX`] | the same, and `backup::ManifestAnnex` | once that is not empty |
+//! | [`BACKUP_INDEX`], [`BACKUP_PART`] | `backup::objects::index` | an object store |
 //! | [`CLUSTER_ID`] | `storage::identity::ClusterId` | between processes |
 //! | [`QUEUE_REPORT`] | `health::queue::QueueReport` | between processes |
 //! | [`USAGE_REQUEST`], [`USAGE`] | `router::usage` | between nodes |
@@ -128,6 +134,12 @@ pub(crate) const META_LAYOUT_HEAD: u8 = 7;
 pub(crate) const LAYOUT_PROPOSAL: u8 = 7;
 pub(crate) const META_SUMMARY_WITH_LAYOUT: u8 = 7;
 pub(crate) const FORWARD_LAYOUT: u8 = 7;
+pub(crate) const META_ANNEX_HEAD: u8 = 8;
+pub(crate) const ANNEX_PROPOSAL: u8 = 8;
+pub(crate) const META_SUMMARY_WITH_ANNEX: u8 = 8;
+pub(crate) const FORWARD_ANNEX: u8 = 8;
+pub(crate) const QUERY: u8 = 1;
+pub(crate) const ANSWER: u8 = 1;
 pub(crate) const FORWARD_QUALIFIED: u8 = 8;
 pub(crate) const NAME_LOOKUP: u8 = 1;
 pub(crate) const NAME_STATUS: u8 = 1;
@@ -138,6 +150,8 @@ pub(crate) const POLICY_BODY: u8 = 1;
 pub(crate) const POLICY_CHUNK_REQUEST: u8 = 1;
 /// Stored among records, so it must differ from every version of [`RECORD`].
 pub(crate) const POLICY_CHUNK: u8 = 128;
+/// Likewise.
+pub(crate) const AUDIT_ENTRY: u8 = 129;
 pub(crate) const ENTRY: u8 = 1;
 pub(crate) const BATCH: u8 = 7;
 pub(crate) const EXTENDED_BATCH: u8 = 8;
@@ -183,6 +197,9 @@ pub(crate) const BACKUP: u8 = 1;
 pub(crate) const BACKUP_WITH_CONSTANTS: u8 = 2;
 pub(crate) const EXTENDED_BACKUP: u8 = 3;
 pub(crate) const BACKUP_WITH_SETS: u8 = 4;
+pub(crate) const BACKUP_WITH_ANNEX: u8 = 5;
+pub(crate) const BACKUP_INDEX: u8 = 1;
+pub(crate) const BACKUP_PART: u8 = 1;
 pub(crate) const CLUSTER_ID: u8 = 1;
 pub(crate) const QUEUE_REPORT: u8 = 1;
 pub(crate) const USAGE_REQUEST: u8 = 1;

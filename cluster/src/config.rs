@@ -184,6 +184,9 @@ pub struct NodeOptions {
     pub zones: Zones,
     /// Those of [`NodeConfig::homes`] that [survive a zone](crate::meta::Survive::Zone).
     pub confined_homes: BTreeSet<String>,
+    /// Keeps the names of recently changed records in memory, for a
+    /// [continuous backup](crate::backup::run_continuously).
+    pub tracks_changes: bool,
 }
 
 /// A standalone gateway's startup configuration.

@@ -7,6 +7,7 @@ pub(crate) mod census;
 mod formats;
 mod metadata;
 mod policy_upload;
+pub(crate) mod queries;
 pub(crate) mod report;
 mod scan_limiter;
 pub mod stats;
@@ -19,6 +20,7 @@ use self::census::Census;
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::formats;
 use self::metadata::MetadataService;
+use self::queries::Queries;
 use self::scan_limiter::ScanLimiter;
 use self::stats::Stats;
 use self::status::StatusReporter;
@@ -29,6 +31,7 @@ pub(crate) struct ControlPlane {
     pub(crate) backup: Arc<BackupPages>,
     pub(crate) census: Arc<Census>,
     pub(crate) metadata: Arc<MetadataService>,
+    pub(crate) queries: Arc<Queries>,
     pub(crate) stats: Stats,
     pub(crate) status: StatusReporter,
 }
@@ -40,6 +43,7 @@ impl ControlPlane {
             backup: Arc::new(BackupPages::new(router.clone())),
             census: Arc::new(Census::new(router.clone(), scans.clone())),
             metadata: Arc::new(MetadataService::new(router.clone(), scans.clone())),
+            queries: Arc::new(Queries::new(router.clone())),
             stats: Stats::new(router.clone()),
             status: StatusReporter::new(router.clone(), scans),
         }

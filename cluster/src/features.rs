@@ -54,6 +54,15 @@ pub const SHARD_SETS: u16 = 7;
 /// Adds dead and drained nodes to the cluster metadata, and slow ones to health reports.
 pub const HEALING: u16 = 7;
 
+/// Adds the [annex](protocol::annex) to claims and records, and the qualifiers that write to it.
+pub const RECORD_ANNEX: u16 = 7;
+
+/// Adds the audit log, sealed constants and quarantines that end per tenant or operation.
+pub const METADATA_ANNEX: u16 = 7;
+
+/// Adds searches, and backups to an object store.
+pub const LEADER_QUERIES: u16 = 7;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = 7;
 

@@ -43,7 +43,9 @@ pub use error::{Certainty, StartError, SubmitError};
 pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
 pub use meta::placement;
 pub use node::{Node, remembered_peers};
-pub use raft::{IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, ShardDigest};
+pub use raft::{
+    IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, SearchPage, ShardDigest,
+};
 pub use runtime::failpoint;
 pub use runtime::metric_names::register_metrics;
 pub use shard::TransferError;

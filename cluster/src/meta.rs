@@ -5,6 +5,7 @@
 //! `Meta::apply` refuses it if the same part (policy or topology) has changed since. A retried
 //! change therefore applies once, and only one of two conflicting changes succeeds.
 
+mod annex;
 mod change;
 pub(crate) mod chunks;
 mod extension;
@@ -25,6 +26,8 @@ use std::net::SocketAddr;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::annex::{Annex, AnnexChange, SealedConstants};
+pub use self::annex::{AuditId, ENDED_SCOPES_MAX, EndedScope, StoredConstant};
 pub use self::change::{Change, NODES_MAX, Refusal};
 pub(crate) use self::change::{ChangeOutcome, Entry};
 pub(crate) use self::extension::{Constants, Extension, MemberAddress};

@@ -129,8 +129,8 @@ impl Node {
         peers: TcpListener,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
-        let NodeOptions { addresses, engine_threads, block_cache_bytes, zones, confined_homes } =
-            options;
+        let NodeOptions { addresses, engine_threads, block_cache_bytes, .. } = options;
+        let NodeOptions { zones, confined_homes, tracks_changes, .. } = options;
         let threads = engine_threads.map(EngineThreads::start).transpose();
         let threads = threads
             .map_err(|error| StartError::Engine(format!("cannot start a thread: {error}")))?
@@ -143,6 +143,7 @@ impl Node {
         let options = WalOptions::new(config.data_dir.join("wal"), directory.may_create_log());
         let wal = Wal::open(Arc::new(OsDisk), options)?;
         let records = Records::open_for_node(&config.data_dir.join("records"), block_cache_bytes)?;
+        records.set_tracks_changes(tracks_changes);
         let (checkpoints, files, engines) =
             (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
@@ -399,6 +400,7 @@ impl NodeService {
             Opcode::RenameHeartbeat => control.metadata.serve_drive(reply),
             Opcode::LookUpName => router.serve_name_lookup(shard, &body, reply),
             Opcode::Census => control.census.clone().serve(shard, &body, reply),
+            Opcode::Query => control.queries.clone().serve(shard, &body, reply),
             Opcode::ShardCommand => router.serve_shard_command(shard, &body, reply),
             Opcode::BackupPage => control.backup.clone().serve_page(shard, &body, reply),
             Opcode::ClusterId => control.backup.serve_cluster_id(reply),

@@ -2,10 +2,12 @@
 
 mod applied_time;
 mod catch_up;
+mod change_log;
 mod checkpoint;
 mod counters;
 mod digest;
 mod export;
+mod feed;
 #[cfg(feature = "testing")]
 mod formats;
 mod head;
@@ -28,6 +30,7 @@ mod quorum;
 mod reads;
 mod record_store;
 mod runtime;
+mod search;
 mod settings;
 mod snapshot;
 mod state_machine;
@@ -54,9 +57,13 @@ use tokio::sync::watch;
 pub(crate) use self::applied_time::TimeMark;
 use self::catch_up::CatchUp;
 pub(crate) use self::catch_up::SnapshotSlots;
+pub(crate) use self::change_log::ChangeCursor;
 pub(crate) use self::checkpoint::{Checkpoints, FollowerLog};
 pub use self::digest::ShardDigest;
-pub(crate) use self::export::{LogPosition, RecoveredShard, ShardState, has_layout, salvaged_meta};
+pub(crate) use self::export::{
+    LogPosition, RecoveredShard, ShardState, has_layout, salvaged_audit, salvaged_meta,
+};
+pub(crate) use self::feed::{ChangePage, Entries, RecordPage};
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::{formats, meta_formats};
 pub(crate) use self::inbound::Inbound;
@@ -72,6 +79,7 @@ use self::network::Network;
 pub(crate) use self::progress::Progress;
 use self::quorum::has_applied_own_entry;
 pub(crate) use self::record_store::{ApplyError, tallies, tenant_tally};
+pub use self::search::SearchPage;
 use self::state_machine::{Position, StateMachine};
 use self::types::{Applied, EncodedBatch, FanOut, TypeConfig};
 use crate::clock::ClockGuard;

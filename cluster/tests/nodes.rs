@@ -28,6 +28,8 @@ mod leadership;
 mod members;
 #[path = "nodes/metadata.rs"]
 mod metadata;
+#[path = "nodes/object_backup.rs"]
+mod object_backup;
 #[path = "nodes/quota.rs"]
 mod quota;
 #[path = "nodes/remote.rs"]
@@ -36,6 +38,8 @@ mod remote;
 mod restore;
 #[path = "nodes/running.rs"]
 mod running;
+#[path = "nodes/search.rs"]
+mod search;
 #[path = "nodes/volume.rs"]
 mod volume;
 

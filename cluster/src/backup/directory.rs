@@ -6,14 +6,16 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use protocol::{Record, RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use super::coverage::Coverage;
 use super::manifest::{FILE, Manifest, ShardEntry, create, sync};
-use super::{BackupError, Progress, failed, unusable};
+use super::{BackupError, ObjectStore, Progress, failed, unusable};
 use crate::codec;
 use crate::meta::{PolicyDocument, PolicyTerms, ShardSet};
 use crate::raft::ShardState;
@@ -32,6 +34,8 @@ pub struct Backup {
     pub(super) dir: PathBuf,
     pub(super) manifest: Manifest,
     pub(super) progress: watch::Sender<Progress>,
+    /// Where it was downloaded from.
+    pub(super) source: Option<Arc<dyn ObjectStore>>,
     _lock: File,
 }
 
@@ -67,11 +71,10 @@ impl Backup {
             dir: dir.to_path_buf(),
             manifest,
             progress: watch::Sender::default(),
+            source: None,
             _lock: lock,
         };
-        for shard in backup.manifest.shards.values() {
-            backup.check(shard)?;
-        }
+        backup.verify()?;
         Ok(backup)
     }
 
@@ -105,8 +108,19 @@ impl Backup {
             dir: dir.to_path_buf(),
             manifest,
             progress: watch::Sender::default(),
+            source: None,
             _lock: lock,
         })
+    }
+
+    /// Reads every file to its end, as a restore will. Blocks.
+    fn verify(&self) -> Result<(), BackupError> {
+        self.manifest.files().try_for_each(|file| self.check(file))
+    }
+
+    /// The [sealed constants](crate::Client::stored_constant), by name.
+    pub fn sealed_constants(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.manifest.annex.sealed.iter().map(|(name, sealed)| (name.as_str(), &sealed[..]))
     }
 
     /// When the backup finished, by the clock of the process that took it.
@@ -198,7 +212,7 @@ impl Backup {
             let Some(name) = name.to_str().filter(|name| name.starts_with(PREFIX)) else {
                 continue;
             };
-            if !self.manifest.shards.values().any(|shard| shard.file == name) {
+            if !self.manifest.files().any(|shard| shard.file == name) {
                 fs::remove_file(entry.path()).map_err(failed("remove", &entry.path()))?;
             }
         }
@@ -249,13 +263,16 @@ impl Backup {
         Ok(Chunks { path, file: BufReader::new(file), digest: Sha256::new() })
     }
 
-    /// Reads a shard's file to its end, as a restore will.
     fn check(&self, shard: &ShardEntry) -> Result<(), BackupError> {
         let mut chunks = self.chunks(shard)?;
         let length = chunks.file.get_ref().metadata().map_err(failed("read", &chunks.path))?.len();
         let mut records = 0;
-        while let Some(chunk) = chunks.next()? {
+        let is_audit_log = self.manifest.annex.audit.as_ref() == Some(shard);
+        while let Some(chunk) = chunks.next_stored()? {
             records += chunk.len() as u64;
+            if !is_audit_log {
+                chunks.decode(chunk)?;
+            }
         }
         let digest: [u8; 32] = chunks.digest.finalize().into();
         if (length, records, digest) != (shard.bytes, shard.records, shard.sha256) {
@@ -280,6 +297,22 @@ impl ShardFile {
         self.append(&(chunk.len() as u32).to_le_bytes())?;
         self.append(chunk)?;
         self.records += records as u64;
+        Ok(())
+    }
+
+    /// Appends stored records, in chunks of about 1 MiB.
+    pub(super) fn add_entries(&mut self, entries: Vec<(Bytes, Bytes)>) -> Result<(), BackupError> {
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            let (mut chunk, mut size) = (Chunk { entries: Vec::new(), next: None }, 0);
+            while let Some(entry) = entries.next_if(|_| size < 1 << 20) {
+                size += entry.0.len() + entry.1.len();
+                chunk.entries.push(entry);
+            }
+            let mut encoded = Vec::with_capacity(size);
+            chunk.encode_into(&mut encoded);
+            self.add(&encoded, chunk.entries.len())?;
+        }
         Ok(())
     }
 
@@ -316,7 +349,11 @@ pub(super) struct Chunks {
 impl Chunks {
     /// The records of the next chunk; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Vec<(RecordName, Record)>>, BackupError> {
-        let damaged = |why: String| unusable(&self.path, format!("the file is damaged: {why}"));
+        self.next_stored()?.map(|entries| self.decode(entries)).transpose()
+    }
+
+    /// Like [`Self::next`], without decoding the records.
+    pub(super) fn next_stored(&mut self) -> Result<Option<Vec<(Bytes, Bytes)>>, BackupError> {
         let mut length = [0; 4];
         match self.file.read_exact(&mut length) {
             Ok(()) => {}
@@ -325,19 +362,28 @@ impl Chunks {
         }
         let bytes = u32::from_le_bytes(length) as usize;
         if bytes > CHUNK_BYTES_MAX {
-            return Err(damaged("a chunk exceeds the size limit".to_owned()));
+            return Err(self.damaged(&"a chunk exceeds the size limit"));
         }
         let mut chunk = vec![0; bytes];
         self.file.read_exact(&mut chunk).map_err(failed("read", &self.path))?;
         self.digest.update(length);
         self.digest.update(&chunk);
-        let chunk = Chunk::decode(&chunk).map_err(|error| damaged(error.to_string()))?;
-        let records = chunk.entries.into_iter().map(|(name, record)| {
-            let record = codec::decode(codec::RECORD, &record);
-            let record = record.map_err(|error| damaged(error.to_string()))?;
+        Chunk::decode(&chunk).map(|chunk| Some(chunk.entries)).map_err(|it| self.damaged(&it))
+    }
+
+    fn decode(
+        &self,
+        entries: Vec<(Bytes, Bytes)>,
+    ) -> Result<Vec<(RecordName, Record)>, BackupError> {
+        let records = entries.into_iter().map(|(name, record)| {
+            let record = codec::decode(codec::RECORD, &record).map_err(|it| self.damaged(&it))?;
             Ok((RecordName::from_bytes(name.to_vec()), record))
         });
-        records.collect::<Result<Vec<_>, _>>().map(Some)
+        records.collect()
+    }
+
+    fn damaged(&self, why: &dyn std::fmt::Display) -> BackupError {
+        unusable(&self.path, format!("the file is damaged: {why}"))
     }
 }
 
@@ -348,8 +394,7 @@ fn reject_url(dir: &Path) -> Result<(), BackupError> {
             && text.chars().all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it))
     };
     if dir.to_string_lossy().split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme)) {
-        let why = "a backup location must be a local directory, not a URL; use a mounted volume, \
-                   or copy the directory to or from that location with another tool";
+        let why = "this must be a local directory, not a URL";
         return Err(unusable(dir, why));
     }
     Ok(())

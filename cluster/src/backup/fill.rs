@@ -54,9 +54,8 @@ impl<'a> Fill<'a> {
         }
         target.check_source(source, assume_same)?;
         merged.adopt_newer_policy(other.policy.as_ref(), &other.namings, &other.sets);
-        for (name, value) in &other.constants {
-            merged.constants.entry(name.clone()).or_insert(*value);
-        }
+        merged.add_constants(&other.constants, &other.annex.sealed);
+        merged.annex.audit = merged.annex.audit.or(other.annex.audit.clone());
         // A restore from the source may already have issued fences of that epoch.
         merged.restored = merged.restored.max(other.restored);
         let (mut shards, needed) = (Vec::new(), merged.shard_ids());
@@ -102,6 +101,11 @@ impl<'a> Fill<'a> {
         &self.merged.sets
     }
 
+    /// The target's [sealed constants](Backup::sealed_constants) after the plan is applied.
+    pub fn sealed_constants(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.merged.annex.sealed.iter().map(|(name, sealed)| (name.as_str(), &sealed[..]))
+    }
+
     /// Copies the shards into the target's directory. Blocks.
     ///
     /// # Errors
@@ -115,6 +119,11 @@ impl<'a> Fill<'a> {
         }
         for shard in shards {
             target.copy_file(source, shard, &merged.shards[&shard.0])?;
+        }
+        if let Some(audit) = merged.annex.audit.as_ref()
+            && target.manifest.annex.audit.is_none()
+        {
+            target.copy_file(source, ShardId::META, audit)?;
         }
         target.keep(Manifest { at: clock.wall(), ..merged })
     }

@@ -15,7 +15,7 @@ use super::origin::Origin;
 use super::{BackupError, failed, unusable};
 use crate::codec;
 use crate::codec::sealed::{SealedError, seal, unseal};
-use crate::meta::{Constants, PolicyDocument, ShardSet};
+use crate::meta::{Constants, MetaState, PolicyDocument, SealedConstants, ShardSet};
 use crate::raft::ShardState;
 use crate::types::ShardId;
 
@@ -57,6 +57,17 @@ pub(crate) struct Manifest {
     /// ones that the cluster was created with.
     #[serde(skip)]
     pub(super) sets: Vec<ShardSet>,
+    /// Likewise encoded only unless it is empty.
+    #[serde(skip)]
+    pub(super) annex: ManifestAnnex,
+}
+
+/// What a backup holds of the [metadata's annex](crate::features::METADATA_ANNEX).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ManifestAnnex {
+    pub(super) sealed: SealedConstants,
+    /// The audit log, unless it is empty.
+    pub(super) audit: Option<ShardEntry>,
 }
 
 /// An extended manifest and its shard sets.
@@ -97,8 +108,13 @@ impl Manifest {
         })
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, SealedError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, SealedError> {
         match bytes.get(MAGIC.len()).copied() {
+            Some(version @ codec::BACKUP_WITH_ANNEX) => {
+                let ((extended, sets), annex): (ManifestWithSets, _) =
+                    unseal(MAGIC, version, bytes)?;
+                Ok(Self { sets, annex, ..Self::from_extended(extended) })
+            }
             Some(version @ codec::BACKUP_WITH_SETS) => {
                 let (extended, sets): ManifestWithSets = unseal(MAGIC, version, bytes)?;
                 Ok(Self { sets, ..Self::from_extended(extended) })
@@ -123,9 +139,12 @@ impl Manifest {
     }
 
     /// Uses the oldest format that can hold the manifest.
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let extensions: Vec<_> = self.shards.values().map(|shard| &shard.extension).collect();
         let extended = (self, &self.constants, &extensions, self.origin, &self.namings);
+        if self.annex != ManifestAnnex::default() {
+            return seal(MAGIC, codec::BACKUP_WITH_ANNEX, &(extended, &self.sets, &self.annex));
+        }
         if !self.sets.is_empty() {
             return seal(MAGIC, codec::BACKUP_WITH_SETS, &(extended, &self.sets));
         }
@@ -153,6 +172,33 @@ impl Manifest {
         let latest = self.at.plus(CLOCK_TOLERANCE);
         self.shards.values_mut().for_each(|it| it.state = it.state.without_future_time(latest));
         self
+    }
+
+    /// The naming version of the policy.
+    pub(super) fn naming(&self) -> u64 {
+        self.policy.as_ref().map_or(0, |policy| policy.naming)
+    }
+
+    /// Replaces the constants with the cluster's.
+    pub(super) fn set_constants(&mut self, state: &MetaState) {
+        self.constants = state.summary.extension.constants.clone();
+        self.annex.sealed = state.summary.annex.sealed.clone();
+    }
+
+    /// Adds the constants that are missing. A sealed one replaces its plain form.
+    pub(super) fn add_constants(&mut self, constants: &Constants, sealed: &SealedConstants) {
+        for (name, value) in constants {
+            self.constants.entry(name.clone()).or_insert(*value);
+        }
+        for (name, envelope) in sealed {
+            self.annex.sealed.entry(name.clone()).or_insert_with(|| envelope.clone());
+        }
+        self.constants.retain(|name, _| !self.annex.sealed.contains_key(name));
+    }
+
+    /// The files that the manifest lists.
+    pub(super) fn files(&self) -> impl Iterator<Item = &ShardEntry> {
+        self.shards.values().chain(&self.annex.audit)
     }
 
     /// The shards that a complete backup has, in order.

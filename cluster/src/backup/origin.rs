@@ -32,6 +32,10 @@ impl Origin {
     pub(super) fn new(cluster: ClusterId, metadata: &Meta) -> Self {
         Self { cluster, restored_from: restored_from(metadata) }
     }
+
+    pub(super) fn hex(self) -> String {
+        format!("{:032x}", u128::from_be_bytes(self.cluster))
+    }
 }
 
 /// The finish time of the backup that the cluster was or is being restored from.
@@ -42,7 +46,7 @@ pub(super) fn restored_from(metadata: &Meta) -> Option<Timestamp> {
 impl Backup {
     /// The ID of the cluster that was backed up, in hex. Releases up to 0.2.0 did not record it.
     pub fn cluster_id(&self) -> Option<String> {
-        self.manifest.origin.map(|origin| format!("{:032x}", u128::from_be_bytes(origin.cluster)))
+        self.manifest.origin.map(Origin::hex)
     }
 
     /// The error for a directory that belongs to another cluster.

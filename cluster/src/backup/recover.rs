@@ -10,7 +10,8 @@ use super::origin::Origin;
 use super::{BackupError, Progress, unusable};
 use crate::clock::Clock;
 use crate::config::NodeConfig;
-use crate::raft::{RecoveredShard, salvaged_meta};
+use crate::meta::AuditId;
+use crate::raft::{RecoveredShard, salvaged_audit, salvaged_meta};
 use crate::runtime::random;
 use crate::storage::disk::OsDisk;
 use crate::storage::identity::{ClusterId, Directory};
@@ -64,6 +65,27 @@ fn check_shard_count(backup: &Backup, shards: u16) -> Result<(), BackupError> {
     Err(unusable(&backup.dir, why))
 }
 
+/// Replaces `audit` if the node has a newer log.
+fn copy_audit_log(
+    wal: &Wal,
+    records: &Records,
+    backup: &Backup,
+    audit: &mut Option<ShardEntry>,
+) -> Result<(), BackupError> {
+    let held = salvaged_audit(&wal.shard(ShardId::META), &records.shard(ShardId::META))?;
+    let state = held.state;
+    if audit.as_ref().is_some_and(|known| known.state.position >= state.position) {
+        return Ok(());
+    }
+    let mut file = backup.write(ShardId::META)?;
+    held.each_chunk(|chunk| {
+        let entries = chunk.entries.iter().filter(|(name, _)| AuditId::from_name(name).is_some());
+        file.add_entries(entries.cloned().collect())
+    })?;
+    *audit = Some(file.finish(state)?).filter(|file| file.records > 0).or(audit.take());
+    Ok(())
+}
+
 fn copy(
     config: &NodeConfig,
     (directory, cluster): (&Directory, ClusterId),
@@ -84,6 +106,8 @@ fn copy(
     manifest.origin = manifest.origin.filter(|it| it.restored_from.is_some()).or(Some(origin));
     manifest.adopt_newer_policy(metadata.policy.as_ref(), &metadata.namings, &sets);
     manifest.constants.extend(metadata.summary.extension.constants.clone());
+    manifest.add_constants(&Default::default(), &metadata.summary.annex.sealed);
+    copy_audit_log(wal, records, backup, &mut manifest.annex.audit)?;
     let mut progress = Progress::default();
     for shard in manifest.shard_ids() {
         let held = RecoveredShard::of(shard, &wal.shard(shard), &records.shard(shard))?;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::cause::Cause;
 use protocol::command::ShardCommand;
 use protocol::{Command, Outcome, Record, RecordName, Timestamp};
 
@@ -14,9 +15,10 @@ use crate::client::Client;
 use crate::clock;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
-use crate::features::RECORD_DETAILS;
-use crate::meta::{Change, MetaCommand};
+use crate::features::{METADATA_ANNEX, RECORD_ANNEX, RECORD_DETAILS};
+use crate::meta::{Change, MetaCommand, StoredConstant};
 use crate::raft::ShardState;
+use crate::router::shard_commands::persist;
 use crate::types::ShardId;
 
 /// How long one step may take, elections included.
@@ -33,6 +35,9 @@ pub struct Restoration<'a> {
     epoch: u8,
     /// Whether all records are restored and only opening the shards remains.
     is_filled: bool,
+    is_source_live: bool,
+    /// The sealed constants to leave out.
+    abandoned: Vec<String>,
 }
 
 /// Closes every shard of a new cluster for a restore. An interrupted restore can be resumed only
@@ -62,7 +67,7 @@ pub async fn begin_restore<'a>(
     let is_last = states.iter().all(|(_, state)| epoch > 0 && state.position.epoch == epoch);
     if is_last && (1..states.len()).contains(&filling) {
         // The restore was interrupted while opening the shards.
-        return Ok(Restoration { client, backup, epoch, is_filled: true });
+        return Ok(Restoration { is_filled: true, ..Restoration::new(client, backup, epoch) });
     }
     let used =
         |state: &ShardState| state.grants > 0 || (state.position.epoch > 0 && !state.is_filling);
@@ -80,6 +85,10 @@ pub async fn begin_restore<'a>(
     let time = kept().map(|state| state.time).max().unwrap_or_default();
     // Persisted first so that the epoch is never reused, even if this restore is abandoned.
     backup.keep(Manifest { restored: epoch, ..backup.manifest.clone() })?;
+    let is_source_live = match &backup.source {
+        Some(store) => super::objects::note_restore(&**store, backup, epoch).await?,
+        None => false,
+    };
     note(client, backup, epoch).await?;
     for shard in client.shards() {
         let order = ShardCommand::Restore { epoch, known_until, time };
@@ -88,10 +97,24 @@ pub async fn begin_restore<'a>(
             return Err(BackupError::Used(shard));
         }
     }
-    Ok(Restoration { client, backup, epoch, is_filled: false })
+    Ok(Restoration { is_source_live, ..Restoration::new(client, backup, epoch) })
 }
 
-impl Restoration<'_> {
+impl<'a> Restoration<'a> {
+    fn new(client: &'a Client, backup: &'a Backup, epoch: u8) -> Self {
+        Self { client, backup, epoch, is_filled: false, is_source_live: false, abandoned: vec![] }
+    }
+
+    /// Whether a cluster wrote to the backup's object store after it was downloaded.
+    pub fn is_source_live(&self) -> bool {
+        self.is_source_live
+    }
+
+    /// Leaves out a sealed constant whose key is lost. Records that it names are then not found.
+    pub fn abandon_constant(&mut self, name: &str) {
+        self.abandoned.push(name.to_owned());
+    }
+
     /// Restores the records and opens the shards. The backup's policy must already be active.
     ///
     /// # Errors
@@ -109,6 +132,7 @@ impl Restoration<'_> {
         before_opening: impl Future<Output = Result<(), E>>,
     ) -> Result<Progress, E> {
         self.restore_constants().await?;
+        self.restore_annex().await?;
         self.await_confinement().await?;
         let all = self.backup.manifest.shards.values().filter(|_| !self.is_filled);
         let shards = all.map(|shard| self.fill(shard));
@@ -144,10 +168,32 @@ impl Restoration<'_> {
         }
     }
 
+    /// Restores the sealed constants and the audit log. The commands are idempotent.
+    async fn restore_annex(&self) -> Result<(), BackupError> {
+        let annex = &self.backup.manifest.annex;
+        if *annex == Default::default() {
+            return Ok(());
+        }
+        self.require_feature(METADATA_ANNEX).await?;
+        for (name, sealed) in annex.sealed.iter().filter(|it| !self.abandoned.contains(it.0)) {
+            let store = |until| async move {
+                let version = self.client.meta().borrow().version;
+                let constant = (name.as_str(), StoredConstant::Sealed(sealed.clone()));
+                // A refusal means that the metadata has just changed.
+                self.client
+                    .store_constant(version, constant, until)
+                    .await?
+                    .map_err(|_| SubmitError::Lost)
+            };
+            persist(soon(), store).await.map_err(of(ShardId::META))?;
+        }
+        super::audit_log::restore(self.client, self.backup).await
+    }
+
     /// Waits until no shard that the installed policy confines has a replica in another region.
     async fn await_confinement(&self) -> Result<(), BackupError> {
         // A linearizable read, so that the local metadata has that policy.
-        self.client.constants(soon()).await.map_err(of(ShardId::META))?;
+        self.client.latest_metadata(soon()).await.map_err(of(ShardId::META))?;
         let mut metadata = self.client.meta();
         while !self.client.router().meta_state().is_confinement_complete() {
             if !matches!(tokio::time::timeout(STEP, metadata.changed()).await, Ok(Ok(()))) {
@@ -193,8 +239,14 @@ impl Restoration<'_> {
 
     /// Restores one record. The command is idempotent.
     async fn put(&self, name: RecordName, record: Record) -> Result<(), BackupError> {
-        if matches!(&record, Record::Live(generation) if generation.print.details().is_some()) {
-            self.require_feature(RECORD_DETAILS).await?;
+        match &record {
+            Record::Live(it) if it.print.has_annex() || it.cause() == Cause::Quarantined => {
+                self.require_feature(RECORD_ANNEX).await?;
+            }
+            Record::Live(it) if it.print.details().is_some() => {
+                self.require_feature(RECORD_DETAILS).await?;
+            }
+            _ => {}
         }
         let command = Command::Restore { name, record: Box::new(record) };
         let until = soon();

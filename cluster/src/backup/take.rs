@@ -64,10 +64,11 @@ pub async fn take(
         manifest.shards.insert(shard.0, kept);
         backup.progress.send_modify(|progress| progress.shards += 1);
     }
+    manifest.annex.audit = super::audit_log::take(client, backup).await?;
     // Read last, so that it includes every constant that a copied record depends on.
-    manifest.constants =
-        with_retries(|| client.constants(soon())).await.map_err(of(ShardId::META))?;
-    let metadata = client.router().meta_state();
+    let metadata = with_retries(|| client.latest_metadata(soon())).await;
+    let metadata = metadata.map_err(of(ShardId::META))?;
+    manifest.set_constants(&metadata);
     if metadata.renaming.is_some() || metadata.policy.as_ref().map(|policy| policy.naming) != naming
     {
         return Err(BackupError::Renamed);

@@ -1,11 +1,14 @@
 //! Client operations on member addresses and cluster constants.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::Client;
 use crate::error::SubmitError;
 use crate::features::METADATA_EXTENSION;
-use crate::meta::{Change, ChangeOutcome, Constants, MemberAddress, MetaCommand, Refusal};
+use crate::meta::{
+    Change, ChangeOutcome, Constants, MemberAddress, MetaCommand, MetaState, Refusal,
+};
 use crate::types::address::{Address, Addresses};
 
 impl Client {
@@ -42,7 +45,8 @@ impl Client {
     }
 
     /// Returns a [constant](Client::constant), after setting it to `value` if it has none. Returns
-    /// `None` until the cluster is formed and [`METADATA_EXTENSION`] is active.
+    /// `None` until the cluster is formed and [`METADATA_EXTENSION`] is active, and for a constant
+    /// that is [sealed](Client::stored_constant).
     ///
     /// # Errors
     /// See [`SubmitError`]; any may be retried.
@@ -63,13 +67,16 @@ impl Client {
         Ok(self.constant(name))
     }
 
-    /// Reads all constants linearizably.
-    pub(crate) async fn constants(&self, deadline: Instant) -> Result<Constants, SubmitError> {
+    /// Reads the metadata linearizably.
+    pub(crate) async fn latest_metadata(
+        &self,
+        deadline: Instant,
+    ) -> Result<Arc<MetaState>, SubmitError> {
         // A change against a future version is refused with the current one.
         let refused = self.change(u64::MAX, Change::KeepNames, deadline).await?;
         let Err(Refusal::Stale(version)) = refused else { return Err(SubmitError::Lost) };
         self.await_version(version, deadline).await?;
-        Ok(self.inner.router.meta_state().summary.extension.constants.clone())
+        Ok(self.inner.router.meta_state())
     }
 
     /// Proposes a command that requires [`METADATA_EXTENSION`].

@@ -188,7 +188,7 @@ impl Scan {
     /// Counts a record. Returns whether the page has capacity for another.
     fn visit(&mut self, name: RecordName, record: &Record) -> bool {
         self.bytes.0 += name.as_bytes().len() + record.content_bytes() + 256;
-        if let Record::Live(generation) = record {
+        if let Some(generation) = record.generation() {
             self.count(&name, generation);
         }
         let is_full = self.bytes.0 >= SCANNED_BYTES_MAX

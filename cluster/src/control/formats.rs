@@ -5,8 +5,9 @@ use protocol::machine::ShardExtension;
 use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
 use super::metadata::{ChangeResult, ForwardChange, OperationsResult};
+use super::queries::{Query, QueryResult};
 use crate::codec;
-use crate::meta::{LayoutProposal, MetaCommand, NamingsChange};
+use crate::meta::{AnnexChange, LayoutProposal, MetaCommand, NamingsChange};
 use crate::testing::formats::Format;
 
 pub(crate) fn formats() -> Vec<Format> {
@@ -24,5 +25,10 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<ForwardChange<LayoutProposal>, { codec::FORWARD_LAYOUT }>("forwarded layout"),
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
+        Format::of::<ForwardChange<AnnexChange>, { codec::FORWARD_ANNEX }>(
+            "forwarded annex change",
+        ),
+        Format::of::<(Query, u64), { codec::QUERY }>("query"),
+        Format::of::<QueryResult, { codec::ANSWER }>("query answer"),
     ]
 }

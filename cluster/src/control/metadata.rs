@@ -214,6 +214,10 @@ fn decode_forwarded(body: &[u8]) -> Result<ForwardChange<MetaCommand>, codec::Co
             let forward: ForwardChange<_> = codec::decode(codec::FORWARD_LAYOUT, body)?;
             Ok(forward.map(MetaCommand::Layout))
         }
+        Some(codec::FORWARD_ANNEX) => {
+            let forward: ForwardChange<_> = codec::decode(codec::FORWARD_ANNEX, body)?;
+            Ok(forward.map(MetaCommand::Annex))
+        }
         _ => codec::decode(codec::FORWARD_META_COMMAND, body),
     }
 }
@@ -241,6 +245,10 @@ impl RemoteLeader<'_> {
             MetaCommand::Layout(change) => {
                 let forward = ForwardChange { base, change, timeout_ms };
                 self.call::<_, { codec::FORWARD_LAYOUT }>(opcode, &forward, timeout).await?
+            }
+            MetaCommand::Annex(change) => {
+                let forward = ForwardChange { base, change, timeout_ms };
+                self.call::<_, { codec::FORWARD_ANNEX }>(opcode, &forward, timeout).await?
             }
             change => {
                 let forward = ForwardChange { base, change, timeout_ms };

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::chunks::{self, ChunkId, Chunks, chunk_id};
 use super::{
-    Change, Constants, Entry, Extension, History, Layout, LayoutChange, LayoutProposal,
-    MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal, SetState, ShardSet,
+    Annex, AnnexChange, Change, Constants, Entry, Extension, History, Layout, LayoutChange,
+    LayoutProposal, MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal, SetState,
+    ShardSet,
 };
 use crate::codec::{self, CodecError};
 use crate::features;
@@ -42,6 +43,9 @@ pub(crate) enum MetaCommand {
     /// Likewise.
     #[serde(skip)]
     Layout(LayoutProposal),
+    /// Likewise.
+    #[serde(skip)]
+    Annex(AnnexChange),
 }
 
 /// A log entry of the meta group.
@@ -66,6 +70,9 @@ impl Proposal {
             MetaCommand::Layout(change) => {
                 codec::encode(codec::LAYOUT_PROPOSAL, &(self.at, self.base, change))
             }
+            MetaCommand::Annex(change) => {
+                codec::encode(codec::ANNEX_PROPOSAL, &(self.at, self.base, change))
+            }
             _ => codec::encode(codec::META_PROPOSAL, &self),
         }
     }
@@ -83,6 +90,10 @@ impl Proposal {
             Some(codec::LAYOUT_PROPOSAL) => {
                 let (at, base, change) = codec::decode(codec::LAYOUT_PROPOSAL, bytes)?;
                 Ok(Self { at, base, command: MetaCommand::Layout(change) })
+            }
+            Some(codec::ANNEX_PROPOSAL) => {
+                let (at, base, change) = codec::decode(codec::ANNEX_PROPOSAL, bytes)?;
+                Ok(Self { at, base, command: MetaCommand::Annex(change) })
             }
             _ => codec::decode(codec::META_PROPOSAL, bytes),
         }
@@ -106,6 +117,9 @@ pub(crate) struct Summary {
     /// Likewise, after the history.
     #[serde(skip)]
     pub(crate) layout: Layout,
+    /// Likewise, after the layout.
+    #[serde(skip)]
+    pub(crate) annex: Annex,
 }
 
 impl From<Meta> for Summary {
@@ -118,6 +132,7 @@ impl From<Meta> for Summary {
             extension: Extension::default(),
             history: History::default(),
             layout: Layout::default(),
+            annex: Annex::default(),
         }
     }
 }
@@ -140,6 +155,10 @@ impl Summary {
 
     /// Encodes the summary for another process, in the oldest format that can hold it.
     pub(crate) fn encode(&self) -> Vec<u8> {
+        if self.annex != Annex::default() {
+            let parts = (self, &self.history, &self.layout, &self.annex);
+            return codec::encode(codec::META_SUMMARY_WITH_ANNEX, &parts);
+        }
         if self.layout != Layout::default() {
             let parts = (self, &self.history, &self.layout);
             return codec::encode(codec::META_SUMMARY_WITH_LAYOUT, &parts);
@@ -152,6 +171,10 @@ impl Summary {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         match codec::version_of(bytes) {
+            Some(version @ codec::META_SUMMARY_WITH_ANNEX) => {
+                let (summary, history, layout, annex) = codec::decode(version, bytes)?;
+                Ok(Self { history, layout, annex, ..summary })
+            }
             Some(version @ codec::META_SUMMARY_WITH_LAYOUT) => {
                 let (summary, history, layout) = codec::decode(version, bytes)?;
                 Ok(Self { history, layout, ..summary })
@@ -258,13 +281,21 @@ impl MetaState {
                 extension.set_address(&entry.change, Some(address));
                 Ok(next)
             }
-            MetaCommand::SetConstants { constants, replace } => {
+            MetaCommand::SetConstants { mut constants, replace } => {
                 let mut summary = Summary::clone(&self.summary);
+                constants.retain(|name, _| replace || !summary.annex.sealed.contains_key(name));
+                summary.annex.sealed.retain(|name, _| !constants.contains_key(name));
                 summary.extension.set_constants(&mut summary.meta, constants, replace)?;
                 self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
             }
             MetaCommand::Namings(change) => self.with_namings(at, base, change),
             MetaCommand::Layout(proposal) => self.with_layout(at, base, proposal),
+            MetaCommand::Annex(_) if self.version == 0 => Err(Refusal::State),
+            MetaCommand::Annex(change) => {
+                let mut summary = Summary::clone(&self.summary);
+                summary.apply_annex(base, change)?;
+                self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
+            }
         }
     }
 

@@ -85,14 +85,14 @@ fn live_operations(
     for chunk in view.chunks(CHUNK_BYTES) {
         for (name, bytes) in &chunk?.entries {
             let record: Record = codec::decode(codec::RECORD, bytes)?;
-            let Record::Live(generation) = record else { continue };
+            let Some(generation) = record.generation() else { continue };
             let lapsed = matches!(
                 generation.state,
                 State::Done { retain_until: Some(end), .. } if now >= end
             );
             let name = RecordName::from_bytes(name.to_vec());
             let (false, Some((scope, _))) = (lapsed, name.parts()) else { continue };
-            let operation = scope.operation.or(generation.operation).unwrap_or_default();
+            let operation = scope.operation.or(generation.operation.clone()).unwrap_or_default();
             // A length takes at most three bytes.
             let encoded = scope.tenant.len() + operation.len() + 6;
             if found.insert((scope.tenant, operation)) {

@@ -34,7 +34,7 @@ pub(crate) struct LogPosition {
 }
 
 /// A shard's state, excluding its records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardState {
     /// The log position.
     pub(crate) position: LogPosition,
@@ -52,8 +52,13 @@ pub(crate) struct ShardState {
 }
 
 impl ShardState {
+    /// Stands for the meta group at `index`.
+    pub(crate) fn at(index: u64) -> Self {
+        Self { position: LogPosition { index, ..LogPosition::default() }, ..Self::default() }
+    }
+
     /// Decodes a stored head; `None` yields a new shard's state.
-    fn of(meta: Option<&[u8]>) -> Result<(Self, ShardExtension), ApplyError> {
+    pub(super) fn of(meta: Option<&[u8]>) -> Result<(Self, ShardExtension), ApplyError> {
         let meta = ShardMeta::decode(meta)?;
         let (term, index) = meta.last_applied();
         let machine = meta.machine.machine;
@@ -174,6 +179,18 @@ pub(crate) fn salvaged_meta(
     let metadata = machine.meta_group().expect("the meta group has a meta");
     let meta = metadata.borrow().clone();
     Ok(MetaState::clone(&meta))
+}
+
+/// Recovers the meta group's records, among them the audit log, from a stopped node.
+pub(crate) fn salvaged_audit(
+    log: &ShardLog,
+    records: &ShardRecords,
+) -> Result<RecoveredShard, ApplyError> {
+    let mut machine = StateMachine::open(ShardId::META, records.clone())?;
+    let mut pending = PendingRecords::new(records);
+    replay(&mut machine, &mut pending, log)?;
+    let (state, extension) = (ShardState::at(machine.shard_position().index), Default::default());
+    Ok(RecoveredShard { state, extension, view: records.view()?, changed: pending.into_changes() })
 }
 
 /// Whether the meta group's replica has a change of shard sets or zones, applied or not. Reads no

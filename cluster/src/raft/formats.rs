@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{Ledger, LedgerWithDisputes, Report, ReportWithEvidence};
-use super::meta_store::{HistoryHead, LayoutHead, SummaryHead};
+use super::meta_store::{AnnexHead, HistoryHead, LayoutHead, SummaryHead};
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
@@ -76,6 +76,10 @@ pub(crate) fn meta_formats() -> Vec<Format> {
         Format::of::<LayoutHead, { codec::META_LAYOUT_HEAD }>("meta head with layout"),
         Format::of::<(protocol::Timestamp, u64, meta::LayoutProposal), { codec::LAYOUT_PROPOSAL }>(
             "layout proposal",
+        ),
+        Format::of::<AnnexHead, { codec::META_ANNEX_HEAD }>("meta head with annex"),
+        Format::of::<(protocol::Timestamp, u64, meta::AnnexChange), { codec::ANNEX_PROPOSAL }>(
+            "annex proposal",
         ),
     ]
 }

@@ -1,5 +1,5 @@
-//! Stores the meta group's state: the summary in the group's head, and each policy chunk as a
-//! record, so that a log entry rewrites no chunk and snapshots stream them.
+//! Stores the meta group's state: the summary in the group's head, and each policy chunk and
+//! audit entry as a record, so that a log entry rewrites none of them and snapshots stream them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,9 @@ use super::record_store::{ApplyError, PendingRecords};
 use crate::codec::{self, CodecError};
 use crate::features;
 use crate::meta::chunks::{ChunkId, Chunks};
-use crate::meta::{ChangeOutcome, History, Layout, MetaState, Proposal, Summary};
+use crate::meta::{
+    Annex, AnnexChange, ChangeOutcome, History, Layout, MetaCommand, MetaState, Proposal, Summary,
+};
 use crate::storage::records::ShardRecords;
 
 /// The head once a feature version is active. The list names every stored chunk.
@@ -23,11 +25,18 @@ pub(super) type HistoryHead = Head<(Summary, Vec<ChunkId>, History)>;
 /// The head once the layout has changed.
 pub(super) type LayoutHead = Head<(Summary, Vec<ChunkId>, History, Layout)>;
 
+/// The head once the annex has changed.
+pub(super) type AnnexHead = Head<(Summary, Vec<ChunkId>, History, Layout, Annex)>;
+
 pub(super) fn encode_head(head: Head<&MetaState>) -> Vec<u8> {
     if head.machine.summary.feature_version == features::BASELINE {
         return codec::encode(codec::META, &head.map(|state| &*state.meta));
     }
     let head = head.map(|state| (&*state.summary, state.chunks.keys().collect::<Vec<_>>()));
+    if head.machine.0.annex != Annex::default() {
+        let head = head.map(|(it, ids)| (it, ids, &it.history, &it.layout, &it.annex));
+        return codec::encode(codec::META_ANNEX_HEAD, &head);
+    }
     if head.machine.0.layout != Layout::default() {
         let head = head.map(|(summary, ids)| (summary, ids, &summary.history, &summary.layout));
         return codec::encode(codec::META_LAYOUT_HEAD, &head);
@@ -57,6 +66,13 @@ pub(super) fn decode_head(stored: Option<&[u8]>) -> Result<SummaryHead, CodecErr
                 (summary, ids)
             }));
         }
+        Some(bytes @ [codec::META_ANNEX_HEAD, ..]) => {
+            let head: AnnexHead = codec::decode(codec::META_ANNEX_HEAD, bytes)?;
+            return Ok(head.map(|(mut summary, ids, history, layout, annex)| {
+                (summary.history, summary.layout, summary.annex) = (history, layout, annex);
+                (summary, ids)
+            }));
+        }
         Some(bytes) => return codec::decode(codec::META_SUMMARY_HEAD, bytes),
     };
     Ok(head.map(|meta| (meta.into(), Vec::new())))
@@ -80,8 +96,12 @@ pub(super) fn apply(
     pending: &mut PendingRecords,
     entry: &[u8],
 ) -> Result<ChangeOutcome, ApplyError> {
-    let before = state.borrow().clone();
-    let after = match before.after(Proposal::decode(entry)?) {
+    let (before, proposal) = (state.borrow().clone(), Proposal::decode(entry)?);
+    if let MetaCommand::Annex(AnnexChange::Audit(entries)) = &proposal.command {
+        entries.iter().for_each(|(id, entry)| pending.set_audit_entry(*id, entry.as_ref()));
+        return Ok(Ok(before.version));
+    }
+    let after = match before.after(proposal) {
         Ok(after) => after,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -111,7 +131,7 @@ mod tests {
 
     use super::super::snapshot::SnapshotData;
     use super::*;
-    use crate::meta::{Change, Meta, MetaCommand, PolicyDocument, chunks};
+    use crate::meta::{Change, Meta, PolicyDocument, chunks};
     use crate::storage::records::Records;
     use crate::types::ShardId;
 

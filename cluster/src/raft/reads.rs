@@ -184,7 +184,7 @@ impl Replica {
         self.checked(result.await.map_err(|_| Stopped)?.map_err(|_| Stopped)?)
     }
 
-    fn checked<T>(&self, result: Result<T, ApplyError>) -> Result<T, Stopped> {
+    pub(super) fn checked<T>(&self, result: Result<T, ApplyError>) -> Result<T, Stopped> {
         result.map_err(|error| {
             tracing::error!(shard = self.shard.0, %error, "records cannot be read");
             Stopped

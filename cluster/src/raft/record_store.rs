@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use protocol::{Command, Record, RecordName, RecordStore, Timestamp};
+use protocol::{Command, Record, RecordName, RecordStore};
 
 use super::indeterminate::Transitions;
 use crate::codec::{self, CodecError};
+use crate::meta::AuditId;
 use crate::storage::records::{
     Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Tally, WriteBatch,
 };
@@ -36,12 +37,15 @@ pub(super) struct PendingRecords {
     batch: WriteBatch,
     bytes: usize,
     pub(super) transitions: Transitions,
+    /// Whether a command may have erased or forgotten a response.
+    pub(super) erases: bool,
 }
 
 impl PendingRecords {
     pub(super) fn new(records: &ShardRecords) -> Self {
         let (batch, transitions) = (records.batch(), Transitions::default());
-        Self { records: records.clone(), known: HashMap::default(), batch, bytes: 0, transitions }
+        let (records, known) = (records.clone(), HashMap::default());
+        Self { records, known, batch, bytes: 0, transitions, erases: false }
     }
 
     /// Loads the records of `commands` from memory. Returns `false` if one needs a disk read.
@@ -78,6 +82,31 @@ impl PendingRecords {
         self.batch.move_share(Some(chunk_share()), None);
     }
 
+    /// Stores or removes an entry of the meta group's audit log. Entries are not tallied.
+    pub(super) fn set_audit_entry(&mut self, id: AuditId, entry: Option<&Bytes>) {
+        let stored = entry.map(|entry| Bytes::from(codec::encode(codec::AUDIT_ENTRY, entry)));
+        self.write(&RecordName::from_bytes(id.name()), stored);
+    }
+
+    fn write(&mut self, name: &RecordName, stored: Option<Bytes>) {
+        match &stored {
+            Some(bytes) => {
+                self.bytes += bytes.len();
+                self.batch.put(name.as_bytes(), bytes.clone());
+            }
+            None => self.batch.remove(name.as_bytes()),
+        }
+        match self.known.get_mut(name) {
+            Some(known) => *known = stored,
+            None => drop(self.known.insert(name.clone(), stored)),
+        }
+    }
+
+    /// The names of the records that have changed.
+    pub(super) fn changed(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.batch.names()
+    }
+
     /// Bytes of records gathered so far.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -107,33 +136,16 @@ impl RecordStore for PendingRecords {
         after: Option<&Record>,
     ) -> Result<(), ApplyError> {
         self.transitions.observe(name, before, after);
-        for index in INDEXES {
-            let (was, is) =
-                (before.and_then(|r| time_in(index, r)), after.and_then(|r| time_in(index, r)));
-            if was == is {
-                continue;
-            }
-            if let Some(time_ms) = was {
-                self.batch.remove_index(index, time_ms, name.as_bytes());
-            }
-            if let Some(time_ms) = is {
-                self.batch.put_index(index, time_ms, name.as_bytes());
-            }
+        let entries = |record| Option::into_iter(record).flat_map(index_entries);
+        for (index, value) in entries(before).filter(|old| entries(after).all(|it| it != *old)) {
+            self.batch.remove_index(index, value, name.as_bytes());
+        }
+        for (index, value) in entries(after).filter(|new| entries(before).all(|it| it != *new)) {
+            self.batch.put_index(index, value, name.as_bytes());
         }
         let share = |record: Option<&Record>| record.map(|record| share(name, record));
         self.batch.move_share(share(before), share(after));
-        let stored = after.map(|record| Bytes::from(codec::encode(codec::RECORD, record)));
-        match &stored {
-            Some(bytes) => {
-                self.bytes += bytes.len();
-                self.batch.put(name.as_bytes(), bytes.clone());
-            }
-            None => self.batch.remove(name.as_bytes()),
-        }
-        match self.known.get_mut(name) {
-            Some(known) => *known = stored,
-            None => drop(self.known.insert(name.clone(), stored)),
-        }
+        self.write(name, after.map(|record| codec::encode(codec::RECORD, record).into()));
         Ok(())
     }
 }
@@ -160,35 +172,36 @@ const LIVE: &[u8] = &[1];
 const TOMBSTONES: &[u8] = &[2];
 /// The group of policy chunks.
 const CHUNKS: &[u8] = &[3];
+/// A group whose tally is never read.
+const UNUSED: &[u8] = &[4];
 
-const INDEXES: [Index; 2] = [Index::Due, Index::Indeterminate];
-
-/// A record's index key, in milliseconds of shard time.
-fn time_in(index: Index, record: &Record) -> Option<u64> {
-    let time = match index {
-        Index::Due => record.due_at(),
-        Index::Indeterminate => record.indeterminate_since(),
-    };
-    time.map(Timestamp::as_millis)
+/// A record's index entries. Times are in milliseconds of shard time.
+fn index_entries(record: &Record) -> impl Iterator<Item = (Index, u64)> {
+    let times =
+        [(Index::Due, record.due_at()), (Index::Indeterminate, record.indeterminate_since())];
+    let times = times.into_iter().filter_map(|(index, time)| Some((index, time?.as_millis())));
+    times.chain(record.search_terms().iter().map(|term| (Index::Term, *term)))
 }
 
 /// Rebuilds a record's index entries and tally share when installing a snapshot.
 pub(super) fn derived(name: &[u8], bytes: &[u8]) -> Result<Derived, CodecError> {
-    if codec::version_of(bytes) == Some(codec::POLICY_CHUNK) {
-        return Ok(Derived { entries: Vec::new(), share: chunk_share() });
+    let unindexed = |share| Ok(Derived { entries: Vec::new(), share });
+    match codec::version_of(bytes) {
+        Some(codec::POLICY_CHUNK) => return unindexed(chunk_share()),
+        Some(codec::AUDIT_ENTRY) => return unindexed(Share { group: UNUSED.into(), bytes: 0 }),
+        _ => {}
     }
     let record: Record = codec::decode(codec::RECORD, bytes)?;
-    let entry = |index| time_in(index, &record).map(|time_ms| (index, time_ms));
-    let entries = INDEXES.into_iter().filter_map(entry).collect();
+    let entries = index_entries(&record).collect();
     Ok(Derived { entries, share: share(&RecordName::from_bytes(name.to_vec()), &record) })
 }
 
 /// A record's share of its group's tally. Live records are grouped by tenant. Tombstones form one
 /// group, because tenants do not control their number.
 fn share(name: &RecordName, record: &Record) -> Share {
-    let group = match record {
-        Record::Live(_) => live(name.tenant().unwrap_or_default()),
-        Record::Tombstone(_) => TOMBSTONES.into(),
+    let group = match record.generation() {
+        Some(_) => live(name.tenant().unwrap_or_default()),
+        None => TOMBSTONES.into(),
     };
     let bytes = RECORD_BYTES + name.as_bytes().len() + record.content_bytes();
     Share { group, bytes: bytes as u64 }

@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use protocol::extension::Extension;
 use protocol::machine::{ExtendedMachine, LogEntry};
-use protocol::{ShardPosition, Timestamp};
+use protocol::{Command, ShardPosition, Timestamp};
 use tokio::sync::watch;
 
 use super::applied_time::AppliedTime;
+use super::change_log::ChangeLog;
 use super::counters::SharedCounters;
 use super::head::{Head, ShardMeta};
 use super::indeterminate::Transitions;
@@ -118,6 +120,8 @@ pub(crate) struct Position {
     pub(super) counters: SharedCounters,
     pub(super) checksums: Checksums,
     pub(super) transitions: Mutex<Transitions>,
+    /// `None` unless the node tracks changes.
+    pub(super) changes: Mutex<Option<ChangeLog>>,
 }
 
 impl Position {
@@ -192,6 +196,8 @@ impl StateMachine {
         self.applied = position.last_log_id;
         self.membership = position.last_membership;
         self.position.mark_durable(self.applied);
+        *self.position.changes.lock().expect("no holder panics") =
+            self.records.tracks_changes().then(|| ChangeLog::new(self.shard_position().index));
         self.record_checksum();
         self.show_position();
     }
@@ -224,6 +230,10 @@ impl StateMachine {
     fn commit(&self, pending: PendingRecords) -> Result<(), ApplyError> {
         if let Content::Shard(state) = &self.content {
             self.position.counters.writing(&state.machine);
+        }
+        // First, so that the log covers every position that can be read from the records.
+        if let Some(log) = &mut *self.position.changes.lock().expect("no holder panics") {
+            log.push(self.shard_position().index, pending.changed(), pending.erases);
         }
         Ok(pending.commit(self.meta())?)
     }
@@ -306,6 +316,10 @@ fn decide(
     index: u64,
     entry: LogEntry,
 ) -> Result<Applied, ApplyError> {
+    pending.erases |= entry.batch.commands.iter().any(|command| {
+        matches!(command, Command::Forget { .. })
+            || matches!(command.extension(), Some(Extension::Erase { .. }))
+    });
     #[cfg(not(feature = "testing"))]
     let outputs = machine.apply(pending, index, &entry);
     #[cfg(feature = "testing")]

@@ -37,6 +37,9 @@ pub(crate) const REFUSED: &str = "oncegate_transport_refused_total";
 pub(crate) const STRANGERS: &str = "oncegate_transport_strangers_total";
 pub(crate) const WAL_FSYNC: &str = "oncegate_wal_fsync_seconds";
 pub(crate) const ENTRY_COMMANDS: &str = "oncegate_entry_commands";
+pub(crate) const BACKUP_LAG: &str = "oncegate_backup_lag_seconds";
+pub(crate) const BACKUP_BYTES: &str = "oncegate_backup_bytes";
+pub(crate) const BACKUP_FAILURES: &str = "oncegate_backup_failures_total";
 
 /// The values of the `what` label of [`STRANGERS`].
 const STRANGER_CAUSES: [&str; 9] = [
@@ -78,6 +81,9 @@ pub fn register_metrics() {
     describe_gauge!(DIVERGED, "Replicas stopped because they diverged");
     describe_gauge!(CLOCK_OFFSET, "Wall clock offset from the cluster median");
     describe_gauge!(CLOCK_STEP, "How far the wall clocks are ahead of cluster time");
+    describe_gauge!(BACKUP_LAG, "How far the continuous backup is behind");
+    describe_gauge!(BACKUP_BYTES, "Size of the continuous backup");
+    describe_counter!(BACKUP_FAILURES, "Rounds of the continuous backup that failed");
     describe_counter!(TRANSITIONS, "Records that became indeterminate");
     describe_counter!(OVERLOAD, "Rejections at a limit of this process, by resource");
     describe_counter!(ROLLBACKS, "Data directory rollbacks detected");

@@ -39,7 +39,9 @@ impl Repair {
         let due_from = from.minus(EXPIRY_BACKLOG).unwrap_or(Timestamp::ZERO).as_millis();
         self.cursor = match (last, index) {
             (Some(last), _) => Some((index, last)),
-            (None, Index::Indeterminate) => Some((Index::Due, (due_from, Vec::new()))),
+            (None, Index::Indeterminate | Index::Term) => {
+                Some((Index::Due, (due_from, Vec::new())))
+            }
             (None, Index::Due) => None,
         };
         names

@@ -40,6 +40,7 @@ mod write_buffer;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use nix::errno::Errno;
@@ -191,6 +192,11 @@ impl Records {
         let mut shards = self.shards.lock().expect("no holder panics");
         let new = || Arc::new(Shard::empty(&self.store, shard, &self.signal));
         ShardRecords::new(shards.entry(shard).or_insert_with(new).clone())
+    }
+
+    /// Sets [`ShardRecords::tracks_changes`]. Call before any replica starts.
+    pub(crate) fn set_tracks_changes(&self, tracks: bool) {
+        self.store.tracks_changes.store(tracks, Ordering::Relaxed);
     }
 
     /// The shards that were not opened because they are damaged. Each is reported once, and must

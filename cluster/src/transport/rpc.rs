@@ -90,6 +90,8 @@ opcodes! {
     LookUpName = 40,
     /// Counts a shard's records of former namings.
     Census = 41,
+    /// Reads changes, records or search results from a group's leader.
+    Query = 42,
     /// Summarizes the indeterminate records in the shards that a node leads.
     IndeterminateQueue = 70,
     /// Delivers a process's statistics for one interval.
@@ -137,6 +139,7 @@ impl Opcode {
                 | Self::ClusterId
                 | Self::LookUpName
                 | Self::Census
+                | Self::Query
                 | Self::ShardCommand
                 | Self::BackupPage
         )

@@ -112,6 +112,7 @@ impl Cluster {
             // Mixes nodes on the runtime of the test with nodes on two and four engine threads.
             let mut options = cluster::NodeOptions::default();
             options.engine_threads = std::num::NonZeroUsize::new(index % 3 * 2);
+            options.tracks_changes = true;
             let node = Node::start_with_options(
                 self.config(index),
                 options,

@@ -74,6 +74,14 @@ impl WriteBatch {
         }
     }
 
+    /// The names of the records that the batch sets or removes.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.changes.iter().filter_map(|change| match change {
+            Change::Record(name, _) => Some(&name[..]),
+            _ => None,
+        })
+    }
+
     /// Sets the owner's metadata.
     pub(crate) fn set_meta(&mut self, meta: Vec<u8>) {
         self.changes.push(Change::Meta(meta.into()));

@@ -6,6 +6,7 @@
 //! | `r`, name | a record, as its owner encodes it |
 //! | `d`, time in ms (8), name | empty: the index of due records |
 //! | `u`, time in ms (8), name | empty: the index of indeterminate records |
+//! | `s`, search term (8), name | empty: the search index |
 //! | `t`, group | a [`Tally`](super::Tally) |
 
 use std::ops::Range;
@@ -24,13 +25,15 @@ pub(super) enum Kind {
     Tally,
 }
 
-/// An index of records by time.
+/// An index of records by a number, which is a time unless noted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Index {
     /// When the record's lease or retention ends.
     Due,
     /// When the record became indeterminate.
     Indeterminate,
+    /// Each of the record's search terms.
+    Term,
 }
 
 impl Kind {
@@ -39,6 +42,7 @@ impl Kind {
             Self::Record => b'r',
             Self::Index(Index::Due) => b'd',
             Self::Index(Index::Indeterminate) => b'u',
+            Self::Index(Index::Term) => b's',
             Self::Tally => b't',
         }
     }

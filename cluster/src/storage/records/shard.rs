@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -111,6 +112,11 @@ impl ShardRecords {
         self.shard.store.path()
     }
 
+    /// Whether the owner should keep a log of its changes.
+    pub(crate) fn tracks_changes(&self) -> bool {
+        self.shard.store.tracks_changes.load(Ordering::Relaxed)
+    }
+
     /// The usage of `group` in this shard.
     pub(crate) fn tally(&self, group: &[u8]) -> Tally {
         self.shard.tallies.of(group)
@@ -172,6 +178,19 @@ impl ShardRecords {
         let next = after.map(|(time_ms, name)| (time_ms, [name, &[0]].concat()));
         let from = next.as_ref().map_or((0, &[][..]), |(time_ms, name)| (*time_ms, name));
         Ok(self.shard.entries(index, from, u64::MAX, limit)?.entries)
+    }
+
+    /// Returns up to `limit` names after `after` that `index` has under `value`.
+    pub(crate) fn names_at(
+        &self,
+        index: Index,
+        value: u64,
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, RecordsError> {
+        let from = after.map(|name| [name, &[0]].concat()).unwrap_or_default();
+        let found = self.shard.entries(index, (value, &from), value, limit)?;
+        Ok(found.entries.into_iter().map(|(_, name)| name).collect())
     }
 
     /// Waits until the write buffer has capacity or has failed.

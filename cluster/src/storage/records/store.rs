@@ -15,6 +15,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub(super) use lsm_tree::Slice;
 
@@ -87,6 +88,8 @@ pub(super) struct Store {
     pub(super) sums: Sums,
     /// Point reads for async callers.
     pub(super) reads: Arc<Batcher<Result<Option<Slice>, RecordsError>>>,
+    /// Whether the owners of the shards keep a log of their changes.
+    pub(super) tracks_changes: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -114,7 +117,12 @@ impl Batch {
 
 impl Store {
     fn new(engine: Engine) -> Self {
-        Self { engine, sums: Sums::default(), reads: Arc::default() }
+        Self {
+            engine,
+            sums: Sums::default(),
+            reads: Arc::default(),
+            tracks_changes: Arc::default(),
+        }
     }
 
     /// Creates a store on `directory` and starts its background threads.

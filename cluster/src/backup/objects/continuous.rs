@@ -1,0 +1,159 @@
+//! The continuous backup. The metadata leader writes it, and the other nodes follow its status.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::ObjectStore;
+use super::writer::Writer;
+use crate::backup::BackupError;
+use crate::client::Client;
+use crate::clock;
+use crate::control::queries::{Answer, Query};
+use crate::features::LEADER_QUERIES;
+use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG};
+use crate::types::ShardId;
+
+const ROUND: Duration = Duration::from_secs(2);
+
+/// What all sweeps together may read in a round.
+const SWEEP_BYTES: u64 = 64 << 20;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of the continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// Where it is stored.
+    pub location: String,
+    /// It has every write that was acknowledged before this cluster time. `None` until a node has
+    /// seen a complete backup.
+    pub complete_until: Option<Timestamp>,
+    /// When the reporting node began to back up.
+    pub started_at: Timestamp,
+    /// Its size.
+    pub bytes: u64,
+    /// Why the last round failed, if it did.
+    pub error: Option<String>,
+}
+
+impl BackupStatus {
+    /// How far the backup is behind at cluster time `now`; at least that if there is none yet.
+    pub fn lag(&self, now: Timestamp) -> Duration {
+        now.since(self.complete_until.unwrap_or(self.started_at)).to_std()
+    }
+}
+
+impl Client {
+    /// The state of the continuous backup, from the metadata leader or else as this node last knew
+    /// it. `None` if neither is configured for one.
+    pub async fn backup_status(&self) -> Option<BackupStatus> {
+        match self.leaders_backup_status(clock::now() + STATUS_TIMEOUT).await {
+            Some(Some(status)) => Some(status),
+            _ => self.control().queries.backup.lock().expect("no holder panics").clone(),
+        }
+    }
+
+    /// `None` if the leader does not respond.
+    async fn leaders_backup_status(&self, until: Instant) -> Option<Option<BackupStatus>> {
+        if self.feature_version() < LEADER_QUERIES {
+            return None;
+        }
+        match self.control().queries.ask_once(ShardId::META, &Query::BackupStatus, until).await {
+            Ok(Answer::BackupStatus(status)) => Some(status),
+            _ => None,
+        }
+    }
+}
+
+/// Keeps the backup of the cluster named `cluster` in `store` up to date while this node leads the
+/// metadata. Every node should run it, and [track changes](crate::NodeOptions::tracks_changes).
+///
+/// It only reads from the shards, so a slow or unreachable store delays nothing else.
+pub async fn run_continuously(
+    client: &Client,
+    cluster: &str,
+    store: &dyn ObjectStore,
+) -> Infallible {
+    let (location, started_at) = (store.to_string(), client.time());
+    let mut status = BackupStatus { location, started_at, ..BackupStatus::default() };
+    let (published, mut writer) = (&client.control().queries.backup, None);
+    let work = async {
+        loop {
+            *published.lock().expect("no holder panics") = Some(status.clone());
+            let next_round = clock::now() + ROUND;
+            if client.leads_metadata() {
+                let result = lead(client, cluster, store, &mut writer, &mut status).await;
+                note_result(&mut status, result);
+            } else {
+                writer = None;
+                follow(client, &mut status).await;
+            }
+            *published.lock().expect("no holder panics") = Some(status.clone());
+            tokio::time::sleep_until(next_round.into()).await;
+        }
+    };
+    // The lag must grow while a round hangs.
+    let report = async {
+        let node = [("node", client.router().own().to_string())];
+        metrics::counter!(BACKUP_FAILURES).increment(0);
+        loop {
+            let status = published.lock().expect("no holder panics").clone();
+            if let Some(status) = status {
+                metrics::gauge!(BACKUP_LAG, &node).set(status.lag(client.time()));
+                metrics::gauge!(BACKUP_BYTES, &node).set(status.bytes as f64);
+            }
+            tokio::time::sleep(ROUND / 4).await;
+        }
+    };
+    tokio::select! {
+        never = work => never,
+        never = report => never,
+    }
+}
+
+async fn lead<'a>(
+    client: &'a Client,
+    cluster: &str,
+    store: &'a dyn ObjectStore,
+    writer: &mut Option<Writer<'a>>,
+    status: &mut BackupStatus,
+) -> Result<(), BackupError> {
+    // This also keeps the shards from being read while the store is unreachable.
+    if let Some(failed) = writer.as_ref().filter(|_| status.error.is_some())
+        && !failed.is_current().await?
+    {
+        *writer = None;
+    }
+    let writer = match writer {
+        Some(writer) => writer,
+        None => writer.insert(Writer::open(client, cluster, store).await?),
+    };
+    let result = writer.round(SWEEP_BYTES, false).await;
+    (status.complete_until, status.bytes) = (writer.complete_until, writer.bytes);
+    result.map(drop)
+}
+
+fn note_result(status: &mut BackupStatus, result: Result<(), BackupError>) {
+    let error = result.err().map(|error| error.to_string());
+    match (&status.error, &error) {
+        (None, Some(error)) => tracing::warn!(error, "continuous backup is failing"),
+        (Some(_), None) => tracing::info!("continuous backup has resumed"),
+        _ => {}
+    }
+    metrics::counter!(BACKUP_FAILURES).increment(u64::from(error.is_some()));
+    status.error = error;
+}
+
+async fn follow(client: &Client, status: &mut BackupStatus) {
+    match client.leaders_backup_status(clock::now() + STATUS_TIMEOUT).await {
+        Some(Some(leaders)) => {
+            *status = BackupStatus { location: status.location.clone(), ..leaders }
+        }
+        Some(None) => status.error = Some("the metadata leader has no [backup] setting".to_owned()),
+        None => {}
+    }
+}

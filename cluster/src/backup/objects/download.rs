@@ -1,0 +1,108 @@
+//! Turns the backup in an object store into a backup directory, and notes restores in the store.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use ring::digest::{SHA256, digest};
+
+use super::index::{Index, ShardLog, is_io};
+use super::{ObjectStore, store_unusable};
+use crate::backup::manifest::{Manifest, ShardEntry};
+use crate::backup::{Backup, BackupError};
+use crate::types::ShardId;
+
+const CONCURRENT_PARTS: usize = 4;
+
+/// How often a running cluster may replace what is being read or written.
+const CONFLICTS_MAX: usize = 20;
+
+/// Verifies the backup in `store` and writes it to the empty directory `dir`. A restore of the
+/// result records its epoch in the store. Blocks while it writes files.
+///
+/// # Errors
+/// [`BackupError::Unusable`] if the backup is missing or damaged.
+pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup, BackupError> {
+    let (mut number, mut index, mut metadata) = newest(&*store).await?;
+    let mut backup = Backup::create(dir, &metadata.cluster, metadata.shard_count)?;
+    // A shard may be newer than the metadata, but not older.
+    let (mut files, mut conflicts, mut first) = (BTreeMap::new(), 0, metadata.clone());
+    while let Some((&shard, log)) = index.shards.iter().find(|(id, _)| !files.contains_key(*id)) {
+        let error = match copy(&*store, &backup, ShardId(shard), log).await {
+            Ok(file) => {
+                files.insert(shard, file);
+                continue;
+            }
+            Err(error) if is_io(&error, ErrorKind::NotFound) && conflicts < CONFLICTS_MAX => error,
+            Err(error) => return Err(error),
+        };
+        let before = number;
+        (number, index, metadata) = newest(&*store).await?;
+        conflicts += 1;
+        if number == before {
+            return Err(error);
+        }
+        let layout = |it: &Manifest| (it.origin, it.naming(), it.shard_ids());
+        if layout(&first) != layout(&metadata) {
+            (files, first) = (BTreeMap::new(), metadata.clone());
+        }
+    }
+    let mut annex = metadata.annex;
+    annex.audit = files.remove(&ShardId::META.0).filter(|file| file.records > 0);
+    let (at, restored, constants) = (index.at, index.restored, metadata.constants);
+    backup.keep(Manifest { at, restored, shards: files, constants, annex, ..first })?;
+    backup.source = Some(store);
+    Ok(backup)
+}
+
+async fn newest(store: &dyn ObjectStore) -> Result<(u64, Index, Manifest), BackupError> {
+    Index::newest(store).await?.ok_or_else(|| store_unusable(store, "there is no backup here"))
+}
+
+/// Writes the newest version of each record to a shard file.
+async fn copy(
+    store: &dyn ObjectStore,
+    backup: &Backup,
+    shard: ShardId,
+    log: &ShardLog,
+) -> Result<ShardEntry, BackupError> {
+    let incomplete = || store_unusable(store, format!("shard {shard} is incomplete"));
+    let complete = log.complete.clone().ok_or_else(incomplete)?;
+    let (mut file, mut seen) = (backup.write(shard)?, HashSet::<[u8; 16]>::new());
+    let parts = Vec::from_iter(log.parts.iter().rev().map(|part| part.entries(store)));
+    let mut parts = stream::iter(parts).buffered(CONCURRENT_PARTS);
+    while let Some(entries) = parts.next().await {
+        let newest = entries?.into_iter().rev().filter(|(name, _)| {
+            seen.insert(*digest(&SHA256, name).as_ref().first_chunk().expect("it has 32 bytes"))
+        });
+        file.add_entries(newest.filter_map(|(name, record)| Some((name, record?))).collect())?;
+    }
+    Ok(ShardEntry { extension: complete.extension, ..file.finish(complete.state)? })
+}
+
+/// Whether an error shows that a stored object is lost or damaged.
+pub(super) fn is_damage(error: &BackupError) -> bool {
+    is_io(error, ErrorKind::NotFound) || matches!(error, BackupError::Unusable { .. })
+}
+
+/// Records that a restore of `backup` begins `epoch`, so that no other one uses it. Returns whether
+/// a cluster has written to the store since the download.
+pub(in crate::backup) async fn note_restore(
+    store: &dyn ObjectStore,
+    backup: &Backup,
+    epoch: u8,
+) -> Result<bool, BackupError> {
+    for _ in 0..CONFLICTS_MAX {
+        let (number, index, _) = newest(store).await?;
+        if index.restored >= epoch {
+            return Err(store_unusable(store, "another restore has just begun; restore again"));
+        }
+        let is_live = index.at != backup.at();
+        if (Index { restored: epoch, ..index }).commit(store, number + 1).await?.is_some() {
+            return Ok(is_live);
+        }
+    }
+    Err(store_unusable(store, "in use by another process"))
+}

@@ -1,0 +1,274 @@
+//! One round of work on the parts of one shard.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use protocol::{Millis, Timestamp};
+
+use super::ObjectStore;
+use super::index::{Checkpoint, Part, ShardLog, Sweep};
+use crate::backup::{BackupError, of};
+use crate::client::Client;
+use crate::clock;
+use crate::control::queries::{Answer, Query};
+use crate::error::SubmitError;
+use crate::raft::{ChangePage, Entries};
+use crate::types::ShardId;
+
+/// Covers an election.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a round reads changes, and then how long it sweeps.
+const PHASE_MAX: Duration = Duration::from_millis(1500);
+
+/// A part is closed at this size. Small parts are merged up to half of it.
+const PART_BYTES: u64 = 8 << 20;
+const MERGE_PARTS: usize = 8;
+
+/// Expired records leave the backup after at most this long.
+const SWEEP_INTERVAL_MAX: Millis = Millis::from_secs(24 * 3600);
+
+/// Sweeps for erased responses take at most one part in this many of the time.
+const ERASE_SWEEP_PAUSE: u64 = 10;
+
+/// Overridden records may take this much space, besides the size of the shard.
+const GARBAGE_BYTES_MIN: u64 = 1 << 20;
+
+/// What the shards of a round share.
+#[derive(Clone, Copy)]
+pub(super) struct Round<'a> {
+    pub(super) client: &'a Client,
+    pub(super) store: &'a dyn ObjectStore,
+    /// The number of the index that the round starts from.
+    pub(super) base: u64,
+    /// The restore epoch that shards must have.
+    pub(super) epoch: u8,
+    /// What a sweep may read of each shard.
+    pub(super) sweep_bytes: u64,
+}
+
+/// A shard's log while it is extended. After an error it must be discarded.
+pub(super) struct ShardCopy<'a> {
+    round: Round<'a>,
+    shard: ShardId,
+    pub(super) log: ShardLog,
+    /// The entries of the next part.
+    pending: Entries,
+    pending_bytes: u64,
+    /// Every part that was stored, even if it was merged since.
+    pub(super) stored: Vec<Part>,
+    pub(super) records: u64,
+    /// Whether `log.complete`, and the sweep's, were set by this round's changes.
+    pub(super) is_current: bool,
+    pub(super) is_sweep_current: bool,
+    /// Whether a sweep has ended.
+    pub(super) has_swept: bool,
+}
+
+impl<'a> ShardCopy<'a> {
+    pub(super) async fn run(
+        round: Round<'a>,
+        shard: ShardId,
+        log: ShardLog,
+    ) -> Result<Self, BackupError> {
+        let mut copy = Self {
+            round,
+            shard,
+            log,
+            pending: Vec::new(),
+            pending_bytes: 0,
+            stored: Vec::new(),
+            records: 0,
+            is_current: false,
+            is_sweep_current: false,
+            has_swept: false,
+        };
+        if let Some((checkpoint, live_bytes)) = copy.add_changes().await? {
+            copy.reach(checkpoint, live_bytes).await?;
+        }
+        copy.sweep().await?;
+        copy.flush().await?;
+        copy.merge().await?;
+        Ok(copy)
+    }
+
+    /// Returns the shard's state and size, unless the time ran out before the changes did.
+    async fn add_changes(&mut self) -> Result<Option<(Checkpoint, u64)>, BackupError> {
+        let end = clock::now() + PHASE_MAX;
+        loop {
+            let at = self.round.client.cluster_time().earliest();
+            let page = self.changes().await.map_err(of(self.shard))?;
+            self.log.cursor = Some(page.cursor);
+            self.log.has_erased |= page.erases;
+            if page.has_gap {
+                self.log.has_gap = true;
+                self.log.sweep.iter_mut().for_each(|sweep| sweep.has_gap = true);
+            }
+            self.add(page.entries).await?;
+            let Some((state, extension)) = page.state else {
+                if clock::now() < end {
+                    continue;
+                }
+                return Ok(None);
+            };
+            // The metadata announces a restore before the shards are closed for it.
+            let is_early = self.shard != ShardId::META && state.position.epoch < self.round.epoch;
+            if state.is_filling || is_early {
+                return Err(BackupError::Filling(self.shard));
+            }
+            return Ok(Some((Checkpoint { state, extension, at }, page.live_bytes)));
+        }
+    }
+
+    async fn changes(&self) -> Result<ChangePage, SubmitError> {
+        let (queries, query) =
+            (&self.round.client.control().queries, Query::Changes(self.log.cursor));
+        match queries.ask(self.shard, &query, soon()).await? {
+            Answer::Changes(page) => Ok(page),
+            _ => Err(SubmitError::Lost),
+        }
+    }
+
+    /// Notes that every change up to `checkpoint` has been read, and starts a sweep if one is due.
+    async fn reach(&mut self, checkpoint: Checkpoint, live_bytes: u64) -> Result<(), BackupError> {
+        if !self.log.has_gap {
+            (self.log.complete, self.is_current) = (Some(checkpoint.clone()), true);
+        }
+        let is_due = self.log.is_sweep_due(checkpoint.at, live_bytes, self.shard);
+        match &mut self.log.sweep {
+            Some(sweep) if sweep.has_gap => return Ok(()),
+            Some(sweep) => sweep.complete = checkpoint,
+            None if is_due => {
+                // Entries read so far may predate an erasure, and must go with the old parts.
+                self.flush().await?;
+                self.log.has_erased = false;
+                self.log.sweep = Some(Sweep {
+                    started_at: checkpoint.at,
+                    first_part: self.log.parts.len(),
+                    after: None,
+                    complete: checkpoint,
+                    has_gap: false,
+                });
+            }
+            None => return Ok(()),
+        }
+        self.is_sweep_current = true;
+        Ok(())
+    }
+
+    async fn sweep(&mut self) -> Result<(), BackupError> {
+        let Some(mut sweep) = self.log.sweep.take() else { return Ok(()) };
+        // A sweep that only frees space is slow, but outpaces the changes.
+        let changed = self.pending_bytes + self.stored.iter().map(|part| part.bytes).sum::<u64>();
+        let mut budget = match self.log.has_gap {
+            true => self.round.sweep_bytes,
+            false => (self.round.sweep_bytes / 8).max(2 * changed),
+        };
+        let (end, applied) = (clock::now() + PHASE_MAX, self.log.cursor.map_or(0, |it| it.index));
+        loop {
+            let (client, from) = (self.round.client, (sweep.after.take(), applied));
+            let bytes_max = usize::try_from(budget).unwrap_or(usize::MAX);
+            let page = client.records_after(self.shard, from, bytes_max, soon()).await;
+            let page = page.map_err(of(self.shard))?;
+            sweep.after = page.entries.last().map(|(name, _)| name.clone());
+            let entries = page.entries.into_iter().map(|(name, record)| (name, Some(record)));
+            budget = budget.saturating_sub(self.add(entries.collect()).await?);
+            if page.is_last {
+                break;
+            }
+            if budget == 0 || clock::now() >= end {
+                self.log.sweep = Some(sweep);
+                return Ok(());
+            }
+        }
+        self.flush().await?;
+        self.log.parts.drain(..sweep.first_part.min(self.log.parts.len()));
+        let ended_at = self.round.client.cluster_time().earliest();
+        self.log.last_sweep = (sweep.started_at, ended_at, self.log.parts.len());
+        (self.log.complete, self.log.has_gap) = (Some(sweep.complete), sweep.has_gap);
+        self.has_swept = true;
+        Ok(())
+    }
+
+    /// Returns the size of the entries.
+    async fn add(&mut self, entries: Entries) -> Result<u64, BackupError> {
+        let sizes =
+            entries.iter().map(|(name, it)| name.len() + it.as_ref().map_or(0, |it| it.len()));
+        let bytes = sizes.sum::<usize>() as u64;
+        self.pending_bytes += bytes;
+        self.records += entries.len() as u64;
+        self.pending.extend(entries);
+        if self.pending_bytes >= PART_BYTES {
+            self.flush().await?;
+        }
+        Ok(bytes)
+    }
+
+    async fn flush(&mut self) -> Result<(), BackupError> {
+        if !self.pending.is_empty() {
+            let encoded = Part::encode(&std::mem::take(&mut self.pending));
+            let part = Part::put(self.round.store, self.round.base, encoded).await?;
+            self.pending_bytes = 0;
+            self.stored.push(part);
+            self.log.parts.push(part);
+        }
+        Ok(())
+    }
+
+    /// Merges the newest parts if they are small, so that their number grows with their size and
+    /// not with time.
+    async fn merge(&mut self) -> Result<(), BackupError> {
+        let first = self.log.sweep.as_ref().map_or(self.log.last_sweep.2, |it| it.first_part);
+        let count = mergeable(self.log.parts.get(first..).unwrap_or_default());
+        let mut merged = BTreeMap::new();
+        for part in self.log.parts.split_off(self.log.parts.len() - count) {
+            match part.entries(self.round.store).await {
+                Ok(entries) => merged.extend(entries),
+                // The part is lost or damaged, and only a sweep can replace it.
+                Err(error) if super::download::is_damage(&error) => {
+                    tracing::warn!(%error, "copying the shard to the backup again");
+                    (self.log, self.is_current, self.has_swept) =
+                        (ShardLog::default(), false, false);
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.pending.extend(merged);
+        self.flush().await
+    }
+}
+
+impl ShardLog {
+    fn is_sweep_due(&self, now: Timestamp, live_bytes: u64, shard: ShardId) -> bool {
+        let (started, ended, parts) = self.last_sweep;
+        // After a clock step back, the last sweep seems to be in the future.
+        let pause = if now < started { SWEEP_INTERVAL_MAX } else { now.since(ended) };
+        let bytes: u64 = self.parts.iter().map(|part| part.bytes).sum();
+        // The size of the audit log is not counted.
+        let is_wasteful = shard != ShardId::META && bytes > 2 * live_bytes + GARBAGE_BYTES_MIN;
+        self.has_gap
+            || (self.has_erased && pause >= ended.since(started).times(ERASE_SWEEP_PAUSE))
+            || (self.parts.len() > parts && (is_wasteful || pause >= SWEEP_INTERVAL_MAX))
+    }
+}
+
+/// How many of the newest parts to merge. None may outweigh the later ones, so a byte is rewritten
+/// only when its part at least doubles.
+fn mergeable(parts: &[Part]) -> usize {
+    let (mut later, mut count) = (0, 0);
+    for (position, part) in parts.iter().rev().enumerate() {
+        if later + part.bytes > PART_BYTES / 2 {
+            break;
+        }
+        if position + 1 >= MERGE_PARTS && part.bytes <= later {
+            count = position + 1;
+        }
+        later += part.bytes;
+    }
+    count
+}
+
+fn soon() -> Instant {
+    clock::now() + PAGE_TIMEOUT
+}

@@ -1,0 +1,153 @@
+//! Read-only requests that a group's leader answers from its applied state. They require
+//! [`LEADER_QUERIES`](crate::features::LEADER_QUERIES).
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use bytes::Bytes;
+use protocol::RecordName;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout_at;
+
+use super::scan_limiter::ScanLimiter;
+use crate::backup::BackupStatus;
+use crate::clock;
+use crate::codec;
+use crate::error::SubmitError;
+use crate::raft::{ChangeCursor, ChangePage, RecordPage, Replica, SearchPage};
+use crate::router::Router;
+use crate::router::timing::{deadline_after, time_left};
+use crate::runtime::task;
+use crate::transport::Reply;
+use crate::transport::rpc::Opcode;
+use crate::types::ShardId;
+
+/// The most records in a page of a search by term.
+const FOUND_MAX: usize = 100;
+
+/// The order of the variants is part of the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Query {
+    Changes(Option<ChangeCursor>),
+    /// Refused by a replica that has not applied the index `applied`.
+    Records {
+        after: Option<Bytes>,
+        applied: u64,
+        bytes_max: usize,
+    },
+    WithTerms {
+        terms: Vec<u64>,
+        after: Option<RecordName>,
+    },
+    WithoutTerms {
+        after: Option<RecordName>,
+    },
+    BackupStatus,
+}
+
+/// Likewise.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Changes(ChangePage),
+    Records(RecordPage),
+    Search(SearchPage),
+    BackupStatus(Option<BackupStatus>),
+}
+
+pub(crate) type QueryResult = Result<Answer, SubmitError>;
+
+/// Sends and serves queries.
+pub(crate) struct Queries {
+    router: Arc<Router>,
+    /// A node runs one search of each kind at a time.
+    index_searches: ScanLimiter,
+    scans: ScanLimiter,
+    /// What this node last knew of the continuous backup.
+    pub(crate) backup: Mutex<Option<BackupStatus>>,
+}
+
+impl Queries {
+    pub(super) fn new(router: Arc<Router>) -> Self {
+        let (index_searches, scans) = (ScanLimiter::new(), ScanLimiter::new());
+        Self { router, index_searches, scans, backup: Mutex::default() }
+    }
+
+    /// Queries the leader of a group, and waits for one until `until`.
+    ///
+    /// # Errors
+    /// See [`SubmitError`]; any may be retried.
+    pub(crate) async fn ask(&self, id: ShardId, query: &Query, until: Instant) -> QueryResult {
+        self.router.retry(id, until, |until| self.ask_once(id, query, until)).await
+    }
+
+    /// Like [`Self::ask`], but fails at once if the group has no leader.
+    pub(crate) async fn ask_once(&self, id: ShardId, query: &Query, until: Instant) -> QueryResult {
+        let leader = self.router.require_leader(id)?;
+        if leader == self.router.own() {
+            return self.answer(id, query.clone(), until).await;
+        }
+        let (remote, timeout) = (self.router.remote_leader(leader, id), time_left(until)?);
+        let request = (query, timeout.as_millis() as u64);
+        let reply = remote.call::<_, { codec::QUERY }>(Opcode::Query, &request, timeout).await;
+        let decode = |reply: Bytes| codec::decode(codec::ANSWER, &reply).ok();
+        let answer = reply.and_then(|reply| decode(reply).unwrap_or(Err(SubmitError::Lost)));
+        self.router.note_response(&remote, answer)
+    }
+
+    /// Serves [`Opcode::Query`].
+    pub(crate) fn serve(self: Arc<Self>, id: ShardId, body: &[u8], reply: Reply) {
+        let Ok((query, timeout_ms)) = codec::decode::<(Query, u64)>(codec::QUERY, body) else {
+            return reply.refuse();
+        };
+        task::spawn(async move {
+            let answer = self.answer(id, query, deadline_after(timeout_ms)).await;
+            reply.send(codec::encode(codec::ANSWER, &answer).into());
+        });
+    }
+
+    async fn answer(&self, id: ShardId, query: Query, until: Instant) -> QueryResult {
+        let replica = self.router.replica(id);
+        let replica = replica.filter(|it| it.takes_proposals() && !it.quorum_lost());
+        let answer = self.read(replica.ok_or(SubmitError::NoLeader)?, query);
+        timeout_at(until.into(), answer).await.unwrap_or(Err(SubmitError::TimedOut))
+    }
+
+    async fn read(&self, replica: Replica, query: Query) -> QueryResult {
+        let answer = match query {
+            Query::Changes(cursor) => return self.changes(&replica, cursor).await,
+            Query::Records { applied, .. } if replica.shard_position().index < applied => {
+                return Err(SubmitError::NoLeader);
+            }
+            Query::Records { after, bytes_max, .. } => {
+                replica.records_after(after, bytes_max).await.map(Answer::Records)
+            }
+            Query::WithTerms { terms, after } => {
+                let _permit = self.index_searches.acquire().await?;
+                replica.with_terms(terms, after, FOUND_MAX).await.map(Answer::Search)
+            }
+            Query::WithoutTerms { after } => {
+                let (_permit, started) = (self.scans.acquire().await?, clock::now());
+                let page = replica.without_terms(after).await;
+                // Scans therefore take at most half of one core.
+                tokio::time::sleep(clock::now().duration_since(started)).await;
+                page.map(Answer::Search)
+            }
+            Query::BackupStatus => {
+                Ok(Answer::BackupStatus(self.backup.lock().expect("no holder panics").clone()))
+            }
+        };
+        answer.map_err(|_| SubmitError::Stopping)
+    }
+
+    async fn changes(&self, replica: &Replica, cursor: Option<ChangeCursor>) -> QueryResult {
+        let guard = self.router.guard();
+        guard.stamp().map_err(|_| SubmitError::ClockNotTrusted)?;
+        let now = guard.cluster_time().earliest();
+        let mut page = replica.changes(cursor).await.map_err(|_| SubmitError::Stopping)?;
+        if let Some((state, _)) = &mut page.state {
+            // Writes continued while the page was read.
+            *state = state.without_future_time(guard.cluster_time().earliest()).vouched_for(now);
+        }
+        Ok(Answer::Changes(page))
+    }
+}

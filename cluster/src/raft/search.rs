@@ -1,0 +1,94 @@
+//! Finds a replica's records by search term, or by scanning those that have none.
+
+use std::collections::BTreeSet;
+
+use protocol::record::State;
+use protocol::response::StoredBody;
+use protocol::{Record, RecordName};
+use serde::{Deserialize, Serialize};
+
+use super::record_store;
+use super::{Replica, Stopped};
+use crate::runtime::task;
+use crate::storage::records::Index;
+
+/// The bytes of records that one step reads.
+const STEP_BYTES: usize = 1 << 20;
+
+/// One step of a search, in name order. Responses are reduced to their statuses.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SearchPage {
+    /// The records that were found.
+    pub records: Vec<(RecordName, Record)>,
+    /// The name after which the next step starts; `None` after the last step.
+    pub next: Option<RecordName>,
+    /// The approximate size of all records, found or not.
+    pub total_bytes: u64,
+}
+
+impl Replica {
+    /// Up to `limit` records after `after` that have one of `terms`.
+    pub(crate) async fn with_terms(
+        &self,
+        terms: Vec<u64>,
+        after: Option<RecordName>,
+        limit: usize,
+    ) -> Result<SearchPage, Stopped> {
+        let records = self.records.clone();
+        let page = task::blocking(move || {
+            let (mut names, after) = (BTreeSet::new(), after.as_ref().map(RecordName::as_bytes));
+            for term in terms {
+                names.extend(records.names_at(Index::Term, term, after, limit + 1)?);
+            }
+            let mut page = SearchPage { total_bytes: records.live_bytes(), ..Default::default() };
+            let (mut last, mut bytes) = (None, 0);
+            for (count, name) in names.into_iter().map(RecordName::from_bytes).enumerate() {
+                if count == limit || bytes >= STEP_BYTES {
+                    page.next = last;
+                    break;
+                }
+                if let Some(record) = record_store::read(&records, &name)? {
+                    bytes += name.as_bytes().len() + record.content_bytes();
+                    page.records.push((name.clone(), without_content(record)));
+                }
+                last = Some(name);
+            }
+            Ok(page)
+        });
+        self.checked(page.await.map_err(|_| Stopped)?)
+    }
+
+    /// The records without search terms among the next ones after `after`.
+    pub(crate) async fn without_terms(
+        &self,
+        after: Option<RecordName>,
+    ) -> Result<SearchPage, Stopped> {
+        let records = self.records.clone();
+        let page = task::blocking(move || {
+            let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
+            let chunk = view.chunk(None, STEP_BYTES)?;
+            let next = chunk.next.map(|it| RecordName::from_bytes(it.into_name().into()));
+            let mut page = SearchPage { next, total_bytes: view.live_bytes(), records: Vec::new() };
+            for (name, stored) in chunk.entries {
+                let record = record_store::decode(Some(&stored))?;
+                let record = record.filter(|record| record.search_terms().is_empty());
+                let name = RecordName::from_bytes(name.into());
+                page.records.extend(record.map(|record| (name, without_content(record))));
+            }
+            Ok(page)
+        });
+        self.checked(page.await.map_err(|_| Stopped)?)
+    }
+}
+
+fn without_content(mut record: Record) -> Record {
+    if let Record::Live(generation) = &mut record
+        && let State::Done { revisions, .. } = &mut generation.state
+    {
+        for response in revisions.iter_mut().map(|revision| &mut revision.response) {
+            (response.headers, response.body) = (Vec::new(), StoredBody::Omitted);
+        }
+    }
+    record
+}

@@ -1,0 +1,239 @@
+//! Backups in an object store: what they hold, what they cost, and who may write them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use cluster::backup::{BackupError, ObjectStore, begin_restore, download, upload};
+use cluster::meta::AuditId;
+use cluster::{Client, NodeId, ShardId};
+use futures_util::future::BoxFuture;
+use protocol::record::State;
+use protocol::response::StoredBody;
+use protocol::{Command, Record, RecordName};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::{Cluster, TIMEOUT, body_of, complete, name, submit};
+
+#[derive(Default)]
+struct MemoryStore(Mutex<Contents>);
+
+#[derive(Default)]
+struct Contents {
+    objects: BTreeMap<String, Bytes>,
+    written: usize,
+    /// The number of calls after which one takes effect but reports a failure.
+    fails_in: Option<u32>,
+}
+
+impl MemoryStore {
+    fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Contents) -> io::Result<T>,
+    ) -> BoxFuture<'_, io::Result<T>> {
+        let mut contents = self.0.lock().unwrap();
+        let (result, fails) = (call(&mut contents), contents.fails_in == Some(0));
+        contents.fails_in = contents.fails_in.and_then(|calls| calls.checked_sub(1));
+        Box::pin(std::future::ready(if fails {
+            Err(io::ErrorKind::TimedOut.into())
+        } else {
+            result
+        }))
+    }
+
+    fn holds(&self, text: &str) -> bool {
+        let has = |bytes: &Bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+        self.0.lock().unwrap().objects.values().any(has)
+    }
+}
+
+impl fmt::Display for MemoryStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("memory")
+    }
+}
+
+impl ObjectStore for MemoryStore {
+    fn put(&self, name: String, bytes: Bytes, exclusive: bool) -> BoxFuture<'_, io::Result<()>> {
+        self.call(|contents| {
+            if exclusive && contents.objects.contains_key(&name) {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            contents.written += bytes.len();
+            contents.objects.insert(name, bytes);
+            Ok(())
+        })
+    }
+
+    fn get(&self, name: String) -> BoxFuture<'_, io::Result<Bytes>> {
+        self.call(|it| it.objects.get(&name).cloned().ok_or(io::ErrorKind::NotFound.into()))
+    }
+
+    fn list(&self, folder: &'static str) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        let is_in = |name: &&String| name.rsplit_once('/').map_or("", |it| it.0) == folder;
+        self.call(|it| Ok(it.objects.keys().filter(is_in).cloned().collect()))
+    }
+
+    fn delete(&self, name: String) -> BoxFuture<'_, io::Result<()>> {
+        self.call(|contents| {
+            contents.objects.remove(&name);
+            Ok(())
+        })
+    }
+}
+
+async fn back_up(node: &Client, store: &MemoryStore) -> Result<(), BackupError> {
+    upload(node, "test", store, u64::MAX).await.map(drop)
+}
+
+/// The body of each completed record in the backup; `None` if it was erased.
+async fn bodies(store: &Arc<MemoryStore>) -> BTreeMap<RecordName, Option<Vec<u8>>> {
+    let (folder, mut bodies) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+    let backup = download(store.clone(), folder.path()).await.unwrap();
+    assert_eq!(backup.coverage().missing(), []);
+    for shard in backup.coverage().shards() {
+        let visit = |name: &RecordName, record: &Record| {
+            let Some(State::Done { revisions, .. }) = record.generation().map(|it| &it.state)
+            else {
+                return;
+            };
+            let body = match &revisions[0].response.body {
+                StoredBody::Whole(body) => Some(body.clone()),
+                _ => None,
+            };
+            assert!(bodies.insert(name.clone(), body).is_none(), "a record appears twice");
+        };
+        backup.for_each_record(shard.shard, visit).unwrap();
+    }
+    bodies
+}
+
+async fn erase(node: &Client, key: &str) {
+    let record = node.read(&name(key), Instant::now() + TIMEOUT).await.unwrap().record.unwrap();
+    submit(node, Command::erase(name(key), record.generation().unwrap().id)).await;
+}
+
+#[tokio::test]
+async fn the_backup_equals_the_records_after_any_writes_failures_and_leader_changes() {
+    let (mut cluster, store) = (Cluster::started(3, 2).await, Arc::<MemoryStore>::default());
+    let (mut rng, mut expected) = (StdRng::seed_from_u64(1), BTreeMap::new());
+    for round in 0..40 {
+        let node = cluster.node(rng.random_range(0..3)).clone();
+        for number in 0..3 {
+            let key = format!("{round}-{number}");
+            complete(&node, &key, key.clone().into()).await;
+            expected.insert(name(&key), Some(key.into_bytes()));
+        }
+        match round % 20 {
+            14 => {
+                let key = format!("{}-0", rng.random_range(0..round));
+                erase(&node, &key).await;
+                expected.insert(name(&key), None);
+            }
+            // The balancer may refuse or undo it.
+            3 | 9 => drop(node.transfer(ShardId(0), NodeId(rng.random_range(1..=3))).await),
+            17 => {
+                for index in 0..3 {
+                    cluster.stop(index).await;
+                }
+                for index in 0..3 {
+                    cluster.start(index).await.unwrap();
+                }
+                cluster.ready().await;
+            }
+            _ => {}
+        }
+        let node = cluster.node(rng.random_range(0..3));
+        store.0.lock().unwrap().fails_in = Some(rng.random_range(0..25));
+        let result = back_up(node, &store).await;
+        store.0.lock().unwrap().fails_in = None;
+        if result.is_err() {
+            assert!(round == 0 || bodies(&store).await.len() >= expected.len() - 3, "{round}");
+            back_up(node, &store).await.unwrap();
+        }
+        assert_eq!(bodies(&store).await, expected, "round {round}");
+    }
+    let objects = store.0.lock().unwrap().objects.len();
+    assert!(objects < 30, "small parts are merged and old objects deleted: {objects}");
+}
+
+#[tokio::test]
+async fn an_update_costs_what_changed_and_drops_erased_responses() {
+    let (cluster, store) = (Cluster::started(1, 2).await, Arc::<MemoryStore>::default());
+    let node = cluster.node(0);
+    for number in 0..30 {
+        complete(node, &number.to_string(), vec![number; 100_000]).await;
+    }
+    back_up(node, &store).await.unwrap();
+    let full = std::mem::take(&mut store.0.lock().unwrap().written);
+    complete(node, "card", b"card 4242".to_vec()).await;
+    back_up(node, &store).await.unwrap();
+    let update = store.0.lock().unwrap().written;
+    assert!(full > 3_000_000 && update < 5_000, "{full} and {update} bytes");
+
+    assert!(store.holds("card 4242"));
+    erase(node, "card").await;
+    let deadline = Instant::now() + TIMEOUT;
+    while store.holds("card 4242") {
+        assert!(Instant::now() < deadline, "the erased response stays in the backup");
+        back_up(node, &store).await.unwrap();
+    }
+    assert_eq!(bodies(&store).await.len(), 31);
+}
+
+#[tokio::test]
+async fn only_a_cluster_that_was_restored_from_the_backup_may_replace_it() {
+    let (lost, store) = (Cluster::started(1, 2).await, Arc::<MemoryStore>::default());
+    let soon = || Instant::now() + TIMEOUT;
+    let entry = (AuditId::new(lost.node(0).time(), 1), Bytes::from("who and why"));
+    complete(lost.node(0), "paid", b"one".to_vec()).await;
+    let written = lost.node(0).write_audit(vec![(entry.0, Some(entry.1.clone()))], soon()).await;
+    written.unwrap().unwrap();
+    back_up(lost.node(0), &store).await.unwrap();
+
+    // Two restores of one backup never share an epoch.
+    for epoch in 1..=2 {
+        let (cluster, folder) = (Cluster::started(1, 1).await, tempfile::tempdir().unwrap());
+        let node = cluster.node(0);
+        assert!(matches!(back_up(node, &store).await, Err(BackupError::Unusable { .. })));
+        let mut backup = download(store.clone(), folder.path()).await.unwrap();
+        let restoration = begin_restore(node, &mut backup).await.unwrap();
+        assert!(!restoration.is_source_live());
+        assert!(matches!(back_up(node, &store).await, Err(BackupError::Filling(_))));
+        restoration.finish().await.unwrap();
+        assert_eq!(body_of(node, "paid").await, b"one");
+        assert_eq!(node.read(&name("paid"), soon()).await.unwrap().basis.epoch, epoch);
+        assert_eq!(node.audit_entries(None, soon()).await.unwrap(), std::slice::from_ref(&entry));
+        if epoch == 2 {
+            back_up(node, &store).await.unwrap();
+            assert!(matches!(
+                back_up(lost.node(0), &store).await,
+                Err(BackupError::Unusable { .. })
+            ));
+        }
+    }
+    assert_eq!(bodies(&store).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_object_fails_the_download() {
+    let (cluster, store) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    complete(cluster.node(0), "paid", b"one".to_vec()).await;
+    back_up(cluster.node(0), &store).await.unwrap();
+    let intact = store.0.lock().unwrap().objects.clone();
+    for (name, bytes) in &intact {
+        let mut flipped = bytes.to_vec();
+        flipped[bytes.len() / 2] ^= 1;
+        for damaged in [Some(flipped), None] {
+            let mut objects = intact.clone();
+            objects.remove(name);
+            objects.extend(damaged.map(|bytes| (name.clone(), bytes.into())));
+            store.0.lock().unwrap().objects = objects;
+            let folder = tempfile::tempdir().unwrap();
+            assert!(download(store.clone(), folder.path()).await.is_err(), "{name}");
+        }
+    }
+}
