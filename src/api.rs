@@ -21,6 +21,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
 use crate::service::backend::{Backend, boot_clock};
 use crate::service::rate_limit::RateLimits;
+use crate::service::traffic::Traffic;
 
 mod admin;
 mod claims;
@@ -46,6 +47,7 @@ pub(crate) struct Api<B> {
     terms: TermsPage,
     memory: BodyMemory,
     lease_stats: LeaseStats,
+    traffic: Traffic,
     reconciler: ReconcilerSettings,
 }
 
@@ -89,6 +91,7 @@ pub(crate) fn next_router<B: Backend>(
     let clock = boot_clock(&backend);
     let rates = RateLimits::new(&policy, Arc::clone(&clock));
     let lease_stats = LeaseStats::new(&policy, &clock);
+    let traffic = Traffic::new(&policy);
     let terms = TermsPage::new(None);
     let api = Arc::new(Api {
         backend,
@@ -101,6 +104,7 @@ pub(crate) fn next_router<B: Backend>(
         memory,
         lease_stats,
         reconciler: process.reconciler.clone(),
+        traffic,
     });
     claims::routes()
         .merge(admin_routes())

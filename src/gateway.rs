@@ -57,6 +57,7 @@ use crate::problem::{Audience, Problem};
 use crate::service::backend::{ClaimStore, boot_clock};
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::rate_limit::RateLimits;
+use crate::service::traffic::Traffic;
 
 /// Maximum concurrent executions; body memory is limited separately. During a long shard outage,
 /// outcomes waiting to commit can fill this limit, but new claims would fail then anyway.
@@ -95,6 +96,7 @@ struct Shared<B> {
     resources: Resources,
     terms: TermsPage,
     latencies: LatencyTrackers,
+    traffic: Traffic,
 }
 
 impl<B: ClaimStore> Gateway<B> {
@@ -155,11 +157,21 @@ impl<B: ClaimStore> Gateway<B> {
         let clock = boot_clock(&backend);
         let rates = RateLimits::new(&policy, Arc::clone(&clock));
         let latencies = LatencyTrackers::new(&policy, &clock, &EXECUTIONS);
+        let traffic = Traffic::new(&policy);
         resources.upstreams.warn_about_mismatches(&policy);
         shadow::register_metrics(&policy);
         let terms = TermsPage::new(Some((&settings).into()));
-        let shared =
-            Shared { backend, policy, tenants, rates, settings, resources, terms, latencies };
+        let shared = Shared {
+            backend,
+            policy,
+            tenants,
+            rates,
+            settings,
+            resources,
+            terms,
+            latencies,
+            traffic,
+        };
         Self { shared: Arc::new(shared) }
     }
 

@@ -20,3 +20,4 @@ pub(crate) mod request_log;
 pub(crate) mod stats;
 pub(crate) mod sub_account;
 pub(crate) mod submit;
+pub(crate) mod traffic;

@@ -38,6 +38,7 @@ use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
 use crate::service::field_key::may_be_in_body;
 use crate::service::naming::{Caller, Located, Search, Subject, may_have_former_record};
+use crate::service::traffic::Traffic;
 
 /// The request body limit, equal to the gateway's default.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -196,9 +197,17 @@ impl Forwarding {
 }
 
 /// The client's response for a completed key.
-pub(crate) fn replay(operation: &Operation, replay: Replay, now: Timestamp) -> Response {
+pub(crate) fn replay(
+    operation: &Operation,
+    replay: Replay,
+    now: Timestamp,
+    traffic: &Traffic,
+) -> Response {
     let replay = crate::service::replay::without_looks(operation.replay, replay);
-    render(ClientResponse::Replay(Box::new(replay)), None, &response_options(operation), now)
+    let options = response_options(operation, traffic);
+    let response = render(ClientResponse::Replay(Box::new(replay)), None, &options, now);
+    traffic.count_if_failed(&operation.name, &response);
+    response
 }
 
 /// An execution that has ended.
@@ -260,13 +269,16 @@ impl Finished<'_> {
     }
 
     /// Selects the client's response from the shard's decision about [`Self::command`].
-    pub(crate) fn delivery(self, decided: CommandOutput) -> Delivery {
-        let (now, options) = (decided.basis.time, response_options(self.route.operation));
+    pub(crate) fn delivery(self, decided: CommandOutput, traffic: &Traffic) -> Delivery {
+        let (now, operation) = (decided.basis.time, self.route.operation);
+        let options = response_options(operation, traffic);
         if let Some(stored) = self.other_outcome(&decided) {
-            return Delivery::Replaced(replay(self.route.operation, stored, now));
+            return Delivery::Replaced(replay(operation, stored, now, traffic));
         }
         let unknown = |cause| {
-            Delivery::Replaced(render(ClientResponse::OutcomeUnknown(cause), None, &options, now))
+            let response = render(ClientResponse::OutcomeUnknown(cause), None, &options, now);
+            traffic.count_if_failed(&operation.name, &response);
+            Delivery::Replaced(response)
         };
         let Some((head, _)) = self.response else { return unknown(UnknownCause::Reset) };
         let (reply, effect) = match decided.outcome {

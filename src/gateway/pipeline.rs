@@ -16,6 +16,8 @@
 //!
 //! Stages 8 to 11 run in their own task, so a client that disconnects does not cancel them.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
@@ -47,10 +49,11 @@ use crate::service::naming::Subject;
 use crate::service::naming::key::header_key;
 use crate::service::policy::retry::{self, BufferedRequest};
 use crate::service::request_log;
+use crate::service::traffic::Traffic;
 use crate::telemetry::trace;
 
 impl<B: ClaimStore> Gateway<B> {
-    /// Stage 3: routes a request. Large branches are boxed, because this future is moved often.
+    /// Stage 3: matches a request to its operation.
     pub(super) async fn handle(&self, request: Request, client: &Client) -> Response {
         let (head, body) = request.into_parts();
         let policy = &self.shared.policy;
@@ -60,8 +63,22 @@ impl<B: ClaimStore> Gateway<B> {
         }
         let (matched, action) =
             classify::action(policy, &head.method, head.uri.path(), &head.headers);
-        let style = matched.operation.style;
         request_log::note_route(&matched, &head.headers);
+        let response = self.route(head, body, (&matched, action), client).await;
+        self.shared.traffic.count_if_failed(&matched.operation.name, &response);
+        response
+    }
+
+    /// Protects, observes or passes a request. Large branches are boxed, because this future is
+    /// moved often.
+    async fn route(
+        &self,
+        head: Parts,
+        body: Body,
+        (matched, action): (&RouteMatch<'_>, RouteAction),
+        client: &Client,
+    ) -> Response {
+        let (policy, style) = (&self.shared.policy, matched.operation.style);
         if let Err(problem) = policy.disabled.check_request(&head.method, head.uri.path()) {
             return style.render(problem);
         }
@@ -72,12 +89,12 @@ impl<B: ClaimStore> Gateway<B> {
         let searched = async {
             let (action, body) = match is_observed {
                 true => (RouteAction::Pass, body),
-                false => self.search_key(&head, body, &matched, action).await?,
+                false => self.search_key(&head, body, matched, action).await?,
             };
             if action == RouteAction::Protect || policy.former.is_empty() {
                 return Ok((action, false, body));
             }
-            let (is_former, body) = Box::pin(self.has_former_record(&head, body, &matched)).await?;
+            let (is_former, body) = Box::pin(self.has_former_record(&head, body, matched)).await?;
             Ok::<_, Problem>((action, is_former, body))
         };
         let (action, is_former, body) = match searched.await {
@@ -85,10 +102,10 @@ impl<B: ClaimStore> Gateway<B> {
             Err(problem) => return style.render(problem),
         };
         if action == RouteAction::Protect || is_former {
-            return Box::pin(self.protected(head, body, (&matched, !is_former), client)).await;
+            return Box::pin(self.protected(head, body, (matched, !is_former), client)).await;
         }
         if is_observed {
-            return Box::pin(self.observe(head, body, &matched, client)).await;
+            return Box::pin(self.observe(head, body, matched, client)).await;
         }
         if let Err(refused) = self.admit_unprotected(&head).await {
             return style.render(refused);
@@ -97,7 +114,8 @@ impl<B: ClaimStore> Gateway<B> {
         // `Idempotency-Key` is ignored if the operation reads its key from other headers.
         let unread = action == RouteAction::PassKeyless && head.headers.contains_key(headers::KEY);
         let ignored = unread || action == RouteAction::PassIgnoringKey;
-        let upstream = self.upstream(&matched);
+        let upstream = self.upstream(matched);
+        self.shared.traffic.of(&matched.operation.name).passed.increment(1);
         passthrough::pass(upstream, head, body, &caller, (style, ignored), None).await
     }
 
@@ -116,6 +134,7 @@ impl<B: ClaimStore> Gateway<B> {
         let (body, watch) = shadow::observe(self, &head, body, matched);
         let caller = self.caller(client, None, matched.operation);
         let upstream = self.upstream(matched);
+        self.shared.traffic.of(&matched.operation.name).passed.increment(1);
         passthrough::pass(upstream, head, body, &caller, (style, false), watch).await
     }
 
@@ -201,7 +220,7 @@ impl<B: ClaimStore> Gateway<B> {
             timing: matched.settings.timing,
             outgoing: UpstreamRequest { target, headers, method, key, body },
             store_policy,
-            terms: response_options(operation),
+            terms: response_options(operation, &self.shared.traffic),
             waiting,
             reservation: Some(reservation),
         };
@@ -264,11 +283,12 @@ fn execute<B: ClaimStore>(
     Ok(live_stream::response(stream, response).map(move |it| it.ok_or_else(failed)))
 }
 
-pub(super) fn response_options(operation: &Operation) -> ResponseOptions {
+pub(super) fn response_options(operation: &Operation, traffic: &Traffic) -> ResponseOptions {
     ResponseOptions {
         retention: operation.retention,
         indeterminate_status: operation.indeterminate_status,
         replay: operation.replay,
         style: operation.style,
+        traffic: Arc::clone(traffic.of(&operation.name)),
     }
 }

@@ -1,5 +1,7 @@
 //! Renders the result of an execution as an HTTP response.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::response::Response;
 use http::header::CONTENT_LENGTH;
@@ -16,6 +18,7 @@ use super::metrics;
 use crate::config::ReplayMode;
 use crate::problem::{Code, Executed, PROBLEM, Problem, Style, read_problem_header};
 use crate::service::replay::{EXPIRES, REPLAYED, ReplayResponse, STALE};
+use crate::service::traffic::OperationTraffic;
 
 /// `Retry-After` while an outcome is pending.
 const PENDING_RETRY: Millis = Millis::from_secs(1);
@@ -31,6 +34,8 @@ pub(crate) struct ResponseOptions {
     pub(crate) replay: ReplayMode,
     /// The error format.
     pub(crate) style: Style,
+    /// Counts the response, even if its client has disconnected.
+    pub(crate) traffic: Arc<OperationTraffic>,
 }
 
 /// Renders the client's response. `upstream_reply` is the upstream response, if any, and
@@ -45,6 +50,7 @@ pub(crate) fn render(
         (ClientResponse::Own, Some(upstream_reply)) => executed(*upstream_reply, terms),
         (ClientResponse::PassThrough, Some(upstream_reply)) => {
             metrics::released();
+            terms.traffic.released.increment(1);
             passed_through(*upstream_reply)
         }
         (ClientResponse::Replay(replay), _) => replayed(*replay, terms, wall),
@@ -55,6 +61,7 @@ pub(crate) fn render(
 /// Forwards the response that becomes the key's outcome.
 pub(super) fn executed(upstream_reply: UpstreamResponse, terms: &ResponseOptions) -> Response {
     metrics::executed();
+    terms.traffic.executed.increment(1);
     let mut response = own(upstream_reply);
     if let Retention::For(span) = terms.retention {
         expires(response.headers_mut(), span);
@@ -95,6 +102,7 @@ fn replayed(replay: Replay, terms: &ResponseOptions, wall: Timestamp) -> Respons
         Err(problem) => terms.style.render(problem),
         Ok(ReplayResponse { response, stale }) => {
             metrics::replayed();
+            terms.traffic.replayed.increment(1);
             let mut response = stored(response);
             response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
             if stale {

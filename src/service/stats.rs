@@ -4,7 +4,7 @@
 
 mod exposition;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Once;
 
 use cluster::Client;
@@ -29,6 +29,21 @@ pub(crate) const ERROR: &str = "error:";
 pub(crate) const CLAIM_BUCKET: &str = "claim:";
 /// Followed by a shadow mode verdict.
 pub(crate) const SHADOW: &str = "shadow:";
+/// Followed by an outcome. Like an operation's errors, it counts the last minute.
+pub(crate) const OUTCOME: &str = "outcome:";
+/// Followed by the process's release.
+pub(crate) const VERSION: &str = "version:";
+// Each is followed by a node's ID, because a process can host several.
+pub(crate) const DISK_FREE: &str = "disk_free:";
+pub(crate) const DISK_RESERVE: &str = "disk_reserve:";
+pub(crate) const STORE_SIZE: &str = "store_size:";
+
+/// The operation whose values include the version and the disks. It is that of unlisted routes, so
+/// that releases which do not know these values list no false operation.
+pub(crate) const PROCESS: &str = "";
+
+/// A report has only the latest values of an operation, so it carries a minute of traffic.
+const INTERVALS_PER_MINUTE: usize = (60_000 / INTERVAL.get()) as usize;
 
 /// Starts reporting on the current runtime. Later calls do nothing, because the nodes of one
 /// process share a metrics recorder.
@@ -39,7 +54,7 @@ pub(crate) fn start(client: &Client, metrics: &PrometheusHandle) {
 
 async fn report(client: Client, metrics: PrometheusHandle) {
     let (process, name) = (rand::random(), process_name(&client));
-    let mut previous = Reading::default();
+    let mut recent = RecentReadings::default();
     loop {
         // The margin keeps a timer that fires early from reporting an interval twice.
         let earliest = client.wall().as_millis() + INTERVAL.get() / 10;
@@ -49,10 +64,8 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         let reading = tokio::task::spawn_blocking(move || Reading::parse(&metrics.render()));
         let Ok(reading) = reading.await else { return };
         let mut report = Report::new(process, name.clone(), at);
-        report.series = reading.series_since(&previous);
-        report.operations = reading.operations.clone();
+        (report.series, report.operations) = recent.add(reading);
         client.stats().publish(report).await;
-        previous = reading;
     }
 }
 
@@ -64,28 +77,71 @@ fn process_name(client: &Client) -> String {
     }
 }
 
+/// The last minute's readings, oldest first.
+struct RecentReadings(VecDeque<Reading>);
+
+impl Default for RecentReadings {
+    fn default() -> Self {
+        Self([Reading::default()].into())
+    }
+}
+
+impl RecentReadings {
+    /// Returns the series and the operations to report for `reading`.
+    fn add(&mut self, reading: Reading) -> (Values, BTreeMap<String, Values>) {
+        let (minute_ago, previous) = (&self.0[0], &self.0[self.0.len() - 1]);
+        let report = (reading.series_since(previous), reading.operations_since(minute_ago));
+        if self.0.len() == INTERVALS_PER_MINUTE {
+            self.0.pop_front();
+        }
+        self.0.push_back(reading);
+        report
+    }
+}
+
 /// The reported metrics at one point in time.
 #[derive(Default)]
 struct Reading {
     counters: Values,
     indeterminate: u64,
     operations: BTreeMap<String, Values>,
+    /// Counters by operation and name.
+    traffic: BTreeMap<(String, String), u64>,
 }
 
 impl Reading {
     fn parse(text: &str) -> Self {
         let mut reading = Self::default();
-        for line in text.lines().filter_map(Line::parse).filter(|line| line.value > 0.0) {
-            if line.name == "oncegate_indeterminate_records" {
+        let mut process = Values::from([(format!("{VERSION}{}", env!("CARGO_PKG_VERSION")), 1)]);
+        for line in text.lines().filter_map(Line::parse) {
+            let operation = || line.label("operation").unwrap_or_default();
+            if let Some(name) = disk_name(&line) {
+                process.insert(name, line.value as u64);
+            } else if line.value <= 0.0 {
+                continue;
+            } else if line.name == "oncegate_indeterminate_records" {
                 reading.indeterminate += line.value as u64;
             } else if let Some(name) = counter_name(&line) {
                 *reading.counters.entry(name).or_default() += line.value as u64;
             } else if let Some((name, value)) = operation_value(&line) {
-                let operation = line.label("operation").unwrap_or_default();
-                reading.operations.entry(operation).or_default().insert(name, value);
+                reading.operations.entry(operation()).or_default().insert(name, value);
+            } else if let Some(name) = traffic_name(&line) {
+                reading.traffic.insert((operation(), name), line.value as u64);
             }
         }
+        reading.operations.entry(PROCESS.to_owned()).or_default().append(&mut process);
         reading
+    }
+
+    fn operations_since(&self, earlier: &Self) -> BTreeMap<String, Values> {
+        let mut operations = self.operations.clone();
+        for (key @ (operation, name), total) in &self.traffic {
+            let increase = total.saturating_sub(*earlier.traffic.get(key).unwrap_or(&0));
+            if increase > 0 {
+                operations.entry(operation.clone()).or_default().insert(name.clone(), increase);
+            }
+        }
+        operations
     }
 
     fn series_since(&self, previous: &Self) -> Values {
@@ -108,6 +164,24 @@ fn counter_name(line: &Line<'_>) -> Option<String> {
         }
         _ => None,
     }
+}
+
+fn traffic_name(line: &Line<'_>) -> Option<String> {
+    match line.name {
+        api::OPERATION_REQUESTS => Some(format!("{OUTCOME}{}", line.label("outcome")?)),
+        api::OPERATION_PROBLEMS => Some(format!("{ERROR}{}", line.label("code")?)),
+        _ => None,
+    }
+}
+
+fn disk_name(line: &Line<'_>) -> Option<String> {
+    let prefix = match line.name {
+        "oncegate_disk_free_bytes" => DISK_FREE,
+        "oncegate_disk_reserve_bytes" => DISK_RESERVE,
+        "oncegate_store_bytes" => STORE_SIZE,
+        _ => return None,
+    };
+    Some(format!("{prefix}{}", line.label("node")?))
 }
 
 fn operation_value(line: &Line<'_>) -> Option<(String, u64)> {
@@ -146,5 +220,22 @@ mod tests {
         let expected = Values::from([(EXECUTED.into(), 3), ("error:key-reused".into(), 2)]);
         assert_eq!(second.series_since(&first), expected);
         assert_eq!(second.operations[operation]["shadow:new"], 7);
+    }
+
+    #[test]
+    fn traffic_is_reported_for_one_minute() {
+        let text = format!("{}{{operation=\"a\",outcome=\"passed\"}} 7", api::OPERATION_REQUESTS);
+        let mut recent = RecentReadings::default();
+        for _ in 0..INTERVALS_PER_MINUTE {
+            assert_eq!(recent.add(Reading::parse(&text)).1["a"]["outcome:passed"], 7);
+        }
+        assert!(!recent.add(Reading::parse(&text)).1.contains_key("a"));
+    }
+
+    #[test]
+    fn each_node_of_a_process_reports_its_disk_even_when_full() {
+        let text = "oncegate_disk_free_bytes{node=\"1\"} 0\noncegate_disk_free_bytes{node=\"2\"} 9";
+        let values = &Reading::parse(text).operations[PROCESS];
+        assert_eq!((values["disk_free:1"], values["disk_free:2"]), (0, 9));
     }
 }

@@ -5,6 +5,7 @@ mod certificates;
 mod logs;
 mod metrics;
 mod traces;
+mod traffic;
 mod webhook;
 
 use std::net::SocketAddr;

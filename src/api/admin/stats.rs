@@ -40,6 +40,8 @@ struct Stats {
     samples: Vec<TrafficSample>,
     /// The processes that reported in the last hour.
     processes: Vec<ReportingProcess>,
+    /// The disk and release of each node that is reporting them, by ID.
+    nodes: BTreeMap<String, NodeStats>,
     /// By operation name. Unlisted routes have the empty name.
     operations: BTreeMap<String, OperationStats>,
 }
@@ -75,10 +77,25 @@ struct ReportingProcess {
     last_report_at: String,
     /// Whether it has reported in the last three intervals.
     reporting: bool,
+    /// Its release, or `null` if that is too old to report it.
+    version: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct NodeStats {
+    version: Option<String>,
+    disk_free_bytes: Option<u64>,
+    /// The free space that the node needs to accept claims.
+    disk_reserve_bytes: Option<u64>,
+    store_bytes: u64,
 }
 
 #[derive(Default, Serialize, ToSchema)]
 struct OperationStats {
+    /// The last minute's requests, by outcome.
+    requests: BTreeMap<String, u64>,
+    /// The last minute's errors, by problem code.
+    errors: BTreeMap<String, u64>,
     /// Shadow mode results by verdict, since each process started.
     shadow: BTreeMap<String, u64>,
     /// The highest p99 execution time of any gateway.
@@ -115,6 +132,7 @@ pub(in crate::api) async fn stats<B: Backend>(
         name: report.name.clone(),
         last_report_at: time(report.at),
         reporting: is_current(report, now),
+        version: version(report),
     });
     Ok(rendered(&Stats {
         now: time(now),
@@ -126,12 +144,30 @@ pub(in crate::api) async fn stats<B: Backend>(
         },
         samples: complete.map(traffic).collect(),
         processes: processes.collect(),
+        nodes: reports.iter().filter(|it| is_current(it, now)).flat_map(|it| nodes(it)).collect(),
         operations: operations(&reports, now),
     }))
 }
 
 fn is_current(report: &Report, now: Timestamp) -> bool {
     now.since(report.at) <= INTERVAL.times(3)
+}
+
+fn version(report: &Report) -> Option<String> {
+    with_prefix(report.operations.get(names::PROCESS)?, names::VERSION).into_keys().next()
+}
+
+/// The nodes that a process hosts.
+fn nodes(report: &Report) -> Vec<(String, NodeStats)> {
+    let Some(values) = report.operations.get(names::PROCESS) else { return Vec::new() };
+    let node = |(id, store_bytes): (String, u64)| {
+        let value = |prefix: &str| values.get(&format!("{prefix}{id}")).copied();
+        let (disk_free_bytes, disk_reserve_bytes) =
+            (value(names::DISK_FREE), value(names::DISK_RESERVE));
+        let version = version(report);
+        (id, NodeStats { version, disk_free_bytes, disk_reserve_bytes, store_bytes })
+    };
+    with_prefix(values, names::STORE_SIZE).into_iter().map(node).collect()
 }
 
 fn traffic((at, sample): (&Timestamp, &Sample)) -> TrafficSample {
@@ -154,8 +190,10 @@ fn operations(reports: &[&Report], now: Timestamp) -> BTreeMap<String, Operation
     for report in reports {
         for (operation, values) in &report.operations {
             let sum = all.entry(operation.clone()).or_default();
-            for (verdict, count) in with_prefix(values, names::SHADOW) {
-                *sum.shadow.entry(verdict).or_default() += count;
+            add(&mut sum.shadow, values, names::SHADOW);
+            if is_current(report, now) {
+                add(&mut sum.requests, values, names::OUTCOME);
+                add(&mut sum.errors, values, names::ERROR);
             }
             let gauge = |name| values.get(name).copied().filter(|_| is_current(report, now));
             sum.execution_p99_ms = sum.execution_p99_ms.max(gauge(names::EXECUTION_P99_MS));
@@ -164,6 +202,12 @@ fn operations(reports: &[&Report], now: Timestamp) -> BTreeMap<String, Operation
         }
     }
     all
+}
+
+fn add(sums: &mut Values, values: &Values, prefix: &str) {
+    for (name, count) in with_prefix(values, prefix) {
+        *sums.entry(name).or_default() += count;
+    }
 }
 
 /// The values whose name has `prefix`, named by the rest.
@@ -190,6 +234,14 @@ fn quantile_ms(buckets: &Values, quantile: f64) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reports_of_older_releases_have_no_version_or_nodes() {
+        let mut report = Report::new(1, "node 1".into(), Timestamp::ZERO);
+        assert!(version(&report).is_none() && nodes(&report).is_empty());
+        report.operations.insert(String::new(), [("shadow:new".to_owned(), 1)].into());
+        assert!(version(&report).is_none() && nodes(&report).is_empty());
+    }
 
     #[test]
     fn quantiles_are_interpolated_within_their_bucket() {

@@ -92,12 +92,15 @@ pub(super) async fn decide<B: Backend>(
     let ClaimRequest { prepared, store, operation, replay, indeterminate } = request;
     let PreparedClaim { claim, input } = prepared;
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
-    let decided = pending.decide(&input, replay, recipient, deadline).await?;
+    let traffic = api.traffic.of(&operation);
+    let decided = pending.decide(&input, replay, recipient, deadline).await;
+    let decided = decided.map_err(|problem| traffic.failed(problem))?;
     metrics::decided(started.elapsed());
     let now = decided.basis.time;
-    match decided.outcome {
+    let claimed = match decided.outcome {
         Outcome::Granted { grant, attempt_no, lease_until, .. } => {
             metrics::granted();
+            traffic.executed.increment(1);
             api.lease_stats.granted(grant.token, &operation, lease);
             let rest = remaining_lease(lease_until, now, started);
             Ok(Claimed::Granted(outcome::granted(&grant, attempt_no, lease, rest), pending))
@@ -106,7 +109,7 @@ pub(super) async fn decide<B: Backend>(
             metrics::replayed();
             let bytes = retry.response.bytes();
             let body = offload::run(bytes, move || outcome::replayed(replay, *retry, now));
-            body.await.map(Claimed::Replayed)
+            body.await.map(Claimed::Replayed).inspect(|_| traffic.replayed.increment(1))
         }
         Outcome::Reused { stored } => {
             Err(offload::run(input.bytes(), move || input.reused(&stored)).await)
@@ -115,7 +118,8 @@ pub(super) async fn decide<B: Backend>(
             Err(api.lease_stats.in_progress(&operation, lease_until.since(now)))
         }
         _ => Err(outcome::refused(&decided, indeterminate)),
-    }
+    };
+    claimed.map_err(|problem| traffic.failed(problem))
 }
 
 /// The fields of a claim that do not concern its record's name.
@@ -135,8 +139,9 @@ pub(super) async fn prepare<B: Backend>(
     let Call { identity, origin, body, deadline, is_retry, .. } = call;
     let reservation = api.memory.for_tenant(&identity.tenant).for_new_work();
     let (named, wanted) = offload::run(body.len(), move || parse(&body, reservation)).await?;
-    let Located { record, store, subject, .. } =
-        locate(api, &identity, named, (is_retry, deadline)).await?;
+    let traffic = api.traffic.of(&named.operation);
+    let located = locate(api, &identity, named, (is_retry, deadline)).await;
+    let Located { record, store, subject, .. } = located.map_err(|it| traffic.failed(it))?;
     let policy = Arc::clone(&api.policy);
     offload::run(subject.bytes(), move || {
         let route = subject.settings(&policy)?;
@@ -159,6 +164,7 @@ pub(super) async fn prepare<B: Backend>(
         })
     })
     .await
+    .map_err(|problem| traffic.failed(problem))
 }
 
 fn parse(body: &[u8], reservation: Reservation) -> Result<(naming::Call, ClaimTerms), Problem> {

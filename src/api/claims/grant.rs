@@ -18,7 +18,7 @@ use super::outcome::{RenewResponse, ReviseResponse, StateResponse};
 use super::{Call, locate, outcome, response};
 use crate::api::Api;
 use crate::api::extract;
-use crate::config::{Policy, RouteMatch};
+use crate::config::{Operation, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Backend;
@@ -54,7 +54,7 @@ pub(super) async fn extend_lease<B: Backend>(
             let rest = remaining_lease(*lease_until, decided.basis.time, started);
             Ok(outcome::renewed(grant.fence, rest))
         }
-        _ => Err(outcome::refused(&decided, target.matched.operation.indeterminate_status)),
+        _ => Err(refused(api, target.matched.operation, &decided)),
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn commit<B: Backend>(api: &Api<B>, call: Call) -> Result<State
             api.lease_stats.completed(&grant.token);
             Ok(StateResponse { state: "completed" })
         }
-        _ => Err(outcome::refused(&decided, target.matched.operation.indeterminate_status)),
+        _ => Err(refused(api, target.matched.operation, &decided)),
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn release<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
-        _ => Err(outcome::refused(&decided, target.matched.operation.indeterminate_status)),
+        _ => Err(refused(&api, target.matched.operation, &decided)),
     }
 }
 
@@ -152,7 +152,7 @@ pub(super) async fn unknown<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<
     match &decided.outcome {
         Outcome::Unknown { takeover: true } => Ok(outcome::state("claimable")),
         Outcome::Unknown { takeover: false } => Ok(outcome::state("indeterminate")),
-        _ => Err(outcome::refused(&decided, target.matched.operation.indeterminate_status)),
+        _ => Err(refused(&api, target.matched.operation, &decided)),
     }
 }
 
@@ -179,7 +179,7 @@ pub(super) async fn revise<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<R
             );
             Err(Problem::new(Code::StateConflict, detail))
         }
-        _ => Err(outcome::refused(&decided, matched.operation.indeterminate_status)),
+        _ => Err(refused(&api, matched.operation, &decided)),
     }
 }
 
@@ -219,6 +219,12 @@ impl<'a, B: Backend> Target<'a, B> {
             locate(api, &call.identity, named, (true, call.deadline)).await?;
         Ok(Self { name: record.name, operation: record.operation, store, matched })
     }
+}
+
+/// The error for a command that the shard refused. It is counted against the operation.
+pub(super) fn refused<B>(api: &Api<B>, operation: &Operation, decided: &CommandOutput) -> Problem {
+    let problem = outcome::refused(decided, operation.indeterminate_status);
+    api.traffic.of(&operation.name).failed(problem)
 }
 
 /// Submits a command that follows a grant.

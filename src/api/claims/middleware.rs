@@ -86,7 +86,7 @@ async fn serve_claim<B: Backend>(
     let decided = async { routed.map(|()| decide(&api, &call, &incoming, &route, &added))?.await };
     let problem = match decided.await {
         Ok(response) => return Ok(response),
-        Err(problem) => problem,
+        Err(problem) => api.traffic.of(&route.operation.name).failed(problem),
     };
     let audience = Audience::of(&incoming.head.headers);
     let response = audience.adapt(route.operation.style.render(problem.clone()));
@@ -108,6 +108,7 @@ async fn decide<B: Backend>(
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.operation);
     let Some(located) = incoming.locate(&api.policy, &api.backend, call.deadline).await? else {
+        api.traffic.of(&operation.name).passed.increment(1);
         return Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(added) }));
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
@@ -128,7 +129,7 @@ async fn decide<B: Backend>(
         // The middleware releases a grant that has no time left, and claims again.
         Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new()),
         Outcome::Replay(replay) => {
-            let response = embedded::replay(operation, *replay, now);
+            let response = embedded::replay(operation, *replay, now, &api.traffic);
             let response = Audience::of(&incoming.head.headers).adapt(response);
             return respond(api, response, added.clone()).await;
         }
@@ -183,7 +184,7 @@ pub(super) async fn complete<B: Backend>(
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
     let added = added.parse().unwrap_or_default();
-    match finished.delivery(decided) {
+    match finished.delivery(decided, &api.traffic) {
         Delivery::Own(mut headers) => {
             headers.extend(added);
             headers.extend(length.map(|length| (CONTENT_LENGTH, length)));
@@ -209,7 +210,7 @@ pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Re
     let command = Command::Renew { name, grant, lease: lease(operation, &body.lease)? };
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     let Outcome::Renewed { lease_until } = decided.outcome else {
-        return Err(outcome::refused(&decided, operation.indeterminate_status));
+        return Err(grant::refused(&api, operation, &decided));
     };
     api.lease_stats.forget(&grant.token);
     let rest = remaining_lease(lease_until, decided.basis.time, started);

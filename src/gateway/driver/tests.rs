@@ -109,7 +109,7 @@ impl Bench {
                 body: Bytes::from_static(body.as_bytes()),
             },
             store_policy: StorePolicy::new(&self.operation, self.storage_rules(), memory()),
-            terms: crate::gateway::pipeline::response_options(&self.operation),
+            terms: crate::gateway::pipeline::response_options(&self.operation, &Default::default()),
             waiting: self.waiting.clone(),
             reservation: None,
         }

@@ -5,6 +5,12 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogra
 /// Problem responses, by `code`.
 pub const PROBLEMS: &str = "oncegate_problems_total";
 
+/// Requests to any entry point, by `operation` and `outcome`.
+pub(crate) const OPERATION_REQUESTS: &str = "oncegate_operation_requests_total";
+
+/// Problem responses to requests whose operation is known, by `operation` and `code`.
+pub(crate) const OPERATION_PROBLEMS: &str = "oncegate_operation_problems_total";
+
 /// Handler panics. Any nonzero value indicates a bug.
 pub const PANICS: &str = "oncegate_panics_total";
 
@@ -38,6 +44,8 @@ pub const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
 /// Registers metric descriptions. Call it after installing the recorder.
 pub fn describe() {
     describe_counter!(PROBLEMS, "Problem responses, by code");
+    describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
+    describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(PANICS, "Handlers that panicked");
     describe_counter!(TLS_FAILED, "Failed TLS handshakes");
     describe_counter!(DECRYPTION_FAILURES, "Reads of records that could not be decrypted");

@@ -1,0 +1,114 @@
+//! Counts requests and errors by operation, for every entry point.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::response::Response;
+use metrics::{Counter, counter};
+
+use crate::config::Policy;
+use crate::problem::{Code, Problem};
+use crate::telemetry::metrics::api::{OPERATION_PROBLEMS, OPERATION_REQUESTS};
+
+/// How many of the policy's operations get a label of their own.
+const LABELS_MAX: usize = 100;
+
+/// The errors that are exported at zero, so that an alert detects the first one.
+const UNKNOWN_OUTCOMES: [Code; 2] = [Code::OutcomeUnknown, Code::OutcomeIndeterminate];
+
+/// The counters of a policy's operations. They are registered once, so counting never allocates
+/// unless the request has failed.
+pub(crate) struct Traffic {
+    by_operation: HashMap<String, Arc<OperationTraffic>>,
+    /// Unlisted routes, and the operations beyond [`LABELS_MAX`].
+    others: Arc<OperationTraffic>,
+}
+
+/// The counters with one `operation` label.
+#[derive(Debug)]
+pub(crate) struct OperationTraffic {
+    label: String,
+    pub(crate) executed: Counter,
+    pub(crate) replayed: Counter,
+    pub(crate) released: Counter,
+    pub(crate) passed: Counter,
+}
+
+/// Counts everything as unlisted.
+impl Default for Traffic {
+    fn default() -> Self {
+        Self { by_operation: HashMap::new(), others: OperationTraffic::new("") }
+    }
+}
+
+impl Traffic {
+    pub(crate) fn new(policy: &Policy) -> Self {
+        let names = policy.operations().iter().take(LABELS_MAX).map(|it| &it.name);
+        let by_operation = names.map(|name| (name.clone(), OperationTraffic::new(name))).collect();
+        Self { by_operation, ..Self::default() }
+    }
+
+    pub(crate) fn of(&self, operation: &str) -> &Arc<OperationTraffic> {
+        self.by_operation.get(operation).unwrap_or(&self.others)
+    }
+
+    /// Counts `response` if it is one of oncegate's own errors.
+    pub(crate) fn count_if_failed(&self, operation: &str, response: &Response) {
+        if let Some(code) = response.extensions().get::<Code>() {
+            self.of(operation).errors(*code).increment(1);
+        }
+    }
+}
+
+impl OperationTraffic {
+    pub(crate) fn new(label: &str) -> Arc<Self> {
+        let requests = |outcome: &'static str| {
+            let operation = label.to_owned();
+            counter!(OPERATION_REQUESTS, "operation" => operation, "outcome" => outcome)
+        };
+        let traffic = Self {
+            label: label.to_owned(),
+            executed: requests("executed"),
+            replayed: requests("replayed"),
+            released: requests("released"),
+            passed: requests("passed"),
+        };
+        UNKNOWN_OUTCOMES.into_iter().for_each(|code| traffic.errors(code).increment(0));
+        Arc::new(traffic)
+    }
+
+    /// Counts `problem` and returns it.
+    pub(crate) fn failed(&self, problem: Problem) -> Problem {
+        self.errors(problem.code()).increment(1);
+        problem
+    }
+
+    fn errors(&self, code: Code) -> Counter {
+        counter!(OPERATION_PROBLEMS, "operation" => self.label.clone(), "code" => code.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use metrics_exporter_prometheus::PrometheusBuilder;
+
+    use super::*;
+
+    #[test]
+    fn unlisted_and_excess_operations_share_one_label() {
+        let table = |n| format!("[[operation]]\nname = 'op{n}'\nmatch = 'POST /{n}'\n");
+        let policy: String = (0..LABELS_MAX + 5).map(table).collect();
+        let (policy, _) = Policy::parse(Path::new("policy.toml"), &policy).unwrap();
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            let traffic = Traffic::new(&policy);
+            (0..LABELS_MAX + 9).for_each(|n| traffic.of(&format!("op{n}")).executed.increment(1));
+        });
+        let text = recorder.handle().render();
+        assert_eq!(text.matches(r#"outcome="executed""#).count(), LABELS_MAX + 1);
+        assert!(text.contains("{operation=\"op0\",outcome=\"executed\"} 1\n"), "{text}");
+        assert!(text.contains("{operation=\"\",outcome=\"executed\"} 9\n"), "{text}");
+    }
+}
