@@ -23,6 +23,8 @@ macro_rules! embed {
 
 const FILES: &[(&str, &str)] = embed![
     "api.js",
+    "audit-export.js",
+    "backup.js",
     "chart.js",
     "components.css",
     "components.js",
@@ -34,13 +36,17 @@ const FILES: &[(&str, &str)] = embed![
     "layout.css",
     "logo.svg",
     "main.js",
+    "pages/audit.js",
     "pages/cluster.js",
     "pages/operations.js",
     "pages/overview.js",
     "pages/queue.js",
     "pages/record.js",
+    "pages/search.js",
+    "record-state.js",
     "sign-in.js",
     "template.js",
+    "traffic.js",
 ];
 
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {

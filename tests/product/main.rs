@@ -45,6 +45,7 @@ mod monitoring;
 mod namings;
 mod natural_keys;
 mod open_files;
+mod order_search;
 mod outside_providers;
 mod passthrough_auth;
 mod policies;

@@ -61,12 +61,29 @@ interface ShardSet {
   expires_at_ms: number | null;
 }
 
+interface Backup {
+  location: string;
+  complete_until: string | null;
+  lag_ms: number;
+  bytes: number;
+  error?: string;
+}
+
+interface EndedQuarantine {
+  tenant?: string;
+  operation?: string;
+  ended_at: string;
+  ended_by: string;
+  reason: string;
+}
+
 interface ClusterStatus {
   node: number | null;
   nodes: ClusterNode[];
   shards: Shard[];
   feature_version: { active: number; supported: number; waiting_for: string[] };
-  quarantine?: { ended_at?: string };
+  quarantine?: { ended_at?: string; ended_for?: EndedQuarantine[] };
+  backup?: Backup;
   shard_sets: ShardSet[];
   healing?: { under_replicated: number[]; dead: number[]; drained: number[]; slow: number[] };
   former_namings?: { count: number; records: number; namings: FormerNaming[] };
@@ -90,7 +107,16 @@ interface Sample {
   claim_p99_ms: number | null;
 }
 
+interface NodeStats {
+  version: string | null;
+  disk_free_bytes: number | null;
+  disk_reserve_bytes: number | null;
+  store_bytes: number;
+}
+
 interface OperationStats {
+  requests: Record<string, number>;
+  errors: Record<string, number>;
   shadow: Record<string, number>;
   execution_p99_ms: number | null;
   held_p99_ms: number | null;
@@ -102,7 +128,9 @@ interface Stats {
   interval_ms: number;
   samples: Sample[];
   indeterminate: { records: number; oldest_since: string | null; complete: boolean };
-  processes: { name: string; last_report_at: string; reporting: boolean }[];
+  processes: { name: string; last_report_at: string; reporting: boolean; version: string | null }[];
+  /** Behind a load balancer, an older release may respond without this. */
+  nodes?: Record<string, NodeStats | undefined>;
   operations: Record<string, OperationStats>;
 }
 
@@ -140,11 +168,13 @@ interface KeyRecord {
   credential?: string;
   sub_account?: string[];
   state: string;
+  generation?: number;
   fence?: number;
   attempts?: number;
   first_granted_at?: string;
   granted_at?: string;
   lease_until?: string;
+  completed_at?: string;
   indeterminate_since?: string;
   releasable_at: string | null;
   retain_until?: string | null;
@@ -160,7 +190,22 @@ interface KeyRecord {
   cause?: string;
   upstream_status?: number;
   revisions?: { revision: number; at: string; response: StoredResponse }[];
-  history: { at: string; verdict: string; forced: boolean; by: string; reason: string }[];
+  history: {
+    at: string;
+    generation: number;
+    verdict: string;
+    forced: boolean;
+    by: string;
+    reason: string;
+  }[];
+  reconciler?: {
+    lookups: number;
+    next_at?: string;
+    last_at?: string;
+    result?: string;
+    status?: number;
+    may_be_pending: boolean;
+  };
   pending_approval?: {
     action: "release" | "forget";
     by: string;
@@ -169,6 +214,26 @@ interface KeyRecord {
     at: string;
     expires_at: string;
   };
+}
+
+interface AuditEntry {
+  id: string;
+  at: string;
+  by: string;
+  action: string;
+  reason?: string;
+  tenant?: string;
+  operation?: string;
+  record?: string;
+  log_id?: string;
+  details?: Record<string, unknown>;
+  outcome: "succeeded" | "failed" | "unknown";
+  error?: string;
+}
+
+interface AuditPage {
+  entries: AuditEntry[];
+  next: string | null;
 }
 
 /** Content of an element. Strings are always text, and empty values are skipped. */
@@ -182,6 +247,8 @@ interface PageContext {
   redraw(): void;
   /** Loads the data again. */
   refresh(): void;
+  /** False once the user has left the page. */
+  isOpen(): boolean;
 }
 
 /** Loads a page's data and returns the function that renders it. Called on every refresh. */

@@ -2,6 +2,7 @@
 // origins fail it.
 
 const assert = require("node:assert/strict");
+const axe = require("axe-core");
 const { chromium } = require("playwright-core");
 
 const FLAGS = [
@@ -51,6 +52,29 @@ exports.run = async (scenario) => {
 exports.see = (scope, text) => scope.getByText(text).first().waitFor();
 exports.click = (page, name) => page.getByRole("button", { name }).click();
 exports.follow = (page, name) => page.getByRole("link", { name }).first().click();
+
+/** Uses the search box by keyboard. */
+exports.search = async (page, text) => {
+  await page.getByRole("main").focus();
+  await page.keyboard.press("/");
+  await page.keyboard.insertText(text);
+  await page.keyboard.press("Enter");
+};
+
+/** Waits for `text`, then checks that the page is accessible and shows its data as text. */
+exports.check = async (page, text) => {
+  await exports.see(page, text);
+  assert.equal(await page.locator("img[src=x]").count(), 0);
+  assert.doesNotMatch(await page.innerText("body"), /[\u009b\u202e]/);
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() =>
+    window.axe.run({ preload: false, resultTypes: ["violations"] }),
+  );
+  assert.deepEqual(
+    violations.map((it) => `${it.id}: ${it.nodes[0].html}`),
+    [],
+  );
+};
 
 /** Goes from the console's sign-in form through the provider's. */
 exports.logIn = async (page, { user, groups }) => {

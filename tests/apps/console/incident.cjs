@@ -47,8 +47,11 @@ run(async (signIn, [second, third]) => {
   await confirm(ann, "Complete 9 records", "on the bank statement");
   await queueHas(ann, "10 records");
 
+  await ann.getByText("May be pending").nth(9).waitFor();
   await ann.getByLabel("Select all").check();
-  await click(ann, "Release…");
+  await click(ann, "Release anyway…");
+  await see(ann, "10 requests may still be pending");
+  await ann.getByLabel("may pay twice").check();
   await confirm(ann, "Release 10 records", "not on the statement");
   await ann.getByText("Needs approval").nth(9).waitFor();
   assert.ok(await ann.getByRole("button", { name: "Approve…" }).isDisabled());
@@ -59,6 +62,7 @@ run(async (signIn, [second, third]) => {
   await bob.getByLabel("Select all").check();
   await click(bob, "Approve…");
   await see(bob, "ann requests approval to release: not on the statement");
+  await bob.getByLabel("may pay twice").check();
   await confirm(bob, "Approve 10 records", "confirmed by the bank");
   await see(bob.getByRole("main"), "Nothing to resolve");
 });

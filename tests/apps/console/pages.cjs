@@ -1,28 +1,13 @@
 // Visits every page by keyboard, with markup in the data, and checks each with axe.
 
 const assert = require("node:assert/strict");
-const axe = require("axe-core");
-const { click, run, see } = require("./browser.cjs");
-
-async function check(page, text) {
-  await see(page, text);
-  assert.equal(await page.locator("img[src=x]").count(), 0);
-  assert.doesNotMatch(await page.innerText("body"), /[\u009b\u202e]/);
-  const { violations } = await page.evaluate(() =>
-    window.axe.run({ preload: false, resultTypes: ["violations"] }),
-  );
-  assert.deepEqual(
-    violations.map((it) => `${it.id}: ${it.nodes[0].html}`),
-    [],
-  );
-}
+const { check, click, run, see } = require("./browser.cjs");
 
 run(async (signIn, [address]) => {
   const page = await signIn(address, "wrong");
   const press = async (...keys) => {
     for (const key of keys) await page.keyboard.press(key);
   };
-  await page.evaluate(axe.source);
   await check(page, "Invalid admin token");
   await page.getByLabel("Admin token").fill("ops");
   await press("Enter");
@@ -60,13 +45,15 @@ run(async (signIn, [address]) => {
 
   await press("3");
   await see(page, "Find any key");
-  await press("/");
+  await press("f");
   for (const value of ["a", "orders", "k1"]) {
     await page.keyboard.insertText(value);
     await press("Tab");
   }
   await press("Enter");
   await check(page, "12345678901234567891");
+  await press("6");
+  await check(page, "record.resolve");
   await click(page, "Sign out");
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });

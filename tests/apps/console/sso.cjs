@@ -49,7 +49,7 @@ run(async (signIn, [provider, ...nodes]) => {
   await see(page.getByRole("alert"), "limited to other tenants");
   assert.equal(page.url(), `http://${address}/console${foreign}`);
   const links = await page.getByRole("navigation").getByRole("link").allInnerTexts();
-  assert.deepEqual(links, ["Indeterminate", "Records", "Operations"]);
+  assert.deepEqual(links, ["Indeterminate", "Records", "Operations", "Audit log"]);
   await follow(page, "Operations");
   await see(page, "Unlisted routes");
   await page.evaluate(() => (location.hash = "#/cluster"));

@@ -6,6 +6,9 @@ const TOKEN = "oncegate.token";
 const REFRESH_TOKEN = "oncegate.refresh-token";
 const TIMEOUT_MS = 30_000;
 
+/** A filtered response may be short, so one page can take several requests. */
+const PAGE_REQUESTS_MAX = 10;
+
 let clockOffset = 0;
 /** @type {Promise<void> | null} Shared, because a refresh token may be valid only once. */
 let renewal = null;
@@ -126,6 +129,29 @@ export const record = (selector) => call(withQuery("record", selector));
 
 /** @type {(query: Record<string, string>) => Promise<{records: KeyRecord[], next?: string}>} */
 export const records = (query) => call(withQuery("records", query));
+
+/** @type {(query: Record<string, string>) => Promise<AuditPage>} */
+export const audit = (query) => call(withQuery("audit", query));
+
+/**
+ * Follows a listing's cursor until it has `size` items.
+ * @template T
+ * @param {Record<string, string>} query
+ * @param {number} size
+ * @param {(query: Record<string, string>) => Promise<[T[], string | null | undefined]>} load
+ */
+export async function fillPage(query, size, load) {
+  /** @type {T[]} */
+  const items = [];
+  let next = query.after;
+  for (let request = 0; request < PAGE_REQUESTS_MAX && items.length < size; request++) {
+    const [more, cursor] = await load({ ...query, after: next, limit: `${size - items.length}` });
+    items.push(...more);
+    next = cursor ?? "";
+    if (!next) break;
+  }
+  return { items, next };
+}
 
 /** @type {(action: string, body: object) => Promise<{state: string}>} */
 export const changeRecord = (action, body) => call(`records/${action}`, body);

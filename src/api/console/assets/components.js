@@ -2,7 +2,7 @@
 
 import { now } from "./api.js";
 import { find, h } from "./dom.js";
-import { integer, percent, relative, sum, utc } from "./format.js";
+import { integer, percent, relative, sum, utc, withQuery } from "./format.js";
 
 const TOAST_MS = 8000;
 const CIRCLE = "M12 3a9 9 0 1 0 0 18a9 9 0 0 0 0-18z";
@@ -14,6 +14,7 @@ const ICONS = {
   search: "M10 4a6 6 0 1 0 0 12a6 6 0 0 0 0-12zM15 15l5 5",
   routes: "M4 8h15l-3-3M20 16H5l3 3",
   nodes: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1",
+  log: "M6 3h12v18H6zM9 8h6M9 12h6M9 16h3",
   globe: `${CIRCLE}M3 12h18M12 3c-5 5-5 13 0 18c5-5 5-13 0-18`,
   theme: `${CIRCLE}M12 3v18M12 8h8M12 12h9M12 16h8`,
   keyboard: "M3 6h18v12H3zM7 10h.1M12 10h.1M17 10h.1M8 14h8",
@@ -45,7 +46,7 @@ export const notice = (tone, ...content) =>
   h(
     `div.notice.${tone}`,
     { role: tone === "bad" && "alert" },
-    icon("alert"),
+    icon(tone === "good" ? "check" : "alert"),
     h("div", {}, content),
   );
 
@@ -77,6 +78,26 @@ export const field = (label, control) => h("label.field", {}, h("span", {}, labe
 /** @type {(name: string, value?: string, attributes?: object) => Element} */
 export const input = (name, value, attributes) =>
   h("input", { name, value, autocomplete: "off", spellcheck: "false", ...attributes });
+
+/** @type {(name: string, chosen: string | undefined, labels: Record<string, string>) => Element} */
+export const select = (name, chosen, labels) =>
+  h(
+    "select",
+    { name },
+    Object.entries({ "": "Any", ...labels }).map(([value, label]) =>
+      h("option", { value, selected: value === chosen }, label),
+    ),
+  );
+
+/** @type {(path: string, params: Record<string, string>, next: string | null) => Element} */
+export const pager = (path, params, next) =>
+  h(
+    "div.row",
+    {},
+    params.after &&
+      h("a.button", { href: withQuery(path, { ...params, after: "" }) }, "First page"),
+    next && h("a.button", { href: withQuery(path, { ...params, after: next }) }, "Next page"),
+  );
 
 /** @param {string} at */
 export const ago = (at) =>

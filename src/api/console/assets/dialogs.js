@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { block, code, field, input, notice, openDialog, toast } from "./components.js";
 import { h, patch, withValues } from "./dom.js";
 import { message, plural, utc } from "./format.js";
+import { mayBePending } from "./record-state.js";
 import { draft, encode, httpText, placeholders } from "./template.js";
 
 const CONCURRENCY = 4;
@@ -17,6 +18,7 @@ const CONCURRENCY = 4;
  * @property {Child} content
  * @property {(record: KeyRecord, form: Form) => Change} change Throws if the form is invalid.
  * @property {(record: KeyRecord, form: Form) => string} [preview]
+ * @property {(record: KeyRecord) => Promise<void>} [verify] Throws to leave the record unchanged.
  */
 
 /**
@@ -52,7 +54,7 @@ export function actionButtons(context, records) {
     ],
     records.every((it) => it.state === "indeterminate") && [
       button("Complete…", complete, records, "c"),
-      button("Release…", release, rest, "r"),
+      button(rest.some(mayBePending) ? "Release anyway…" : "Release…", release, rest, "r"),
     ],
     rest[0]?.state === "completed" && button("Forget…", forget, rest),
   ];
@@ -107,6 +109,7 @@ function release(records) {
     style: "danger",
     content: [
       h("p", {}, "Use this only if the request did not execute. The next retry will execute it."),
+      pendingAcknowledgement(records),
       early.length > 0 &&
         notice(
           "warn",
@@ -123,7 +126,41 @@ function release(records) {
       "resolve",
       { fence, verdict: "released", force: "force" in form },
     ],
+    verify: refuseIfNewlyPending,
   };
+}
+
+/**
+ * The form cannot be submitted until its box is checked.
+ * @param {KeyRecord[]} records
+ */
+function pendingAcknowledgement(records) {
+  const pending = records.filter(mayBePending);
+  const keys = pending.map((it) => h("li", {}, code(it.key)));
+  return (
+    pending.length > 0 &&
+    notice(
+      "bad",
+      h("strong", {}, `${plural(pending.length, "request")} may still be pending at the API.`),
+      records.length > 1 && h("ul.keys", { tabindex: 0, "aria-label": "Pending requests" }, keys),
+      h(
+        "label.row",
+        {},
+        h("input", { type: "checkbox", required: true }),
+        "I understand that this release may pay twice",
+      ),
+    )
+  );
+}
+
+/**
+ * The reconciler may have got an answer while the dialog was open.
+ * @param {KeyRecord} record
+ */
+async function refuseIfNewlyPending(record) {
+  if (!record.reconciler || mayBePending(record)) return;
+  if (mayBePending(await api.record({ record: record.record })))
+    throw new Error("The API now reports that it may be pending. Close this dialog and review it.");
 }
 
 /** @type {(records: KeyRecord[]) => Action} */
@@ -134,11 +171,13 @@ function approve(records) {
     content: [
       h("p", {}, "Once you approve, the next retry will execute."),
       approvalRequests(records),
+      pendingAcknowledgement(records),
     ],
     change: ({ fence, pending_approval: request }) =>
       request?.action === "forget"
         ? ["forget", { fence }]
         : ["resolve", { fence, verdict: "released", force: request?.force }],
+    verify: refuseIfNewlyPending,
   };
 }
 
@@ -263,6 +302,7 @@ async function applyAll(action, records, form, progress, cancelled) {
       );
       try {
         const [endpoint, body] = change;
+        await action.verify?.(record);
         const { state } = await api.changeRecord(endpoint, {
           ...body,
           record: record.record,

@@ -21,6 +21,7 @@ export const CAUSES = {
   upstream_status: "Upstream status",
   reported: "Reported by worker",
   restored: "Restored from backup",
+  quarantined: "Missing from backup",
   unrecorded: "Not recorded",
 };
 
@@ -49,16 +50,30 @@ export function duration(ms) {
   return `${compact(ms / size)} ${unit}`;
 }
 
+/** @param {number} ms Rounded down to its largest unit. */
+export function roughly(ms) {
+  const [unit, size] = UNITS.find(([, size]) => ms >= size) ?? ["ms", 1];
+  return `${Math.floor(ms / size)} ${unit}`;
+}
+
 /** @param {number} ms Time since the event; negative if it is in the future. */
 export function relative(ms) {
-  const unit = UNITS.find(([, size]) => Math.abs(ms) >= size);
-  if (!unit) return "now";
-  const span = `${Math.floor(Math.abs(ms) / unit[1])} ${unit[0]}`;
+  if (Math.abs(ms) < 1000) return "now";
+  const span = roughly(Math.abs(ms));
   return ms > 0 ? `${span} ago` : `in ${span}`;
 }
 
-/** @param {string} at RFC 3339 in UTC. */
-export const utc = (at) => at.replace("T", " ").replace("Z", " UTC");
+/** @param {number} count */
+export function bytes(count) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(count, 1)) / 10));
+  const value = count / 1024 ** power;
+  const unit = ["B", "KiB", "MiB", "GiB", "TiB"][power];
+  return `${value.toFixed(power && value < 100 ? 1 : 0)} ${unit}`;
+}
+
+/** @type {(at: string, precision?: "s" | "ms") => string} `at` is RFC 3339 in UTC. */
+export const utc = (at, precision = "ms") =>
+  at.replace("T", " ").replace(precision === "s" ? /(\.\d+)?Z/ : "Z", " UTC");
 
 /** @param {KeyRecord} record */
 export const cause = ({ cause, upstream_status }) =>

@@ -6,8 +6,9 @@ import { find, h } from "./dom.js";
 const DISABLED = "oncegate.shortcuts-disabled";
 
 const HELP = [
-  ["1–5", "Go to a page"],
-  ["/", "Filter or search"],
+  ["1–6", "Go to a page"],
+  ["/", "Search all records"],
+  ["f", "Filter this page"],
   ["j k", "Next or previous record"],
   ["x", "Select the record"],
   ["Enter", "Open the record"],
@@ -33,8 +34,10 @@ export function handleShortcut(event) {
     (row ? sibling : find("tbody tr"))?.querySelector("a")?.focus();
   } else if (key === "x") row?.querySelector("input")?.click();
   else if (key === "?") showShortcuts();
-  else if (control instanceof HTMLInputElement) control.focus();
-  else if (control) control.click();
+  else if (control instanceof HTMLInputElement) {
+    control.focus();
+    control.select();
+  } else if (control) control.click();
   else return;
   event.preventDefault();
 }

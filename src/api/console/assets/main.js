@@ -5,11 +5,13 @@ import { badge, brand, icon, iconButton, notice, pageHeader } from "./components
 import { find, h, patch } from "./dom.js";
 import { compact, message } from "./format.js";
 import { handleShortcut, showShortcuts } from "./keyboard.js";
+import { AUDIT_PATH, auditPage } from "./pages/audit.js";
 import { clusterPage } from "./pages/cluster.js";
 import { operationsPage } from "./pages/operations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queuePage } from "./pages/queue.js";
 import { recordPage } from "./pages/record.js";
+import { SEARCH_PATH, searchBox, searchPage } from "./pages/search.js";
 import { requireCredentials, returnFromProvider, signInForm } from "./sign-in.js";
 
 const REFRESH_MS = 5000;
@@ -21,7 +23,11 @@ const PAGES = /** @type {const} */ ([
   { path: "#/record", title: "Records", icon: "search", open: recordPage },
   { path: "#/operations", title: "Operations", icon: "routes", open: operationsPage },
   { path: "#/cluster", title: "Cluster", icon: "nodes", open: clusterPage },
+  { path: AUDIT_PATH, title: "Audit log", icon: "log", open: auditPage },
 ]);
+
+/** It is opened by the search box, and has no link of its own. */
+const SEARCH = { path: SEARCH_PATH, title: "Search", open: searchPage };
 
 const root = /** @type {HTMLElement} */ (find("#app"));
 
@@ -72,9 +78,10 @@ function showSignIn(problem = "") {
 function openPage(admin) {
   const hash = location.hash;
   const [path] = hash.split("?");
-  const page = pagesOf(admin).find((it) => it.path === path) ?? pagesOf(admin)[0];
+  const page = [...pagesOf(admin), SEARCH].find((it) => it.path === path) ?? pagesOf(admin)[0];
   const params = Object.fromEntries(new URLSearchParams(hash.slice(path.length)));
-  const context = (current = { admin, params, redraw, refresh });
+  /** @type {PageContext} */
+  const context = (current = { admin, params, redraw, refresh, isOpen: () => current === context });
   const load = page.open(context);
   /** @type {(() => Child) | undefined} */
   let render;
@@ -94,7 +101,12 @@ function openPage(admin) {
     ];
     patch(root, [
       sidebar(context.admin, page.path, !problem),
-      h("main.stack", { tabindex: -1, "data-key": hash }, content),
+      h(
+        "div.content",
+        {},
+        searchBox(page === SEARCH ? params.q : ""),
+        h("main.stack", { tabindex: -1, "data-key": hash }, content),
+      ),
     ]);
   }
 
@@ -131,7 +143,8 @@ function openPage(admin) {
   document.querySelector("dialog")?.close();
   document.title = `${page.title} · oncegate`;
   redraw();
-  find("main")?.focus();
+  find("main")?.focus({ preventScroll: true });
+  scrollTo(0, 0);
   refresh();
 }
 

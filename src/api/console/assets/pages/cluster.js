@@ -1,6 +1,7 @@
 // Regions, nodes, shard leaders and replication lag.
 
 import * as api from "../api.js";
+import { backupCard, backupNotice, quarantineCard } from "../backup.js";
 import {
   ago,
   badge,
@@ -14,7 +15,7 @@ import {
   table,
 } from "../components.js";
 import { h } from "../dom.js";
-import { integer, plural } from "../format.js";
+import { bytes, integer, plural } from "../format.js";
 
 /** Replicas are not polled at the same instant, so a smaller lag is normal under load. */
 const LAG_WARNING = 100;
@@ -30,6 +31,8 @@ export const clusterPage = () => async () => {
     ),
     clusterNotices(cluster),
     clusterMap(cluster),
+    h("div.columns", {}, diskTable(cluster, stats), backupCard(cluster)),
+    quarantineCard(cluster),
     cluster.shard_sets.map(reshardNotice),
     shardSetTable(cluster),
     formerNamingTable(cluster),
@@ -53,7 +56,9 @@ export function nodeHealth(cluster, node) {
 }
 
 /** @param {Cluster} cluster */
-export function clusterNotices({ replication, quarantine, healing, feature_version: version }) {
+export function clusterNotices(cluster) {
+  const { replication, quarantine, healing, feature_version: version } = cluster;
+  const ended = quarantine?.ended_for?.length ?? 0;
   const short = healing?.under_replicated.length ?? 0;
   return [
     replication.not_ready && notice("bad", `This process is not ready: ${replication.not_ready}`),
@@ -62,8 +67,22 @@ export function clusterNotices({ replication, quarantine, healing, feature_versi
       notice(
         "warn",
         "The cluster is in quarantine after a restore. Unknown keys become indeterminate.",
+        ended > 0 && ` It has ended for ${plural(ended, "scope")}.`,
       ),
-    short > 0 && notice("warn", `Under-replicated: ${plural(short, "shard")}.`),
+    backupNotice(cluster),
+    short > 0 &&
+      notice(
+        "warn",
+        h("strong", {}, `Under-replicated: ${plural(short, "shard")}. `),
+        "A replica is unreachable, stalled or still being built, so fewer failures are tolerated.",
+      ),
+    healing?.dead.map((id) =>
+      notice(
+        "bad",
+        h("strong", {}, `Node ${id} is dead. `),
+        "Its replicas are rebuilt if another node can take them. Restart or replace it.",
+      ),
+    ),
     version.waiting_for.length > 0 &&
       notice(
         "accent",
@@ -126,6 +145,34 @@ function nodeCard(cluster, node) {
       h("span", {}, `Max lag ${lags.length ? integer(Math.max(...lags)) : "unknown"}`),
     ),
     report?.fault && notice("warn", report.fault),
+  );
+}
+
+/** @type {(cluster: Cluster, stats: Stats) => Element} */
+function diskTable({ nodes }, stats) {
+  /** @param {number | null | undefined} count */
+  const size = (count) => (count == null ? h("span.muted", {}, "Unknown") : bytes(count));
+  const rows = nodes.map(({ id }) => {
+    const it = stats.nodes?.[id];
+    const [free, reserve] = [it?.disk_free_bytes ?? Infinity, it?.disk_reserve_bytes ?? 0];
+    const warning =
+      free < reserve ? badge("bad", "Full") : free < 2 * reserve && badge("warn", "Low");
+    return h(
+      "tr",
+      {},
+      cells([
+        `Node ${id}`,
+        it?.version ?? h("span.muted", {}, "Unknown"),
+        [size(it?.disk_free_bytes), " ", warning],
+        size(it?.disk_reserve_bytes),
+        size(it?.store_bytes),
+      ]),
+    );
+  });
+  return card(
+    "Disks and versions",
+    h("small", {}, "A node needs its reserve free to accept claims"),
+    table("Disks and versions", ["Node", "Version", "Free", "Reserve", "Store size"], rows),
   );
 }
 
@@ -226,12 +273,12 @@ function formerNamingTable({ former_namings: draining }) {
 
 /** @param {Stats} stats */
 function processTable({ processes }) {
-  const rows = processes.map(({ name, reporting, last_report_at }) =>
+  const rows = processes.map(({ name, version, reporting, last_report_at }) =>
     h(
       "tr",
       {},
       cells([
-        name,
+        [name, h("small.muted", {}, version)],
         reporting ? badge("good", "Reporting") : badge("neutral", "Silent"),
         ago(last_report_at),
       ]),

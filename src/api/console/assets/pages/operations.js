@@ -16,11 +16,19 @@ import {
 } from "../components.js";
 import { h, withValues } from "../dom.js";
 import { duration } from "../format.js";
+import { trafficCard } from "../traffic.js";
 
 const SHOWN_MAX = 50;
 
 /** @type {OperationStats} */
-const UNMEASURED = { shadow: {}, execution_p99_ms: null, held_p99_ms: null, lease_ms: null };
+const UNMEASURED = {
+  requests: {},
+  errors: {},
+  shadow: {},
+  execution_p99_ms: null,
+  held_p99_ms: null,
+  lease_ms: null,
+};
 
 /** @type {Record<string, string>} */
 const VERDICTS = {
@@ -53,7 +61,7 @@ export function operationsPage({ admin, redraw }) {
       const search = input("query", "", {
         placeholder: "Name, route or mode",
         "aria-label": "Filter operations",
-        "aria-keyshortcuts": "/",
+        "aria-keyshortcuts": "f",
       });
       return [
         pageHeader(
@@ -62,8 +70,9 @@ export function operationsPage({ admin, redraw }) {
             "Terms of the active policy",
             stats && [", with results from the whole cluster · ", coverage(stats)],
           ],
-          h("form", { role: "search", oninput: filter, onsubmit: filter }, search),
+          h("form", { oninput: filter, onsubmit: filter }, search),
         ),
+        stats && !query && trafficCard(stats),
         matches
           .slice(0, SHOWN_MAX)
           .map((it) => h("div.operation", { "data-key": it.name }, operationCard(it, results(it)))),

@@ -5,9 +5,11 @@ import { chart, slotsOf } from "../chart.js";
 import { ago, breakdown, card, coverage, pageHeader } from "../components.js";
 import { h } from "../dom.js";
 import { compact, duration, integer, percent, sum } from "../format.js";
+import { trafficCard } from "../traffic.js";
 import { clusterMap, clusterNotices, nodeHealth } from "./cluster.js";
 
 const WINDOWS = [300, 900, 3600];
+const OPERATIONS_SHOWN = 5;
 
 /** @param {Sample} sample */
 const errors = (sample) => sum(Object.values(sample.errors));
@@ -46,6 +48,7 @@ export function overviewPage({ params, redraw }) {
         {},
         plots(stats).map((plot) => chart({ slots, cursor, moveCursor }, plot)),
       ),
+      trafficCard(stats, OPERATIONS_SHOWN),
       clusterMap(cluster),
       errorsByCode(stats),
     ];

@@ -11,17 +11,20 @@ import {
   field,
   input,
   pageHeader,
+  pager,
+  select,
   table,
 } from "../components.js";
 import { actionButtons } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { CAUSES, cause, plural, withQuery } from "../format.js";
+import { lookupSummary, mayBePending, recordLink } from "../record-state.js";
 
 const PATH = "#/indeterminate";
 const PAGE_SIZE = 100;
 
-/** A filtered response may be short, so one page can take several requests. */
-const REQUESTS_MAX = 10;
+/** Without a state, these parameters find records in any state. */
+const SEARCHES = ["q", "reference", "key", "request_id", "trace_id"];
 
 const AGES = { "1m": "1 minute", "10m": "10 minutes", "1h": "1 hour", "24h": "1 day" };
 
@@ -50,7 +53,7 @@ export function queuePage(context) {
     );
   };
   return async () => {
-    const { records, next } = await loadPage(params);
+    const { items: records, next } = await loadPage(params);
     return () => {
       const chosen = records.filter((it) => selected.has(identity(it)));
       const title =
@@ -62,6 +65,7 @@ export function queuePage(context) {
         "References",
         "Cause",
         "Since",
+        "Last lookup",
         "Release",
       ];
       const rows = records.map((it) => row(it, checkbox(`Select ${it.key}`, [it])));
@@ -82,34 +86,19 @@ export function queuePage(context) {
             ? card(title, actions, table("Records", columns, rows))
             : h("div.card", {}, nothingFound(params, next)),
         ),
-        h(
-          "div.row",
-          {},
-          params.after &&
-            h("a.button", { href: withQuery(PATH, { ...params, after: "" }) }, "First page"),
-          next && h("a.button", { href: withQuery(PATH, { ...params, after: next }) }, "Next page"),
-        ),
+        pager(PATH, params, next),
       ];
     };
   };
 }
 
 /** @param {Record<string, string>} params */
-async function loadPage(params) {
-  /** @type {KeyRecord[]} */
-  const records = [];
-  let next = params.after;
-  for (let request = 0; request < REQUESTS_MAX && records.length < PAGE_SIZE; request++) {
-    const page = await api.records({
-      ...params,
-      after: next,
-      limit: String(PAGE_SIZE - records.length),
-    });
-    records.push(...page.records);
-    next = page.next ?? "";
-    if (!next) break;
-  }
-  return { records, next };
+function loadPage(params) {
+  const state = SEARCHES.some((name) => params[name]) ? "indeterminate" : "";
+  return api.fillPage({ ...params, state }, PAGE_SIZE, async (query) => {
+    const page = await api.records(query);
+    return [page.records, page.next];
+  });
 }
 
 /** @type {(params: Record<string, string>, next: string) => Element} */
@@ -129,26 +118,20 @@ function nothingFound(params, next) {
 
 /** @param {Record<string, string>} params */
 function filters(params) {
-  /** @type {(name: string, labels: Record<string, string>) => Element} */
-  const select = (name, labels) =>
-    h(
-      "select",
-      { name },
-      Object.entries({ "": "Any", ...labels }).map(([value, label]) =>
-        h("option", { value, selected: value === params[name] }, label),
-      ),
-    );
   return h(
     "form.filters",
-    { role: "search", onsubmit: withValues((values) => (location.hash = withQuery(PATH, values))) },
+    {
+      "aria-label": "Filters",
+      onsubmit: withValues((values) => (location.hash = withQuery(PATH, values))),
+    },
     field(
       "Tenant",
-      input("tenant", params.tenant, { placeholder: "Any", "aria-keyshortcuts": "/" }),
+      input("tenant", params.tenant, { placeholder: "Any", "aria-keyshortcuts": "f" }),
     ),
     field("Operation", input("operation", params.operation, { placeholder: "Any" })),
     field("Request ID", input("request_id", params.request_id, { placeholder: "Any" })),
-    field("Cause", select("cause", CAUSES)),
-    field("Older than", select("older_than", AGES)),
+    field("Cause", select("cause", params.cause, CAUSES)),
+    field("Older than", select("older_than", params.older_than, AGES)),
     h("button", {}, "Filter"),
     Object.keys(params).length > 0 && h("a.button", { href: PATH }, "Clear"),
   );
@@ -158,7 +141,7 @@ function filters(params) {
 function row(record, checkbox) {
   /** @param {(string | undefined)[]} parts */
   const detail = (...parts) => h("small.muted", { title: parts.join(" ") }, parts.join(" ").trim());
-  const link = h("a", { href: withQuery("#/record", { record: record.record }) }, code(record.key));
+  const link = recordLink(record.record, code(record.key));
   const references = Object.entries(record.references ?? {}).map(([name, value]) =>
     h("div", { title: name }, code(value)),
   );
@@ -172,18 +155,32 @@ function row(record, checkbox) {
       references.length ? references : "–",
       [cause(record), detail(record.gateway)],
       record.indeterminate_since && ago(record.indeterminate_since),
+      lookup(record),
       releaseState(record),
     ]),
   );
 }
 
 /** @param {KeyRecord} record */
-function releaseState({ pending_approval, releasable_at }) {
+function lookup(record) {
+  const summary = lookupSummary(record);
+  if (!summary) return h("span.muted", {}, record.reconciler ? "None yet" : "–");
+  const at = record.reconciler?.last_at;
+  return [
+    mayBePending(record) ? badge("bad", summary) : summary,
+    at && h("small.muted", {}, ago(at)),
+  ];
+}
+
+/** @param {KeyRecord} record */
+function releaseState(record) {
+  const { pending_approval, releasable_at } = record;
   if (pending_approval)
     return [
       badge("accent", "Needs approval"),
       h("small.muted", {}, `Requested by ${pending_approval.by}`),
     ];
+  if (mayBePending(record)) return badge("bad", "Unsafe");
   const isEarly = releasable_at && Date.parse(releasable_at) > api.now();
   return isEarly ? badge("warn", ["Allowed ", ago(releasable_at)]) : badge("neutral", "Allowed");
 }

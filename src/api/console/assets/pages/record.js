@@ -19,47 +19,71 @@ import {
 import { actionButtons, approvalRequests } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, utc, withQuery } from "../format.js";
+import { LOOKUPS, STATES, mayBePending } from "../record-state.js";
 import { httpText } from "../template.js";
+import { AUDIT_PATH, auditTimeline, pacedReader } from "./audit.js";
 
-/** @type {Record<string, [tone: string, effect: string]>} */
-const STATES = {
-  claimed: ["accent", "The request is in flight."],
-  claimable: ["accent", "The lease has ended. The next retry takes over."],
-  indeterminate: ["warn", "Retries are blocked. Check upstream whether the request executed."],
-  completed: ["good", "The outcome is stored. Retries do not execute."],
-  released: ["neutral", "The next retry executes."],
-  forgotten: ["neutral", "The key will be free in a few seconds."],
-};
+/** @typedef {ReturnType<typeof pacedReader>} Reader */
+
+const AUDIT_ENTRIES_SHOWN = "10";
 
 /** @type {(context: PageContext) => PageLoader} */
-export const recordPage = (context) => async () => {
+export function recordPage(context) {
+  const paced = pacedReader();
+  return () => load(context, paced);
+}
+
+/** @type {(context: PageContext, paced: Reader) => ReturnType<PageLoader>} */
+async function load(context, paced) {
   const { params } = context;
-  let result = () =>
-    empty("search", "Find any key", "See its state, its stored response and who resolved it.");
+  const hint = "If you know only an order number or an ID, use the search box above.";
+  /** @type {() => Element} */
+  let result = () => h("div.card", {}, empty("search", "Find any key", hint));
+  /** @type {(() => Element) | undefined} */
+  let audit;
   if (params.record || params.key) {
     try {
       const record = await api.record(params);
-      return () => details(context, record);
+      const version = JSON.stringify([record.state, record.history, record.pending_approval]);
+      const entries = await loadAudit(paced, record.record, version);
+      return () => details(context, record, entries());
     } catch (error) {
       if (api.hasStatus(error, 400) || api.hasStatus(error, 403))
         result = () => notice("bad", message(error));
       else if (!api.hasStatus(error, 404)) throw error;
-      else
-        result = () =>
-          empty(
-            "search",
-            "No record of this key",
-            "It was never used in this scope, was released, or has expired.",
-          );
+      else {
+        const causes = "It was never used in this scope, or was released, erased or has expired.";
+        result = () => h("div.card", {}, empty("search", "No record of this key", causes));
+        if (params.record) audit = await loadAudit(paced, params.record, "absent");
+      }
     }
   }
   const { operations } = await api.operations();
   return () => [
     pageHeader("Records", "Look up a record by its idempotency key"),
     search({ tenant: context.admin.tenants?.[0] ?? "", ...params }, operations),
-    h("div.card", {}, result()),
+    result(),
+    audit?.(),
   ];
-};
+}
+
+/**
+ * An unavailable audit log does not hide the record.
+ * @type {(paced: Reader, record: string, version: string) => Promise<() => Element>}
+ */
+async function loadAudit(paced, record, version) {
+  const read = () => api.audit({ record, limit: AUDIT_ENTRIES_SHOWN });
+  const page = await paced(read, version).catch(message);
+  const link = () => h("a", { href: withQuery(AUDIT_PATH, { record }) }, "All entries");
+  if (typeof page === "string") return () => card("Audit log", null, notice("warn", page));
+  const none = page.next ? "No recent entries." : "No entries for this record.";
+  return () =>
+    card(
+      "Audit log",
+      page.next && link(),
+      page.entries.length ? auditTimeline(page.entries) : h("p.muted", {}, none),
+    );
+}
 
 /** @type {(params: Record<string, string>, operations: Operation[]) => Element} */
 function search(params, operations) {
@@ -67,10 +91,10 @@ function search(params, operations) {
   return h(
     "form.filters",
     {
-      role: "search",
+      "aria-label": "Exact lookup",
       onsubmit: withValues((values) => (location.hash = withQuery("#/record", values))),
     },
-    field("Tenant", input("tenant", params.tenant, { required: true, "aria-keyshortcuts": "/" })),
+    field("Tenant", input("tenant", params.tenant, { required: true, "aria-keyshortcuts": "f" })),
     field(
       "Operation",
       input("operation", params.operation, { required: true, list: "operations" }),
@@ -86,9 +110,9 @@ function search(params, operations) {
   );
 }
 
-/** @type {(context: PageContext, record: KeyRecord) => Child} */
-function details(context, record) {
-  const [tone, effect] = STATES[record.state] ?? ["neutral", ""];
+/** @type {(context: PageContext, record: KeyRecord, audit: Element) => Child} */
+function details(context, record, audit) {
+  const { tone, effect } = STATES[record.state] ?? { tone: "neutral", effect: "" };
   const responses = record.revisions
     ?.toReversed()
     .map(({ revision, at, response }) =>
@@ -102,7 +126,9 @@ function details(context, record) {
     Fence: record.fence,
     Attempts: record.attempts,
     "Lease ends": record.lease_until && ago(record.lease_until),
-    "Release allowed": record.releasable_at && ago(record.releasable_at),
+    "Release allowed": mayBePending(record)
+      ? "Only at the risk of paying twice"
+      : record.releasable_at && ago(record.releasable_at),
     "Approval expires": record.pending_approval && ago(record.pending_approval.expires_at),
     Expires: record.revisions && (record.retain_until ? ago(record.retain_until) : "Never"),
     "Log ID": copyable(record.log_id),
@@ -114,14 +140,71 @@ function details(context, record) {
       [badge(tone, record.state), " ", effect],
       actionButtons(context, [record]),
     ),
+    warnings(record),
     approvalRequests([record]),
     h(
       "div.columns",
       {},
-      h("div.stack", {}, card("Request", null, request(record)), responses),
-      h("div.stack", {}, card("History", null, history(record)), card("Record", null, state)),
+      h("div.stack", {}, card("Request", null, request(record)), reconciler(record), responses),
+      h(
+        "div.stack",
+        {},
+        card("History", null, history(record)),
+        audit,
+        card("Record", null, state),
+      ),
     ),
   ];
+}
+
+/** @param {KeyRecord} record */
+const warnings = (record) => [
+  mayBePending(record) &&
+    notice(
+      "bad",
+      h("strong", {}, "This request may still be pending. A release could pay twice."),
+      h(
+        "p",
+        {},
+        "The API's latest answer meant neither found nor not found. Wait for the reconciler, " +
+          "or check upstream before you decide.",
+      ),
+    ),
+  record.cause === "quarantined" &&
+    record.state === "indeterminate" &&
+    notice(
+      "warn",
+      h("strong", {}, "The cluster was restored from a backup that lacks this key."),
+      h(
+        "p",
+        {},
+        "This request was not forwarded. It may be new, or a retry of one that executed after " +
+          "the backup was taken. Only the upstream knows which.",
+      ),
+    ),
+];
+
+/** @param {KeyRecord} record */
+function reconciler({ reconciler: it, state }) {
+  if (!it || (it.lookups === 0 && state !== "indeterminate")) return null;
+  const { summary = it.result, meaning = "" } = LOOKUPS[it.result ?? ""] ?? {};
+  const isOpen = state === "indeterminate";
+  const isDue = it.next_at && Date.parse(it.next_at) <= api.now();
+  const next = it.next_at ? ago(it.next_at) : "None. An operator must decide.";
+  return card(
+    "Reconciler",
+    !isOpen && h("small", {}, "Lookups that did not resolve the record"),
+    facts({
+      Lookups: it.lookups || "None yet",
+      "Last lookup": it.last_at && [
+        ago(it.last_at),
+        h("span.muted", {}, ` · ${utc(it.last_at, "s")}`),
+      ],
+      Result: summary && [h("strong", {}, summary), h("p", {}, meaning)],
+      "API status": it.status,
+      "Next try": isOpen && (isDue ? "Due now" : next),
+    }),
+  );
 }
 
 /** @param {KeyRecord} record */
@@ -167,6 +250,8 @@ function history(record) {
   if (Number(record.attempts) > 1)
     add(record.granted_at, "accent", `Attempt ${record.attempts} took over`);
   add(record.indeterminate_since, "warn", "Became indeterminate", cause(record));
+  const { last_at, result = "" } = record.reconciler ?? {};
+  add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result]?.summary);
   for (const { at, verdict, by, forced, reason } of record.history) {
     const action = verdict === "released" ? "Released" : "Completed";
     add(at, forced ? "bad" : "neutral", `${action} by ${by}${forced ? " (forced)" : ""}`, reason);

@@ -1,0 +1,229 @@
+// Finds records in any state by reference, key, request ID or trace ID.
+
+import * as api from "../api.js";
+import {
+  ago,
+  badge,
+  card,
+  cells,
+  code,
+  empty,
+  field,
+  icon,
+  input,
+  notice,
+  pageHeader,
+  pager,
+  select,
+  table,
+} from "../components.js";
+import { h, withValues } from "../dom.js";
+import { cause, message, plural, utc, withQuery } from "../format.js";
+import { STATES, lookupSummary, recordLink } from "../record-state.js";
+
+export const SEARCH_PATH = "#/search";
+const PAGE_SIZE = 50;
+
+/** A request searches for a bounded time. After this many, the user decides whether to go on. */
+const STEPS_AT_FIRST = 5;
+const STEPS_ON_REQUEST = 100;
+
+const STATE_FILTER = {
+  completed: "Completed",
+  indeterminate: "Indeterminate",
+  claimed: "Claimed",
+  released: "Released",
+};
+
+/**
+ * @typedef {object} Search
+ * @property {KeyRecord[]} records
+ * @property {string} next
+ * @property {"running" | "paused" | "finished"} status
+ * @property {string} problem
+ * @property {string} at When it started.
+ */
+
+/** Opens the results, and searches again if they are already open. */
+function openResults(/** @type {Record<string, string>} */ params) {
+  const before = location.hash;
+  location.hash = withQuery(SEARCH_PATH, params);
+  if (location.hash === before) dispatchEvent(new Event("hashchange"));
+}
+
+/** The box above every page. */
+export function searchBox(text = "") {
+  return h(
+    "form.search-box",
+    {
+      role: "search",
+      "aria-label": "All records",
+      onsubmit: withValues(({ q }) => q.trim() && openResults({ q: q.trim() })),
+    },
+    icon("search"),
+    input("q", text, {
+      type: "search",
+      placeholder: "Order number, key, request or trace ID",
+      "aria-label": "Search records",
+      "aria-keyshortcuts": "/",
+      "data-key": text,
+    }),
+    h("kbd", { "aria-hidden": "true" }, "/"),
+  );
+}
+
+/**
+ * A search may scan many records, so it does not repeat when the page refreshes.
+ * @type {(context: PageContext) => PageLoader}
+ */
+export function searchPage({ params, redraw, isOpen }) {
+  const at = new Date(api.now()).toISOString();
+  /** @type {Search} */
+  const search = { records: [], next: params.after, status: "running", problem: "", at };
+  let steps = STEPS_AT_FIRST;
+  async function advance() {
+    try {
+      do {
+        const limit = String(PAGE_SIZE - search.records.length);
+        const page = await api.records({ ...params, after: search.next, limit });
+        search.records.push(...page.records);
+        search.next = page.next ?? "";
+        redraw();
+      } while (search.next && --steps > 0 && search.records.length < PAGE_SIZE && isOpen());
+      search.status = search.next ? "paused" : "finished";
+    } catch (error) {
+      [search.status, search.problem] = ["paused", message(error)];
+    }
+    redraw();
+  }
+  const controls = {
+    stop: () => (steps = 0),
+    resume() {
+      [steps, search.status, search.problem] = [STEPS_ON_REQUEST, "running", ""];
+      redraw();
+      advance();
+    },
+  };
+  if (!params.q) return async () => () => [pageHeader("Search", null), h("div.card", {}, prompt())];
+  advance();
+  return async () => () => [
+    pageHeader(
+      ["Results for ", code(params.q)],
+      ["Records with exactly this reference, key, request ID or trace ID, as of ", utc(at, "s")],
+      h("button", { onclick: () => openResults(params) }, "Search again"),
+    ),
+    filters(params),
+    progress(search, params, controls),
+    results(search, params),
+    pager(SEARCH_PATH, params, search.records.length >= PAGE_SIZE ? search.next : ""),
+  ];
+}
+
+const prompt = () =>
+  empty("search", "Find any request", "Enter an order number or another ID in the box above.");
+
+/** @param {Record<string, string>} params */
+function filters(params) {
+  const { q } = params;
+  return h(
+    "form.filters",
+    { "aria-label": "Filters", onsubmit: withValues((it) => openResults({ q, ...it })) },
+    field(
+      "Tenant",
+      input("tenant", params.tenant, { placeholder: "Any", "aria-keyshortcuts": "f" }),
+    ),
+    field("Operation", input("operation", params.operation, { placeholder: "Any" })),
+    field("State", select("state", params.state, STATE_FILTER)),
+    h("button", {}, "Filter"),
+  );
+}
+
+/**
+ * @param {Search} search
+ * @param {Record<string, string>} params
+ * @param {{stop(): void, resume(): void}} controls
+ */
+function progress({ records, status, problem }, params, controls) {
+  const found = plural(records.length, "record") + (params.after ? " on this page" : "");
+  /** @type {(tone: string, title: string, text: Child, action?: Child) => Element} */
+  const state = (tone, title, text, action) => {
+    const summary = h("span", { role: "status" }, h("strong", {}, title), " ", text);
+    return notice(tone, h("div.spread", {}, summary, action));
+  };
+  const stop = h("button", { onclick: controls.stop }, "Stop");
+  if (status === "running") return state("accent", "Searching…", `${found} so far.`, stop);
+  if (status === "finished") return state("good", "The search is finished.", `It found ${found}.`);
+  const title = "The search is not finished.";
+  if (records.length >= PAGE_SIZE) return state("accent", title, "It continues on the next page.");
+  const button = h("button", { onclick: controls.resume }, problem ? "Retry" : "Search further");
+  if (problem) return state("bad", title, problem, button);
+  return state(
+    "warn",
+    title,
+    `${found} so far. Indexed references come first; the other records must be scanned.`,
+    button,
+  );
+}
+
+/** @type {(search: Search, params: Record<string, string>) => Child} */
+function results({ records, status }, { q, after }) {
+  const columns = ["Match", "State", "Outcome", "When", "Tenant", "Operation", "Key"];
+  const rows = records.map((it) => row(it, q));
+  if (rows.length > 0) return card("Records", null, table("Records", columns, rows));
+  const advice =
+    "This does not prove that nothing was executed. Records expire, a request without a key " +
+    "leaves none, and only the fields in an operation's references can be found.";
+  return status === "finished" && !after && h("div.card", {}, empty("search", "No match", advice));
+}
+
+/** @type {(record: KeyRecord, text: string) => Element} */
+function row(record, text) {
+  const [name, value] = matchOf(record, text);
+  const at =
+    record.completed_at ??
+    (record.state === "released" ? record.history.at(-1)?.at : record.indeterminate_since) ??
+    record.granted_at;
+  return h(
+    "tr",
+    { "data-key": record.record },
+    cells([
+      [recordLink(record.record, code(value)), h("small.muted", {}, name)],
+      badge(STATES[record.state]?.tone ?? "neutral", record.state),
+      outcome(record),
+      at && [ago(at), h("small.muted", {}, utc(at, "s"))],
+      record.tenant,
+      record.operation,
+      code(record.key),
+    ]),
+  );
+}
+
+/**
+ * The field that has the searched value. A key may be known only by its digest.
+ * @type {(record: KeyRecord, text: string) => (string | undefined)[]}
+ */
+function matchOf(record, text) {
+  const fields = [
+    ...Object.entries(record.references ?? {}),
+    ["Key", record.key],
+    ["Key sent upstream", record.upstream_key],
+    ["Request ID", record.request_id],
+    ["Trace ID", record.trace_id],
+  ];
+  return fields.find(([, value]) => value?.toLowerCase() === text.toLowerCase()) ?? ["", text];
+}
+
+/** @type {(record: KeyRecord) => Child} */
+function outcome(record) {
+  const status = record.revisions?.at(-1)?.response.status;
+  const isResolved = record.state !== "indeterminate";
+  const decision = record.history.findLast((it) => it.generation === record.generation);
+  const by = (record.state === "released" ? record.history.at(-1) : decision)?.by;
+  const detail = isResolved ? by && `Resolved by ${by}` : (lookupSummary(record) ?? cause(record));
+  return [
+    status
+      ? h(`strong.toned.${status < 400 ? "good" : "bad"}`, {}, `Responded ${status}`)
+      : STATES[record.state]?.outcome,
+    h("small.muted", { title: detail }, detail),
+  ];
+}

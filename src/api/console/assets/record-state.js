@@ -1,0 +1,66 @@
+// Says in plain words what a record's state and the reconciler's lookups mean.
+
+import { h } from "./dom.js";
+import { withQuery } from "./format.js";
+
+/** @type {Record<string, {tone: string, outcome: string, effect: string} | undefined>} */
+export const STATES = {
+  claimed: { tone: "accent", outcome: "In progress", effect: "The request is in flight." },
+  claimable: {
+    tone: "accent",
+    outcome: "May have executed",
+    effect: "The lease has ended. The next retry takes over.",
+  },
+  indeterminate: {
+    tone: "warn",
+    outcome: "May have executed",
+    effect: "Retries are blocked. Check upstream whether the request executed.",
+  },
+  completed: {
+    tone: "good",
+    outcome: "Executed",
+    effect: "The outcome is stored. Retries do not execute.",
+  },
+  released: {
+    tone: "neutral",
+    outcome: "Declared not executed",
+    effect: "The next retry executes.",
+  },
+  forgotten: {
+    tone: "neutral",
+    outcome: "Response deleted",
+    effect: "The key will be free in a few seconds.",
+  },
+};
+
+/** @type {Record<string, {summary: string, meaning: string} | undefined>} */
+export const LOOKUPS = {
+  not_found: { summary: "Not found", meaning: "The API does not know this request." },
+  unproven: {
+    summary: "Not found, unproven",
+    meaning: "The API did not find this request, but that does not prove that it did not execute.",
+  },
+  inconclusive: {
+    summary: "Inconclusive",
+    meaning: "The API's answer meant neither found nor not found, as for a pending payment.",
+  },
+  error: { summary: "Lookup failed", meaning: "The API gave no usable answer." },
+  skipped: {
+    summary: "Lookup skipped",
+    meaning: "No lookup could be sent for this request. The shard leader's log says why.",
+  },
+};
+
+/** Whether the API may still execute the request, so that a release could pay twice. */
+export const mayBePending = (/** @type {KeyRecord} */ { state, reconciler }) =>
+  state === "indeterminate" && reconciler?.may_be_pending === true;
+
+/** The result of the last lookup, if there was one. */
+export function lookupSummary(/** @type {KeyRecord} */ record) {
+  const result = record.reconciler?.result;
+  return mayBePending(record) ? "May be pending" : result && (LOOKUPS[result]?.summary ?? result);
+}
+
+/** @type {(id: string, content: Child) => Element} */
+export const recordLink = (id, content) =>
+  h("a", { href: withQuery("#/record", { record: id }) }, content);
