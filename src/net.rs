@@ -7,6 +7,7 @@ pub(crate) mod file_watch;
 pub(crate) mod idle;
 pub(crate) mod json;
 pub mod listener;
+pub(crate) mod object_storage;
 pub(crate) mod offload;
 pub(crate) mod otlp;
 pub(crate) mod outbound;

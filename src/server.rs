@@ -1,5 +1,7 @@
 //! Hosts nodes, gateways and the API in a process.
 
+mod backup;
+mod credential_key;
 pub(crate) mod lifecycle;
 pub(crate) mod open_files;
 mod removed;

@@ -31,6 +31,7 @@ use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
 
 mod approval;
+mod backup;
 mod clock;
 mod cluster;
 mod credential;

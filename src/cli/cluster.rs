@@ -5,6 +5,7 @@ mod clock;
 mod coverage;
 mod healing;
 mod init;
+mod location;
 mod reshard;
 mod restore;
 mod safe_to_stop;
@@ -69,12 +70,14 @@ enum ClusterCommand {
     #[command(after_help = "Example:\n  oncegate cluster set-dead-after 30m")]
     SetDeadAfter(SetDeadAfterArgs),
     /// Back up a running cluster, skipping unchanged shards
-    #[command(after_help = "Example:\n  \
-        oncegate cluster backup backups/payments --config oncegate.toml")]
+    #[command(after_help = "Examples:\n  \
+        oncegate cluster backup backups/payments --config oncegate.toml\n  \
+        oncegate cluster backup s3://backups/before-upgrade --config oncegate.toml\n\n\
+        For a continuous backup, set [backup] url in the process file of every node.")]
     Backup(BackupArgs),
     /// Restore a backup into a new cluster and quarantine it
     #[command(after_help = "Examples:\n  \
-        oncegate cluster restore backups/payments --config oncegate.toml --check\n  \
+        oncegate cluster restore s3://backups/payments --config oncegate.toml --check\n  \
         oncegate cluster restore backups/payments --config oncegate.toml --policy policy.toml\n\n\
         Without --policy or --use-backup-policy, exits 1 if the backup's policy differs from the \
         cluster's.")]

@@ -15,8 +15,8 @@ use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
-use super::ServerError;
 use super::open_files::ConnectionLimits;
+use super::{ServerError, backup, credential_key};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
 use crate::gateway::{self, Gateway, Upstreams};
@@ -148,6 +148,10 @@ impl StartingNode {
                 Ok(node) => {
                     // `StartingNode::wait` receives this.
                     let _ = started_sender.send(Ok(node.client().clone()));
+                    if let Some(location) = shared.options.backup.clone() {
+                        let (client, stop) = (node.client().clone(), stop.clone());
+                        backup::start(client, cluster.clone(), location, stop);
+                    }
                     if let Some(settings) = shared.options.webhook.clone() {
                         tokio::spawn(super::webhook::run(node.client().clone(), cluster, settings));
                     }
@@ -178,6 +182,7 @@ fn node_options(process: &ProcessOptions) -> NodeOptions {
     let mut options = NodeOptions::default();
     options.addresses = process.network.peers.clone();
     options.engine_threads = Some(process.resources.engine_threads());
+    options.tracks_changes = process.backup.is_some();
     options.zones = process.network.zones.clone();
     options.block_cache_bytes = process.resources.block_cache.map(|size| size.as_u64());
     options
@@ -298,7 +303,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);
-    tokio::spawn(create_credential_key(backend.clone(), policy.clone(), context.edge.clone()));
+    tokio::spawn(credential_key::maintain(backend.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(compare_traffic(client, policy, context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
@@ -321,27 +326,6 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
         reload.await;
     });
     router
-}
-
-/// Creates the key of passthrough credentials as soon as a policy needs it. That takes the metadata
-/// group, which may have no quorum by the time of the first request.
-async fn create_credential_key(
-    backend: ClusterBackend,
-    mut policy: watch::Receiver<Option<Arc<Policy>>>,
-    mut edge: Stop,
-) {
-    let needs_key = |policy: &Option<Arc<Policy>>| {
-        policy.as_ref().is_some_and(|policy| policy.auth_options.passthrough.is_some())
-    };
-    let create = async {
-        while policy.wait_for(needs_key).await.is_ok() && backend.credential_key().await.is_err() {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    tokio::select! {
-        () = create => {}
-        () = edge.requested() => {}
-    }
 }
 
 /// Compares this process with the others, for `/readyz/traffic`, until it starts to shut down.

@@ -4,6 +4,7 @@
 //! Shards decide claims without any key. A missing key can prevent a replay, but cannot make a used
 //! key look new: the one key that affects record names is pinned by the policy.
 
+mod credential_key;
 mod envelope;
 mod key_check;
 mod store;

@@ -14,6 +14,7 @@ use cluster::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::backup::BackupView;
 use super::clock::ClockView;
 use super::healing::{HealingView, require_undrained};
 use super::shard_sets::ShardSetView;
@@ -44,6 +45,9 @@ struct ClusterView<'a> {
     shard_sets: Vec<ShardSetView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     healing: Option<HealingView>,
+    /// Present if the cluster has a continuous backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupView>,
     clock: ClockView,
     feature_version: FeatureVersionView,
     /// Present while records of earlier policies are draining.
@@ -136,6 +140,7 @@ pub(in crate::api) async fn status<B: Backend>(
         Some(it) => Some(quarantine::QuarantineView::load(&api.backend, it).await),
         None => None,
     };
+    let backup = BackupView::load(&api.backend).await;
     let (status, time) = (api.backend.status(), api.backend.cluster_time());
     let zones = api.backend.client().map(|client| client.zones()).unwrap_or_default();
     let view = view(&status, &time, &api.backend.features(), &api.backend.addresses(), &zones);
@@ -143,7 +148,7 @@ pub(in crate::api) async fn status<B: Backend>(
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
     let shard_sets = ShardSetView::all(&api.backend);
     let healing = api.backend.client().map(|client| client.healing().into());
-    Ok(rendered(&ClusterView { shard_sets, healing, former_namings, quarantine, ..view }))
+    Ok(rendered(&ClusterView { shard_sets, healing, backup, former_namings, quarantine, ..view }))
 }
 
 /// `POST /v1/admin/cluster/transfer`: transfers a shard's leadership.
@@ -246,6 +251,7 @@ fn view<'a>(
         },
         shard_sets: Vec::new(),
         healing: None,
+        backup: None,
         former_namings: None,
         quarantine: None,
     }

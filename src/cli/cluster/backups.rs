@@ -12,10 +12,12 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
 use super::coverage::{CoverageArgs, absent_keys};
+use super::location::Target;
 use crate::api::record_view::time;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::{CliError, by_secret, print_warnings, progress};
 use crate::config::{Process, ProcessOptions};
+use crate::net::object_storage::{Location, ObjectStorage};
 
 /// The minimum rate. Nodes drop a shard snapshot unless its next chunk is requested within a
 /// minute.
@@ -23,9 +25,9 @@ const PACE_MIN: ByteSize = ByteSize::kib(64);
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
-    /// Backup directory: new, empty, or containing an earlier backup of this cluster to update
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
+    /// A directory or s3://BUCKET/PREFIX: new, empty, or with an earlier backup of this cluster to
+    /// update
+    location: PathBuf,
     /// Process file of a node or gateway, for the peer addresses and cluster secret
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -71,9 +73,28 @@ fn parse_pace(text: &str) -> Result<ByteSize, String> {
 }
 
 pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.config)?;
-    let (name, shards) = (process.cluster.name.clone(), process.cluster.shards);
-    let mut backup = Backup::create(&args.directory, &name, shards)?;
+    let (config, pace) = (load(&args.config)?, args.pace.as_u64());
+    let (progress, cluster_id) = match Target::of(&args.location)? {
+        Target::Files(directory) => write_files(config, &directory, pace)?,
+        Target::Objects(location) => upload(config, location, pace)?,
+    };
+    if args.json {
+        let mut output = counts(progress);
+        output["cluster_id"] = json!(cluster_id);
+        println!("{output}");
+    } else {
+        print_counts(progress, "copied");
+    }
+    Ok(())
+}
+
+/// Returns the counts and the cluster's ID.
+fn write_files(
+    (process, options): (Process, ProcessOptions),
+    directory: &Path,
+    pace: u64,
+) -> Result<(Progress, Option<String>), CliError> {
+    let mut backup = Backup::create(directory, &process.cluster.name, process.cluster.shards)?;
     let progress = runtime()?.block_on(async {
         let remote = by_secret::reach(process, &options).await?;
         let shards = remote.client().status().shards.len();
@@ -82,18 +103,27 @@ pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
             bar.set_position(done.shards as u64);
             bar.set_message(format!(", {} records", HumanCount(done.records)));
         }));
-        let taken = backup::take(remote.client(), &mut backup, args.pace.as_u64()).await;
+        let taken = backup::take(remote.client(), &mut backup, pace).await;
         remote.stop().await;
         taken.map_err(CliError::from)
     })?;
-    if args.json {
-        let mut output = counts(progress);
-        output["cluster_id"] = json!(backup.cluster_id());
-        println!("{output}");
-    } else {
-        print_counts(progress, "copied");
-    }
-    Ok(())
+    Ok((progress, backup.cluster_id()))
+}
+
+/// Like [`write_files`], into an object store.
+fn upload(
+    (process, options): (Process, ProcessOptions),
+    location: Location,
+    pace: u64,
+) -> Result<(Progress, Option<String>), CliError> {
+    let (name, store) = (process.cluster.name.clone(), ObjectStorage::new(location));
+    let runtime = runtime()?;
+    let remote = runtime.block_on(by_secret::reach(process, &options))?;
+    let upload = backup::upload(remote.client(), &name, &store, pace);
+    let uploaded = progress::spin("backing up", || runtime.block_on(upload));
+    runtime.block_on(remote.stop());
+    let (progress, cluster_id) = uploaded?;
+    Ok((progress, Some(cluster_id)))
 }
 
 pub(super) fn recover(args: &RecoverArgs) -> Result<(), CliError> {
@@ -112,11 +142,14 @@ pub(super) fn recover(args: &RecoverArgs) -> Result<(), CliError> {
         first_policy: None,
         homes: Vec::new(),
     };
-    let source = args.coverage.open_source(&args.directory)?;
-    let mut backup = Backup::create(&args.directory, &config.cluster, config.shards)?;
+    let target = Target::of(&args.directory)?;
+    let directory = target.require_files("the output of `recover`")?;
+    let opened = args.coverage.open_source(&target)?;
+    let source = opened.as_ref().map(|it| &it.backup);
+    let mut backup = Backup::create(directory, &config.cluster, config.shards)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let progress = progress::spin("recovering", || backup::recover(&config, &clock, &mut backup))?;
-    let report = args.coverage.fill(&mut backup, source.as_ref(), false)?;
+    let report = args.coverage.fill(&mut backup, source, false)?;
     if args.json {
         let mut output = counts(progress);
         report.add_to(&mut output);

@@ -1,6 +1,6 @@
 //! Missing shards in `recover` and `restore`: the flags, the report and the refusal.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use cluster::backup::{Backup, BackupError, Coverage, Fill};
@@ -9,14 +9,15 @@ use cluster::{ShardId, SystemClock};
 use protocol::{Record, RecordName};
 use serde_json::{Value, json};
 
+use super::location::{Opened, Target};
 use crate::api::record_view::time;
 use crate::cli::CliError;
 use crate::service::policy::BackupNamings;
 
 #[derive(Debug, Args)]
 pub(super) struct CoverageArgs {
-    /// Copy into DIR the shards that are missing there, or newer in this backup of the same cluster
-    #[arg(long, value_name = "BACKUP_DIR")]
+    /// Copy in the shards that are missing, or newer in this other backup of the same cluster
+    #[arg(long, value_name = "LOCATION")]
     fill_from: Option<PathBuf>,
     /// Use --fill-from even if a backup of an earlier release cannot be matched to this cluster
     #[arg(long, requires = "fill_from")]
@@ -28,14 +29,18 @@ pub(super) struct CoverageArgs {
 
 impl CoverageArgs {
     /// Opens and verifies the `--fill-from` backup, if one was given.
-    pub(super) fn open_source(&self, target: &Path) -> Result<Option<Backup>, CliError> {
+    pub(super) fn open_source(&self, target: &Target) -> Result<Option<Opened>, CliError> {
         let Some(source) = &self.fill_from else { return Ok(None) };
-        if matches!((source.canonicalize(), target.canonicalize()), (Ok(a), Ok(b)) if a == b) {
+        let target = target.require_files("the backup that --fill-from adds to")?;
+        let source = Target::of(source).map_err(fill_failed)?;
+        if let Target::Files(source) = &source
+            && matches!((source.canonicalize(), target.canonicalize()), (Ok(a), Ok(b)) if a == b)
+        {
             return Err(CliError::Message(
-                "--fill-from must name a directory other than DIR".to_owned(),
+                "--fill-from must name a directory other than the one that it fills".to_owned(),
             ));
         }
-        Backup::open_partial(source).map(Some).map_err(fill_failed)
+        source.open().map(Some).map_err(fill_failed)
     }
 
     /// Fills `backup` from `source`. With `dry_run`, only reports what the result would be.
@@ -50,7 +55,8 @@ impl CoverageArgs {
             let (coverage, policy) = (backup.coverage(), backup.policy_document().cloned());
             let (former, sets) = (backup.former_namings(), backup.shard_sets().to_vec());
             let (filled, namings) = (Vec::new(), BackupNamings { former, sets });
-            return Ok(CoverageReport { cluster_id, coverage, filled, policy, namings });
+            let sealed = owned(backup.sealed_constants());
+            return Ok(CoverageReport { cluster_id, coverage, filled, policy, namings, sealed });
         };
         let fill = match self.assume_same_cluster {
             true => Fill::plan_assuming_same_cluster(backup, source),
@@ -60,7 +66,8 @@ impl CoverageArgs {
         let (filled, policy) = (fill.shards().to_vec(), fill.policy().cloned());
         let (former, sets) = (fill.former_namings(), fill.shard_sets().to_vec());
         let (coverage, namings) = (fill.coverage(), BackupNamings { former, sets });
-        let report = CoverageReport { cluster_id, coverage, filled, policy, namings };
+        let sealed = owned(fill.sealed_constants());
+        let report = CoverageReport { cluster_id, coverage, filled, policy, namings, sealed };
         if !dry_run {
             fill.apply(&SystemClock).map_err(fill_failed)?;
         }
@@ -86,7 +93,7 @@ impl CoverageArgs {
         }
         Err(CliError::Message(format!(
             "{problem}. Run `oncegate cluster recover` into the same directory on the other \
-             surviving nodes, fill the shards from the last backup with --fill-from BACKUP_DIR, \
+             surviving nodes, fill the shards from the last backup with --fill-from LOCATION, \
              or accept the loss with --allow-missing-shards"
         )))
     }
@@ -99,6 +106,8 @@ pub(super) struct CoverageReport {
     filled: Vec<ShardId>,
     pub(super) policy: Option<PolicyDocument>,
     pub(super) namings: BackupNamings,
+    /// The sealed constants and their names.
+    pub(super) sealed: Vec<(String, Vec<u8>)>,
 }
 
 impl CoverageReport {
@@ -155,6 +164,10 @@ pub(super) fn absent_keys(known_until: Option<&str>) -> String {
     }
 }
 
-fn fill_failed(error: BackupError) -> CliError {
+fn owned<'a>(constants: impl Iterator<Item = (&'a str, &'a [u8])>) -> Vec<(String, Vec<u8>)> {
+    constants.map(|(name, sealed)| (name.to_owned(), sealed.to_vec())).collect()
+}
+
+fn fill_failed(error: impl std::fmt::Display) -> CliError {
     CliError::Message(format!("--fill-from: {error}"))
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::backups::{counts, follow, load, print_counts, runtime};
 use super::coverage::{CoverageArgs, CoverageReport};
+use super::location::Target;
 use crate::api::record_view::time;
 use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
@@ -23,15 +24,20 @@ use crate::telemetry::text::printable;
 /// The most policy differences that are printed without `--json`.
 const DIFFERENCES_MAX: usize = 200;
 
+const SOURCE_IS_LIVE: &str = "\
+warning: THE OLD CLUSTER IS STILL RUNNING: it updated this backup after the download.
+warning: If both clusters get traffic, requests can execute twice. Unless this is a drill, stop \
+the old cluster and restore again into an empty one.";
+
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// Backup directory
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
+    /// A directory or s3://BUCKET/PREFIX. A continuous or S3 backup is first downloaded to TMPDIR
+    location: PathBuf,
     /// The process file of a node or gateway of the new cluster
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Verify the backup and its encryption keys offline; write nothing, even with --fill-from
+    /// Verify the backup and its encryption keys without a cluster; change nothing, even with
+    /// --fill-from
     #[arg(long)]
     check: bool,
     /// Activate this policy instead of the backup's
@@ -68,10 +74,12 @@ struct Report {
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let (process, options) = load(&args.config)?;
-    let source = args.coverage.open_source(&args.directory)?;
-    let mut backup = progress::spin("verifying", || Backup::open_partial(&args.directory))?;
+    let target = Target::of(&args.location)?;
+    let opened_source = args.coverage.open_source(&target)?;
+    let mut opened = target.open()?;
+    let (backup, source) = (&mut opened.backup, opened_source.as_ref().map(|it| &it.backup));
     let is_dry_run = args.check || args.show_policy;
-    let mut coverage = args.coverage.fill(&mut backup, source.as_ref(), is_dry_run)?;
+    let mut coverage = args.coverage.fill(backup, source, is_dry_run)?;
     let document = coverage.policy.take().ok_or_else(|| {
         CliError::Message("the backup has no policy: its cluster never had one".to_owned())
     })?;
@@ -85,9 +93,10 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let stored = (&document, &coverage.namings.former[..]);
     let choice = choose_policy(args, stored, &mut keys)?;
     progress::spin("checking keys", || {
-        coverage.for_each_record(&backup, source.as_ref(), |name, record| keys.add(name, record))
+        coverage.for_each_record(backup, source, |name, record| keys.add(name, record))
     })?;
-    drop(source);
+    drop(opened_source);
+    coverage.sealed.iter().for_each(|(name, sealed)| keys.add_constant(name, sealed));
     let difference = match &choice {
         PolicyChoice::Replacement { text, .. } => Some(policy::difference(&document.text, text)),
         PolicyChoice::Unspecified | PolicyChoice::Backup => None,
@@ -102,7 +111,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let progress = runtime()?.block_on(async {
         let remote = by_secret::reach_new(process, &options).await?;
         let restored = match plan(args, remote.client(), &document, choice, &mut report).await {
-            Ok(plan) => restore(remote.client(), &mut backup, &plan).await,
+            Ok(plan) => restore(remote.client(), backup, &plan, &report.keys).await,
             Err(error) => Err(error),
         };
         remote.stop().await;
@@ -164,6 +173,7 @@ fn require_keys(
 ) -> Result<(), CliError> {
     let missing: Vec<_> = keys.needed().filter(|it| it.is_missing).map(|it| it.id).collect();
     let missing: Vec<_> = missing.iter().map(ToString::to_string).collect();
+    let loses_names = !keys.unreadable_constants().is_empty();
     let (problem, remedy) = if !missing.is_empty() {
         let remedy = match &options.encryption {
             Some(settings) => format!("Add them to {}", settings.key_file.display()),
@@ -173,9 +183,18 @@ fn require_keys(
     } else if keys.corrupt() > 0 {
         let problem = format!("{} records do not decrypt with their key", keys.corrupt());
         (problem, "Use another backup".to_owned())
+    } else if loses_names {
+        ("the passthrough digest key is damaged".to_owned(), "Use another backup".to_owned())
     } else {
         return Ok(());
     };
+    if loses_names && !(args.allow_missing_keys && args.abandon_old_names) {
+        return Err(CliError::Message(format!(
+            "{problem}. {remedy}. Without the passthrough digest key, retries of passthrough \
+             requests are not recognised and may execute again; to accept that, pass \
+             --allow-missing-keys, --abandon-old-names and --policy"
+        )));
+    }
     if args.allow_missing_keys {
         eprintln!("warning: {problem}");
         return Ok(());
@@ -213,11 +232,16 @@ async fn restore(
     client: &Client,
     backup: &mut Backup,
     policy: &RestorePolicy,
+    keys: &KeyCheck,
 ) -> Result<Progress, CliError> {
     let bar = progress::bar("restoring", backup.records(), "records");
     tokio::spawn(follow(backup.progress(), move |done| bar.set_position(done.records)));
     let backend = ClusterBackend::from(client.clone());
-    let restoration = backup::begin_restore(client, backup).await?;
+    let mut restoration = backup::begin_restore(client, backup).await?;
+    if restoration.is_source_live() {
+        progress::suspend(|| eprintln!("{SOURCE_IS_LIVE}"));
+    }
+    keys.unreadable_constants().iter().for_each(|name| restoration.abandon_constant(name));
     let installed = policy.install(&backend).await?;
     restoration.finish_with(async { Ok(policy.replace(&backend, installed).await?) }).await
 }
@@ -241,6 +265,7 @@ impl Report {
         self.coverage.print_table();
         for key in self.keys.needed() {
             let usage = match key.records {
+                0 if key.seals_constant => "the passthrough digest key".to_owned(),
                 0 => "named by the policy".to_owned(),
                 records => format!("{records} records"),
             };

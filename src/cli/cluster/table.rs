@@ -1,5 +1,6 @@
 //! Text output of `oncegate cluster status`.
 
+use bytesize::ByteSize;
 use serde_json::Value;
 
 use crate::telemetry::text::printable;
@@ -52,12 +53,27 @@ pub(super) fn table(status: &Value) -> String {
     }
     lines += &super::reshard::lines(status);
     lines += &super::healing::notice(&status["healing"]);
+    lines += &backup_notice(&status["backup"]);
     let clock = &status["clock"];
     let trusted = if clock["trusted"] == true { "trusted" } else { "NOT trusted" };
     lines += &format!("clock {trusted}, {} ms off the median\n", text(&clock["offset_ms"]));
     lines += &super::clock::step_notice(clock);
     lines += &crate::cli::former_namings::lines(&status["former_namings"]);
     lines + &quarantine_notice(&status["quarantine"]) + &feature_version(&status["feature_version"])
+}
+
+/// The lines about the continuous backup; empty if there is none.
+fn backup_notice(backup: &Value) -> String {
+    let Some(lag_ms) = backup["lag_ms"].as_u64() else { return String::new() };
+    let state = match backup["complete_until"] {
+        Value::Null => "no complete copy is known".to_owned(),
+        _ => {
+            let size = ByteSize::b(backup["bytes"].as_u64().unwrap_or(0));
+            format!("{} s behind, {size}", lag_ms.div_ceil(1000))
+        }
+    };
+    let error = backup.get("error").map(|error| format!("BACKUP FAILING: {}\n", text(error)));
+    format!("backup to {}: {state}\n{}", text(&backup["location"]), error.unwrap_or_default())
 }
 
 /// The lines about an active quarantine; empty if there is none.

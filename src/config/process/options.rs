@@ -9,10 +9,13 @@ use super::webhook::{self, WebhookSettings};
 use crate::config::encryption::EncryptionSettings;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::section::Section;
+use crate::net::object_storage::Location;
 
 /// Further settings of a process file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProcessOptions {
+    /// Where the continuous backup is kept.
+    pub(crate) backup: Option<Location>,
     pub(crate) encryption: Option<EncryptionSettings>,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
@@ -29,6 +32,7 @@ impl ProcessOptions {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
         Some(Self {
+            backup: super::backup::read(root),
             encryption,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),

@@ -34,6 +34,11 @@ impl ClusterBackend {
         Self { client, encryption }
     }
 
+    /// On the metadata leader, brings the stored form of the credential key up to date.
+    pub(crate) async fn reseal_credential_key(&self) {
+        self.encryption.reseal_credential_key(&self.client).await;
+    }
+
     fn decrypted(
         &self,
         mut records: Vec<IndeterminateRecord>,
@@ -118,15 +123,7 @@ impl ClaimStore for ClusterBackend {
     }
 
     async fn credential_key(&self) -> Result<[u8; 32], Problem> {
-        let deadline = Instant::now() + protocol::execution::CLAIM_TIMEOUT.to_std();
-        let key =
-            Box::pin(self.client.constant_or_init("credential-digest", rand::random(), deadline));
-        let cause = match key.await {
-            Ok(Some(key)) => return Ok(key),
-            Ok(None) => "[auth.passthrough] requires every node and gateway to be upgraded",
-            Err(_) => "the cluster's credential digest key is unavailable",
-        };
-        Err(Problem::unavailable(format!("{cause}; the request was not executed, retry later")))
+        self.encryption.credential_key(&self.client).await
     }
 
     fn seen(&self, name: &RecordName) -> Result<ShardPosition, SubmitError> {

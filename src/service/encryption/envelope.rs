@@ -28,6 +28,9 @@ const HEADER: &str = ":encrypted";
 /// Takes the place of the status in the associated data of request details.
 const DETAILS: u16 = 0;
 
+/// Likewise for a cluster constant, whose name takes the place of the record's.
+const CONSTANT: u16 = 1;
+
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(super) enum DecryptError {
     #[error("key {0} is missing; add it to the file in [encryption] key_file")]
@@ -115,6 +118,20 @@ pub(super) fn verify_record(
         Ok(split(envelope)?.0)
     };
     envelopes.into_iter().map(verify).collect()
+}
+
+pub(super) fn seal_constant(key: &Key, name: &str, value: &[u8; 32]) -> Vec<u8> {
+    seal(key, &RecordName::from_bytes(name.into()), CONSTANT, value)
+}
+
+/// Returns the ID of the key that sealed a constant, and its value.
+pub(super) fn open_constant(
+    keys: Option<&Keyring>,
+    name: &str,
+    envelope: &[u8],
+) -> Result<(KeyId, [u8; 32]), DecryptError> {
+    let value = open(keys, &RecordName::from_bytes(name.into()), CONSTANT, envelope)?;
+    Ok((split(envelope)?.0, value.try_into().map_err(|_| DecryptError::Corrupt)?))
 }
 
 fn seal(key: &Key, name: &RecordName, status: u16, plain: &[u8]) -> Vec<u8> {

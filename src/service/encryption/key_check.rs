@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{Record, RecordName};
 
-use super::envelope::{DecryptError, verify_record};
+use super::envelope::{DecryptError, open_constant, verify_record};
 use crate::config::keyring::{KeyId, Keyring};
 
 /// The keys that the records and policies seen so far need.
@@ -13,19 +13,24 @@ pub(crate) struct KeyCheck {
     /// The number of records that each key encrypts.
     needed: BTreeMap<KeyId, u64>,
     corrupt: u64,
+    /// The keys that seal constants.
+    sealing: BTreeSet<KeyId>,
+    unreadable_constants: Vec<String>,
 }
 
 /// A key that is needed.
 pub(crate) struct NeededKey {
     pub(crate) id: KeyId,
-    /// Zero if only a policy names the key.
+    /// Zero if only a policy or a constant needs the key.
     pub(crate) records: u64,
+    pub(crate) seals_constant: bool,
     pub(crate) is_missing: bool,
 }
 
 impl KeyCheck {
     pub(crate) fn new(keyring: Option<Keyring>) -> Self {
-        Self { keyring, needed: BTreeMap::new(), corrupt: 0 }
+        let (needed, sealing, unreadable_constants) = Default::default();
+        Self { keyring, needed, corrupt: 0, sealing, unreadable_constants }
     }
 
     /// Adds a key that a policy names.
@@ -46,10 +51,25 @@ impl KeyCheck {
         }
     }
 
+    /// Adds a sealed constant, and tries to decrypt it.
+    pub(crate) fn add_constant(&mut self, name: &str, envelope: &[u8]) {
+        let opened = open_constant(self.keyring.as_ref(), name, envelope);
+        if let Ok((id, _)) | Err(DecryptError::MissingKey(id)) = opened {
+            self.require(id);
+            self.sealing.insert(id);
+        }
+        self.unreadable_constants.extend(opened.is_err().then(|| name.to_owned()));
+    }
+
+    /// The names of the constants that do not decrypt.
+    pub(crate) fn unreadable_constants(&self) -> &[String] {
+        &self.unreadable_constants
+    }
+
     pub(crate) fn needed(&self) -> impl Iterator<Item = NeededKey> + '_ {
         self.needed.iter().map(|(&id, &records)| {
             let is_missing = self.keyring.as_ref().and_then(|keys| keys.get(id)).is_none();
-            NeededKey { id, records, is_missing }
+            NeededKey { id, records, seals_constant: self.sealing.contains(&id), is_missing }
         })
     }
 

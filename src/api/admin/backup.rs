@@ -1,0 +1,35 @@
+//! The continuous backup in the cluster status.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::record_view::time;
+use crate::service::backend::Backend;
+
+/// The state of the continuous backup.
+#[derive(Serialize, ToSchema)]
+pub(super) struct BackupView {
+    location: String,
+    /// The backup has every write before this time; `null` until a complete one is known.
+    complete_until: Option<String>,
+    /// How far it is behind. Without `complete_until`, the time since the node started.
+    lag_ms: u64,
+    bytes: u64,
+    /// Why the latest update failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+impl BackupView {
+    /// `None` if the cluster has no continuous backup.
+    pub(super) async fn load<B: Backend>(backend: &B) -> Option<Self> {
+        let status = backend.client()?.backup_status().await?;
+        Some(Self {
+            lag_ms: u64::try_from(status.lag(backend.time()).as_millis()).unwrap_or(u64::MAX),
+            location: status.location,
+            complete_until: status.complete_until.map(time),
+            bytes: status.bytes,
+            error: status.error,
+        })
+    }
+}

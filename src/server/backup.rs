@@ -1,0 +1,31 @@
+//! Runs the continuous backup on its own thread, so that hashing and encoding delay no request.
+
+use std::{io, thread};
+
+use cluster::Client;
+use cluster::backup::run_continuously;
+use tokio::runtime::Builder;
+
+use crate::net::object_storage::{Location, ObjectStorage};
+use crate::net::shutdown::Stop;
+
+/// Backs up until `stop`. Nothing waits for the thread: an interrupted round leaves the previous
+/// backup intact, and a call to a lost mount may never return.
+pub(super) fn start(client: Client, cluster: String, location: Location, stop: Stop) {
+    let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
+    let work = move || run(&client, &cluster, location, stop).unwrap_or_else(failed);
+    thread::Builder::new().name("backup".to_owned()).spawn(work).map_or_else(failed, drop);
+}
+
+fn run(client: &Client, cluster: &str, location: Location, mut stop: Stop) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().thread_name("backup-io").enable_all().build()?;
+    runtime.block_on(async {
+        let store = ObjectStorage::new(location);
+        tokio::select! {
+            _ = run_continuously(client, cluster, &store) => {}
+            () = stop.requested() => {}
+        }
+    });
+    runtime.shutdown_background();
+    Ok(())
+}
