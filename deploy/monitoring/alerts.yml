@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no space for new claims"
 
+      - alert: OncegateBackupBehind
+        expr: max by (namespace, job) (oncegate_backup_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The continuous backup is over a minute behind"
+
       - alert: OncegateQuarantine
         expr: max by (namespace, job) (oncegate_quarantine) == 1
         for: 1m

@@ -224,6 +224,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_backup_lag_seconds{job="j",instance="a"}
+        values: 3x10 63+60x120
+    alert_rule_test:
+      - { alertname: OncegateBackupBehind, eval_time: 14m, exp_alerts: [] }
+      - alertname: OncegateBackupBehind
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j }
+            exp_annotations: { summary: The continuous backup is over a minute behind }
+
+  - interval: 1m
+    input_series:
       - series: oncegate_quarantine{job="j",instance="a"}
         values: 0x10 1x120
     alert_rule_test:

@@ -56,6 +56,15 @@ nodes:
   # TOML tables appended to the process file.
   extraConfig: ""
 
+# The continuous backup, which the nodes write.
+backup:
+  # s3://BUCKET/PREFIX, or a path on a volume that all nodes share. Empty disables it.
+  url: ""
+  # An existing Secret whose keys, such as AWS_ACCESS_KEY_ID, become environment variables.
+  credentialsSecret: ""
+  # For a cloud role instead. With `url`, the nodes run as the service account RELEASE-node.
+  serviceAccountAnnotations: {}
+
 gateways:
   # Use 0 if you need only the claims API.
   replicas: 2

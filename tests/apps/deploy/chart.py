@@ -6,6 +6,7 @@ import re
 import ssl
 import subprocess
 import threading
+import tomllib
 from pathlib import Path
 
 import kubernetes_validate
@@ -137,6 +138,7 @@ def check_values():
     for wrong, reason in (
         ("nodes.replica=5", b"schema"),
         ("nodes.storage=20GB", b"schema"),
+        ("backup.url=gs://bucket", b"schema"),
         ("nodes.ids.a=1", b"schema"),
         ("nodes.ids.1=3", b"two pods"),
     ):
@@ -162,6 +164,26 @@ def check_monitoring():
     name, ca = endpoint["tlsConfig"]["serverName"], endpoint["tlsConfig"]["ca"]["secret"]
     Path("scrape-ca.pem").write_text(secret(ca["name"])[ca["key"]])
     lab.run("openssl", "verify", "-CAfile", "scrape-ca.pem", "-verify_hostname", name, "tls.pem")
+
+
+def check_backup(resources):
+    """Only renders, so nothing contacts the bucket."""
+    assert ("ServiceAccount", "oncegate-node") not in resources
+    url = "s3://bucket/a?endpoint=http://127.0.0.1:9&region=test"
+    backup = {"url": url, "credentialsSecret": "s3", "serviceAccountAnnotations": {"role": "r"}}
+    resources = render("--set-json", f"backup={json.dumps(backup)}")
+    files = resources["ConfigMap", "oncegate-config"]["data"]
+    assert tomllib.loads(files["oncegate-node-0.toml"])["backup"] == {"url": url}
+    assert "backup" not in tomllib.loads(files["gateway.toml"])
+    nodes = resources["StatefulSet", "oncegate-node"]
+    pod = nodes["spec"]["template"]["spec"]
+    assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
+    account = resources["ServiceAccount", pod["serviceAccountName"]]
+    assert account["metadata"]["annotations"] == {"role": "r"}
+    for resource in (nodes, account):
+        kubernetes_validate.validate(resource, "1.33", strict=True)
+    pod = resources["Deployment", "oncegate-gateway"]["spec"]["template"]["spec"]
+    assert "serviceAccountName" not in pod and "envFrom" not in pod["containers"][0]
 
 
 def check_http_route(resources):
@@ -191,6 +213,7 @@ def scenario():
     zoned = render("--set=regions={eu,eu,eu},zones={a,b,c}")["ConfigMap", "oncegate-config"]
     assert 'region = "eu", zone = "c" }' in zoned["data"]["oncegate-node-0.toml"]
     check_http_route(resources)
+    check_backup(resources)
     check_values()
     check_monitoring()
 

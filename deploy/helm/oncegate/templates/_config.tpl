@@ -63,6 +63,11 @@ listen = "0.0.0.0:7201"
 {{/* Takes a list of the root context and a node ID, which is empty to use the ordinal. */}}
 {{- define "oncegate.nodeConfig" -}}
 {{ include "oncegate.config" (first .) }}
+{{- with ((first .).Values.backup).url }}
+
+[backup]
+url = {{ quote . }}
+{{- end }}
 
 [node]
 {{ with last . }}id = {{ int . }}{{ else }}id_from_ordinal = "${POD_NAME}"{{ end }}

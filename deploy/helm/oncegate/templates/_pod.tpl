@@ -2,6 +2,7 @@
 {{- define "oncegate.pod" -}}
 {{- $all := .root.Values }}
 {{- $isNode := eq .component "node" }}
+{{- $backup := and $isNode $all.backup | default dict }}
 {{- $selector := include "oncegate.selector" (list .root .component) }}
 {{- $scheme := and $all.tls.secretName $all.tls.api | empty | ternary "HTTP" "HTTPS" -}}
 metadata:
@@ -10,6 +11,9 @@ metadata:
   annotations:
     {{- merge (dict "checksum/config" (sha256sum .config)) $all.podAnnotations | toYaml | nindent 4 }}
 spec:
+  {{- if $backup.url }}
+  serviceAccountName: {{ include "oncegate.name" .root }}-node
+  {{- end }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ $isNode | ternary 30 (add 24 $all.gateways.finishWithinSeconds) }}
@@ -44,6 +48,10 @@ spec:
         {{- range $all.extraEnv }}
         - {{ toJson . }}
         {{- end }}
+      {{- with $backup.credentialsSecret }}
+      envFrom:
+        - secretRef: { name: {{ quote . }} }
+      {{- end }}
       ports:
         - { name: api, containerPort: 7201 }
         {{- if $isNode }}

@@ -66,3 +66,11 @@ spec:
   selector:
     matchLabels:
       {{- include "oncegate.selector" (list . "node") | nindent 6 }}
+{{- if (.Values.backup).url }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "oncegate.metadata" (list . "node") | nindent 2 }}
+  annotations: {{ .Values.backup.serviceAccountAnnotations | default dict | toJson }}
+{{- end }}
