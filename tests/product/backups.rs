@@ -1,5 +1,7 @@
 //! Backup and restore: backed-up keys replay, and unknown keys are quarantined.
 
+mod continuous;
+mod disaster;
 mod identity;
 mod keys;
 mod partial;

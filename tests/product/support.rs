@@ -7,6 +7,7 @@ pub(crate) mod http;
 pub(crate) mod links;
 pub(crate) mod policy;
 pub(crate) mod proxy;
+pub(crate) mod seaweedfs;
 pub(crate) mod sso;
 pub(crate) mod tools;
 pub(crate) mod upstream;

@@ -7,6 +7,7 @@ use super::{fail, recreate, start, succeed};
 use crate::released::unpack;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::Order;
+use crate::support::seaweedfs::CREDENTIALS;
 use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
@@ -126,18 +127,31 @@ fn backup_without_a_cluster_id_is_matched_by_its_contents() {
 }
 
 #[test]
-fn url_is_rejected_as_a_backup_location() {
+fn invalid_locations_are_rejected() {
     run(async {
-        let cluster = Setup::single(String::new(), ([127, 0, 0, 1], 9).into()).prepare();
-        for arguments in [
-            "backup s3://bucket/x",
-            "restore gs://bucket/x",
-            "restore s3://bucket/x --check",
-            "recover file:///x",
-            "recover dir --fill-from s3://bucket/x",
+        let mut cluster = Setup::single(String::new(), ([127, 0, 0, 1], 9).into()).prepare();
+        cluster.environment = CREDENTIALS.to_vec();
+        let url = format!("s3://bucket/x?endpoint=http://{}", cluster.api(0));
+        for (arguments, expected) in [
+            ("backup gs://bucket/x".to_owned(), "unknown scheme"),
+            ("recover dir --fill-from gs://bucket/x".to_owned(), "unknown scheme"),
+            (format!("restore {url}&acl=private"), "unknown parameter"),
+            (format!("recover {url}"), "must be a local directory"),
+            (format!("restore {url} --fill-from dir"), "must be a local directory"),
+            (format!("restore {url} --check"), "Connection refused"),
         ] {
-            fail(&cluster, arguments, &["must be a local directory"]).await;
+            fail(&cluster, &arguments, &[expected]).await;
         }
-        assert!(!cluster.folder.path().join("s3:").exists());
+        assert!(!["s3:", "gs:"].iter().any(|name| cluster.folder.path().join(name).exists()));
+
+        let file = cluster.folder.path().join("1.toml");
+        let config = std::fs::read_to_string(&file).unwrap();
+        let check = async |url: &str| {
+            std::fs::write(&file, format!("{config}[backup]\nurl = '{url}'\n")).unwrap();
+            cluster.cli("config check 1.toml").await
+        };
+        check(&url).await.unwrap();
+        let error = check(&url.replace("bucket", "id:hunter2@bucket")).await.unwrap_err();
+        assert!(error.contains("credentials") && !error.contains("hunter2"), "{error}");
     });
 }

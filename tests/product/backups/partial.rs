@@ -161,7 +161,7 @@ fn a_stale_survivor_reports_its_last_write_and_yields_to_a_newer_backup() {
             assert!((started..=stopped).contains(&time(&shard["known_until"])), "{shard}");
         }
         let itself = ["recover", "--fill-from", dir.to_str().unwrap()];
-        refused(&command(&itself, dir, &lost, 2).await, "other than DIR");
+        refused(&command(&itself, dir, &lost, 2).await, "a directory other than");
         let report = fine(&command(&["recover", "--fill-from", source], dir, &lost, 2).await);
         assert!(time(&report["known_until"]) > stopped, "{report}");
 

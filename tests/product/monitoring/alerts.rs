@@ -95,7 +95,7 @@ async fn exercise(cluster: &Cluster) {
 fn rules_dashboard_and_reference_match_the_exported_metrics() {
     run(async {
         let upstream = Upstream::start().await;
-        let gateway = "[reconciler]\nca_file = 'ca.pem'\n".to_owned();
+        let gateway = "[reconciler]\nca_file = 'ca.pem'\n[backup]\nurl = 'backup'\n".to_owned();
         let setup = Setup { gateway, ..Setup::new(policy(&["a"], OPERATIONS), upstream.address) };
         let mut cluster = setup.prepare();
         certificates::issue(&cluster, "ca", 4000);

@@ -82,7 +82,7 @@ impl Setup {
             }
             fs::write(folder.path().join(format!("{id}.toml")), text).unwrap();
         }
-        Cluster { folder, nodes, links }
+        Cluster { folder, nodes, environment: Vec::new(), links }
     }
 }
 
@@ -95,6 +95,8 @@ fn peers(nodes: &[Node], links: Option<&Links>, from: usize) -> Vec<SocketAddr> 
 pub(crate) struct Cluster {
     pub(crate) folder: TempDir,
     pub(crate) nodes: Vec<Node>,
+    /// Variables for the nodes and for [`Cluster::cli`].
+    pub(crate) environment: Vec<(&'static str, &'static str)>,
     links: Option<Links>,
 }
 
@@ -190,6 +192,7 @@ impl Cluster {
             .arg(self.file(format!("{id}.toml")))
             .args(policy.map(|file| format!("--policy={}", self.file(file.to_owned()).display())))
             .args(more)
+            .envs(self.environment.clone())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
@@ -237,6 +240,7 @@ impl Cluster {
     pub(crate) async fn cli(&self, arguments: &str) -> Result<String, String> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
         command.args(arguments.split(' ')).current_dir(&self.folder).env("ONCEGATE_TOKEN", "ops");
+        command.envs(self.environment.clone());
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
         let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
         if output.status.success() { Ok(out) } else { Err(out + &err) }
