@@ -19,6 +19,7 @@ use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
 use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
+use crate::service::audit::Imports;
 use crate::service::backend::{Backend, boot_clock};
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
@@ -48,6 +49,7 @@ pub(crate) struct Api<B> {
     memory: BodyMemory,
     lease_stats: LeaseStats,
     traffic: Traffic,
+    imports: Imports,
     reconciler: ReconcilerSettings,
 }
 
@@ -103,6 +105,7 @@ pub(crate) fn next_router<B: Backend>(
         terms,
         memory,
         lease_stats,
+        imports: Imports::default(),
         reconciler: process.reconciler.clone(),
         traffic,
     });
@@ -130,6 +133,7 @@ fn admin_routes<B: Backend>() -> Router<Arc<Api<B>>> {
         .route("/v1/admin/records/forget", post(admin::forget::<B>))
         .route("/v1/admin/records/erase", post(admin::erase::<B>))
         .route("/v1/admin/records/import", post(admin::import::<B>))
+        .route("/v1/admin/audit", get(admin::list_audit::<B>))
         .route("/v1/admin/credential", post(admin::name_credential::<B>))
         .route("/v1/admin/cluster", get(admin::status::<B>))
         .route("/v1/admin/cluster/digest", get(admin::digest::<B>))
@@ -152,6 +156,7 @@ fn admin_routes<B: Backend>() -> Router<Arc<Api<B>>> {
         .route("/v1/admin/operations", get(admin::operations::<B>))
         .route("/v1/admin/stats", get(admin::stats::<B>))
         .route("/v1/admin/whoami", get(admin::whoami::<B>))
+        .route_layer(axum::middleware::from_fn(admin::audit_trail::complete))
 }
 
 /// The router used until a policy is loaded. It serves only health and metrics.

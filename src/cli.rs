@@ -24,9 +24,11 @@ use crate::telemetry::TelemetryError;
 mod output;
 
 mod admin_api;
+mod audit;
 mod banner;
 mod bench;
 mod by_secret;
+mod cells;
 mod chart_hook;
 mod cluster;
 mod completions;
@@ -93,6 +95,8 @@ enum Command {
     /// Inspect, resolve and import records
     #[command(after_help = "Example:\n  oncegate records list")]
     Records(records::RecordsArgs),
+    /// List or export the audit log: who changed what, when and why
+    Audit(audit::AuditArgs),
     /// Test how an API handles idempotency keys by sending real requests
     Probe(probe::ProbeArgs),
     /// Benchmark a running cluster
@@ -213,6 +217,7 @@ pub fn run() -> ExitCode {
         Command::Policy(args) => policy::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Records(args) => records::run(&args),
+        Command::Audit(args) => audit::run(&args),
         Command::ChartHook(args) => chart_hook::run(&args),
         Command::Probe(args) => probe::run(&args),
         Command::Completions(args) => completions::run(&args, Arguments::command()),

@@ -193,6 +193,8 @@ pub struct Policy {
     /// The base directory for relative paths.
     folder: PathBuf,
     pub(crate) encryption: encryption::EncryptionPolicy,
+    /// How long entries of the audit log are kept.
+    pub(crate) audit_retention: Retention,
     /// Indexes into `tenants`, by name.
     tenant_index: HashMap<String, usize>,
     /// What this process rejects because it cannot read part of the active policy.

@@ -8,6 +8,7 @@
 
 use std::time::Instant;
 
+use ::cluster::Client;
 use axum::extract::Request;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,6 +18,7 @@ use protocol::{RecordName, Scope};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use self::audit_trail::Trail;
 use super::Api;
 use super::claims::{BODY_MAX, SUBMIT_TIMEOUT};
 use super::record_view::unnamed_operation;
@@ -26,11 +28,14 @@ use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{KEY_MAX, Mode, Policy, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
+use crate::service::audit::{active, check_reason};
 use crate::service::backend::Backend;
 use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
 
 mod approval;
+mod audit;
+pub(super) mod audit_trail;
 mod backup;
 mod clock;
 mod cluster;
@@ -57,6 +62,7 @@ mod tests;
 mod whoami;
 
 pub(super) use approval::reject;
+pub(super) use audit::list_audit;
 pub(super) use clock::accept_clock;
 pub(super) use cluster::{status, transfer};
 pub(super) use credential::name_credential;
@@ -77,9 +83,6 @@ pub(super) use shard_sets::reshard;
 pub(super) use stats::stats;
 pub(super) use whoami::whoami;
 
-/// The maximum length of a reason in bytes. Reasons are stored in the record's history.
-const REASON_MAX: usize = 500;
-
 impl<B: Backend> Api<B> {
     /// Authenticates an admin who has the `needed` role for the whole cluster.
     async fn admin(&self, headers: &HeaderMap, needed: Role) -> Result<Principal, Problem> {
@@ -99,6 +102,9 @@ struct Call<'a> {
     body: Bytes,
     /// The request deadline.
     deadline: Instant,
+    /// `None` if the cluster has no audit log yet.
+    audit_log: Option<&'a Client>,
+    trail: Trail,
 }
 
 impl<'a> Call<'a> {
@@ -122,10 +128,17 @@ impl<'a> Call<'a> {
         Self::read(api, request, admin).await
     }
 
-    async fn read<B>(api: &'a Api<B>, request: Request, admin: Principal) -> Result<Self, Problem> {
+    async fn read<B: Backend>(
+        api: &'a Api<B>,
+        request: Request,
+        admin: Principal,
+    ) -> Result<Self, Problem> {
+        let trail = request.extensions().get::<Trail>().cloned().unwrap_or_default();
         let reservation = api.memory.for_in_flight_work();
         let body = buffer::read(request.into_body(), BODY_MAX, reservation).await?;
-        Ok(Self { policy: &api.policy, admin, body, deadline: Instant::now() + SUBMIT_TIMEOUT })
+        let audit_log = active(api.backend.client()).await;
+        let deadline = Instant::now() + SUBMIT_TIMEOUT;
+        Ok(Self { policy: &api.policy, admin, body, deadline, audit_log, trail })
     }
 }
 
@@ -255,12 +268,7 @@ fn named(policy: &Policy, name: RecordName) -> Result<Target<'_>, Problem> {
 
 /// Trims and validates a reason.
 fn reason_of(reason: &str) -> Result<&str, Problem> {
-    let reason = reason.trim();
-    if reason.is_empty() || reason.len() > REASON_MAX || reason.contains(char::is_control) {
-        let rule = format!("\"reason\" must be 1 to {REASON_MAX} bytes of text in one line");
-        return Err(Problem::invalid(rule));
-    }
-    Ok(reason)
+    check_reason(reason).map_err(|rule| Problem::invalid(format!("\"reason\" {rule}")))
 }
 
 /// A record's ID. It reveals the key.

@@ -27,6 +27,9 @@ use super::{CliError, by_secret, folder, print_warnings, read_policy};
 use crate::config::Process;
 use crate::service::backend::{ClusterBackend, latest_metadata};
 
+/// The author of policies and audit entries.
+const AUTHOR: &str = "Helm chart";
+
 /// The pause between attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

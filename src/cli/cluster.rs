@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 
 use super::CliError;
 use super::admin_api::ApiArgs;
+use super::audit::ReasonArgs;
 use backups::{BackupArgs, EndQuarantineArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
@@ -146,6 +147,8 @@ struct AddNodeArgs {
     zone: Option<String>,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -158,6 +161,8 @@ struct SetAddressArgs {
     /// New address of the node's peer_listen
     #[arg(long, value_name = "HOST:PORT")]
     addr: Address,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -169,6 +174,8 @@ struct RemoveNodeArgs {
     id: u64,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -186,6 +193,8 @@ struct MoveShardArgs {
     to: u64,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -204,6 +213,8 @@ struct TransferArgs {
     /// ID of the new leader
     #[arg(long, value_name = "NODE")]
     to: u64,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
@@ -233,7 +244,7 @@ fn add_node(args: &AddNodeArgs) -> Result<(), CliError> {
     let body = [("id", args.id.into()), ("addr", addr.into()), ("region", region.into())];
     // Earlier releases reject the field.
     let zone = args.zone.as_deref().map(|zone| ("zone", zone.into()));
-    request_change(&args.api, "add-node", body.into_iter().chain(zone))?;
+    request_change(&args.api, &args.reason, "add-node", body.into_iter().chain(zone))?;
     let done = |status: &Value| node(status, args.id).is_some_and(|it| it["standing"] == "active");
     let left = |status: &Value| even_share(status).saturating_sub(replicas(status, args.id));
     let (begun, ended) = ("may join: start it now", "has joined and received its shards");
@@ -242,7 +253,7 @@ fn add_node(args: &AddNodeArgs) -> Result<(), CliError> {
 
 fn set_address(args: &SetAddressArgs) -> Result<(), CliError> {
     let body = [("id", args.id.into()), ("addr", args.addr.to_string().into())];
-    let changed = request_change(&args.api, "set-address", body)?;
+    let changed = request_change(&args.api, &args.reason, "set-address", body)?;
     if args.api.json {
         println!("{changed}");
     } else {
@@ -252,7 +263,7 @@ fn set_address(args: &SetAddressArgs) -> Result<(), CliError> {
 }
 
 fn remove_node(args: &RemoveNodeArgs) -> Result<(), CliError> {
-    request_change(&args.api, "remove-node", [("id", args.id.into())])?;
+    request_change(&args.api, &args.reason, "remove-node", [("id", args.id.into())])?;
     let done = |status: &Value| node(status, args.id).is_none();
     let left = |status: &Value| replicas(status, args.id);
     let words = ["is transferring its shards", "is removed; stop it and delete its data directory"];
@@ -261,7 +272,7 @@ fn remove_node(args: &RemoveNodeArgs) -> Result<(), CliError> {
 
 fn move_shard(args: &MoveShardArgs) -> Result<(), CliError> {
     let body = [("shard", args.shard.into()), ("from", args.from.into()), ("to", args.to.into())];
-    request_change(&args.api, "move-shard", body)?;
+    request_change(&args.api, &args.reason, "move-shard", body)?;
     let done = |status: &Value| {
         let mut shards = status["shards"].as_array().into_iter().flatten();
         let shard = shards.find(|shard| shard["id"] == args.shard);
@@ -280,11 +291,12 @@ fn move_shard(args: &MoveShardArgs) -> Result<(), CliError> {
 /// Requests a topology change.
 fn request_change(
     api: &ApiArgs,
+    reason: &ReasonArgs,
     call: &str,
     body: impl IntoIterator<Item = (&'static str, Value)>,
 ) -> Result<Value, CliError> {
-    let body = body.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    api.post(&format!("/v1/admin/cluster/{call}"), body)
+    let body = body.into_iter().map(|(name, value)| (name.to_owned(), value));
+    api.post(&format!("/v1/admin/cluster/{call}"), body.chain(reason.field()).collect())
 }
 
 fn node(status: &Value, id: u64) -> Option<&Value> {
@@ -360,10 +372,8 @@ fn status(args: &StatusArgs) -> Result<(), CliError> {
 }
 
 fn transfer(args: &TransferArgs) -> Result<(), CliError> {
-    let mut body = Map::new();
-    body.insert("shard".into(), args.shard.into());
-    body.insert("to".into(), args.to.into());
-    let moved = args.api.post("/v1/admin/cluster/transfer", body)?;
+    let body = [("shard", args.shard.into()), ("to", args.to.into())];
+    let moved = request_change(&args.api, &args.reason, "transfer", body)?;
     if args.api.json {
         println!("{moved}");
     } else {

@@ -211,6 +211,7 @@ async fn apply_changed(
         text: policy.text,
         folder,
         author: policy.author,
+        purpose: Default::default(),
         base: None,
         abandon_old_names: false,
         check: false,

@@ -15,7 +15,7 @@ pub(super) struct EraseArgs {
     /// Tenant whose responses and request details are erased
     #[arg(long)]
     tenant: String,
-    /// Reason for the log
+    /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
     /// Count the records without changing them

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::CliError;
 use super::admin_api::{Access, ApiArgs, ConnectError, WRITE_TIMEOUT};
+use super::audit::ReasonArgs;
 use crate::net::client::Client;
 use crate::net::text_file;
 
@@ -37,6 +38,8 @@ pub(super) struct ImportArgs {
     /// Number of concurrent requests
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 /// The input reader and result counters.
@@ -70,7 +73,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), CliError> {
     let access = args.api.access()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
-    let senders = (0..args.parallel).map(|_| send_lines(&lines, &access));
+    let senders = (0..args.parallel).map(|_| send_lines(&lines, &access, &args.reason));
     let ended = runtime.block_on(join_all(senders));
     let Lines { imported, expired, refused, .. } = lines.into_inner().expect("lock poisoned");
     if args.api.json {
@@ -83,12 +86,16 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), CliError> {
 }
 
 /// Sends lines over one connection until there are no more.
-async fn send_lines(lines: &Mutex<Lines>, access: &Access) -> Result<(), String> {
+async fn send_lines(
+    lines: &Mutex<Lines>,
+    access: &Access,
+    reason: &ReasonArgs,
+) -> Result<(), String> {
     let mut client = None;
     loop {
         let next = lines.lock().expect("lock poisoned").take()?;
         let Some((number, line)) = next else { return Ok(()) };
-        let taken = match line {
+        let taken = match line.map(|line| with_reason(line, reason)) {
             Ok(line) => timeout(WRITE_TIMEOUT + PAUSE * TRIES, send(&mut client, access, line))
                 .await
                 .unwrap_or_else(|_| Err("timed out".to_owned()))
@@ -104,6 +111,16 @@ async fn send_lines(lines: &Mutex<Lines>, access: &Access) -> Result<(), String>
                 eprintln!("line {number}: {why}");
             }
         }
+    }
+}
+
+/// Adds the field without parsing the line, because a payload must reach the server as written.
+fn with_reason(line: Bytes, reason: &ReasonArgs) -> Bytes {
+    match reason.field().zip(line.strip_suffix(b"}")) {
+        Some(((name, value), rest)) => {
+            [rest, format!(",\"{name}\":{value}}}").as_bytes()].concat().into()
+        }
+        None => line,
     }
 }
 

@@ -10,10 +10,11 @@ use serde_json::{Map, Value, json};
 
 pub(super) use self::history::revived_secrets;
 use super::admin_api::ApiArgs;
+use super::audit::ReasonArgs;
 use super::{CliError, by_secret, folder, former_namings, print_warnings, read_text};
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
 use crate::service::backend::ClusterBackend;
-use crate::service::policy::{self, ApplyError, PolicyUpdate};
+use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
 use crate::telemetry::text::printable;
 
 /// The policy endpoint.
@@ -88,6 +89,8 @@ struct ApplyArgs {
     config: Option<PathBuf>,
     #[command(flatten)]
     api: ApiArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -96,6 +99,8 @@ struct AbandonArgs {
     id: u64,
     #[command(flatten)]
     api: ApiArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 pub(super) fn run(args: &PolicyArgs) -> Result<(), CliError> {
@@ -148,6 +153,7 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let mut body = Map::from_iter([("policy".into(), read_text(&args.file)?.into())]);
     body.insert("base".into(), json!(args.base));
     body.insert("abandon_old_names".into(), args.abandon_old_names.into());
+    body.extend(args.reason.field());
     let applied = args.api.post_file(PATH, (body, &args.file), APPLY_TIMEOUT)?;
     print(&applied, args.api.json);
     Ok(())
@@ -165,6 +171,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         text,
         folder: folder(config),
         author: BY_SECRET.to_owned(),
+        purpose: Purpose { reason: args.reason.reason.clone(), rollback_to: None },
         base: args.base,
         abandon_old_names: args.abandon_old_names,
         check: false,
@@ -202,7 +209,8 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
 }
 
 fn abandon(args: &AbandonArgs) -> Result<(), CliError> {
-    let body = Map::from_iter([("id".into(), args.id.into())]);
+    let mut body = Map::from_iter([("id".into(), args.id.into())]);
+    body.extend(args.reason.field());
     let remaining = args.api.post(&format!("{PATH}/abandon"), body)?;
     if args.api.json {
         println!("{remaining}");

@@ -2,6 +2,7 @@
 
 pub(super) mod active;
 pub(super) mod admins;
+mod audit;
 pub(crate) mod baseline;
 pub(super) mod cors;
 pub(super) mod homes;
@@ -116,7 +117,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let mut confined_homes = BTreeSet::new();
     let homes = homes::read(section, &mut confined_homes);
     let encryption = EncryptionPolicy::read(section);
-    let cors = cors::read(section);
+    let (cors, audit_retention) = (cors::read(section), audit::retention(section));
     let limited = rate_limit(section);
     let mut keys = HashMap::new();
     let (auth, auth_options) = auth::read(section, &mut keys).unzip();
@@ -153,6 +154,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         former: Default::default(),
         sets: Default::default(),
         encryption,
+        audit_retention: audit_retention?,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),
         by_name,
         views: operations.iter().map(|it| it.view.clone()).collect(),

@@ -29,7 +29,7 @@ use crate::service::backend::{ClaimStore, ClusterAdmin, ClusterBackend, boot_clo
 use crate::service::encryption::Encryption;
 use crate::service::policy::{ReloadableRouter, drain, watch_policy};
 use crate::service::request_log::{self, Listener};
-use crate::service::{details, reconciler};
+use crate::service::{audit, details, reconciler};
 use crate::{api, telemetry};
 
 /// The API's drain timeout. With leadership transfer, shutdown normally takes under ten seconds.
@@ -304,6 +304,8 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);
     tokio::spawn(credential_key::maintain(backend.clone(), policy.clone(), context.edge.clone()));
+    let (audit_retention, retention) = watch::channel(None);
+    tokio::spawn(audit::retention::run(client.clone(), retention));
     tokio::spawn(compare_traffic(client, policy, context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
@@ -314,6 +316,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
     let mut process = api::ProcessState::new(&context.options.reconciler);
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);
+        audit_retention.send_replace(Some((version, policy.audit_retention)));
         loaded.send_replace(Some(Arc::clone(&policy)));
         let (backend, metrics, memory) = (backend.clone(), metrics.clone(), memory.clone());
         reloadable.put(api::next_router(&mut process, backend, policy, metrics, memory), version);

@@ -1,6 +1,7 @@
 //! Updates the replicated policy and reloads it in every process at runtime.
 
 mod apply;
+mod audit;
 mod barrier;
 mod census;
 mod diff;
@@ -17,10 +18,11 @@ mod tests;
 mod upgrade;
 
 pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
+pub(crate) use audit::Purpose;
 pub(crate) use diff::{difference, widened_access};
 use document::read;
 pub(crate) use document::{document, place, refuse_empty};
 pub(crate) use progress::NamingProgress;
 pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
-pub(crate) use restore::{PolicyChoice, RestoreError, RestorePolicy};
+pub(crate) use restore::{AUTHOR as RESTORE_AUTHOR, PolicyChoice, RestoreError, RestorePolicy};
 pub(crate) use sets::reshard;

@@ -17,6 +17,7 @@ use protocol::record::{self, OnUnknown, Record, RecordPolicy, Retention};
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Command, Fence, Millis, Outcome, RecordName, Scope, Timestamp, Token};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 
@@ -28,6 +29,7 @@ use crate::api::{Api, extract};
 use crate::auth::admin::ProviderUser;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
+use crate::service::audit::Entry;
 use crate::service::backend::Backend;
 use crate::service::submit;
 
@@ -84,8 +86,8 @@ pub(super) struct Proposal<'a> {
 
 /// The result of [`Proposal::review`].
 pub(super) enum Review {
-    /// Carry out the action, and record this reason.
-    Approved(String),
+    /// Carry out the action, and record this reason and who requested it.
+    Approved(String, Option<String>),
     /// Send this response instead.
     Pending(Response),
 }
@@ -95,7 +97,7 @@ pub(super) enum Review {
 struct RejectBody {
     /// The record's ID.
     record: String,
-    /// Logged with the admin's name.
+    /// Recorded in the audit log.
     reason: String,
 }
 
@@ -109,7 +111,7 @@ impl Proposal<'_> {
     ) -> Result<Review, Problem> {
         let backend = &api.backend;
         if !target.matched.settings.second_approval {
-            return Ok(Review::Approved(self.reason.to_owned()));
+            return Ok(Review::Approved(self.reason.to_owned(), None));
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
         let Some(slot) = slot.filter(|slot| slot.action == self.action) else {
@@ -124,7 +126,7 @@ impl Proposal<'_> {
         }
         let StoredRequest { request, user } = match slot.load(backend, call.deadline).await? {
             Some((_, stored)) => stored,
-            None => self.store(backend, call, &slot).await?,
+            None => self.store(backend, call, target, &slot).await?,
         };
         if self.force && !request.force {
             return Err(conflict(
@@ -134,7 +136,7 @@ impl Proposal<'_> {
         }
         if call.admin.is_same(&request.by, user.as_ref()) {
             if !self.dry_run {
-                audit(call, backend.log_id(&target.name), &request, self.reason, "requested");
+                log(call, backend.log_id(&target.name), &request, self.reason, "requested");
             }
             let (fence, pending_approval) = (self.fence, Some(request));
             let state = ApprovalState { state: "pending_approval", fence, pending_approval };
@@ -144,13 +146,14 @@ impl Proposal<'_> {
         if !api.admins.is_operator(&by, user.as_ref(), &target.scope.tenant) {
             return Err(conflict("the requester is no longer an operator; reject the request"));
         }
-        Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason)))
+        Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason), Some(by)))
     }
 
     async fn store<B: Backend>(
         &self,
         backend: &B,
         call: &Call<'_>,
+        target: &Target<'_>,
         slot: &Slot,
     ) -> Result<StoredRequest, Problem> {
         let now = backend.time();
@@ -166,6 +169,8 @@ impl Proposal<'_> {
         if self.dry_run {
             return Ok(request);
         }
+        let entry = call.record_entry(backend, target, ("approval.request", self.reason))?;
+        call.audit(slot.describe(entry).detail("force", self.force)).await?;
         let body = StoredBody::Whole(serde_json::to_vec(&request).expect("strings serialize"));
         let import = Import {
             name: slot.name.clone(),
@@ -214,6 +219,10 @@ impl Slot {
         // No API can name a record in the shadow mode key space, and no operation is unnamed.
         let name = RecordName::keyless(scope, "", "", &digest).observed();
         Some(Self { name, action, fence })
+    }
+
+    fn describe(&self, entry: Entry) -> Entry {
+        entry.detail("request", json!(self.action)).detail("fence", self.fence)
     }
 
     async fn read<B: Backend>(
@@ -280,21 +289,25 @@ pub(in crate::api) async fn reject<B: Backend>(
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: RejectBody = extract::body(&call.body)?;
-    let (target, reason) = (named(call.policy, from_id(&body.record)?)?, reason_of(&body.reason)?);
+    let (mut target, reason) =
+        (named(call.policy, from_id(&body.record)?)?, reason_of(&body.reason)?);
     call.admin.require_tenant(&target.scope.tenant)?;
     let none = || conflict("this record has no request that awaits approval");
     let slot = Slot::read(&api.backend, &target, call.deadline).await?.ok_or_else(none)?;
     let (fence, stored) = slot.load(&api.backend, call.deadline).await?.ok_or_else(none)?;
+    target.learn_operation(call.policy, &api.backend, call.deadline).await?;
+    let entry = call.record_entry(&api.backend, &target, ("approval.reject", reason))?;
+    call.audit(slot.describe(entry).detail("requested_by", stored.request.by.as_str())).await?;
     let command = Command::Forget { name: slot.name, fence };
     let output = submit::command(&api.backend, command, call.deadline).await?;
     if !matches!(output.outcome, Outcome::Forgotten { .. }) {
         return Err(not_applied(&output.outcome, output.basis.time));
     }
-    audit(&call, api.backend.log_id(&target.name), &stored.request, reason, "rejected");
+    log(&call, api.backend.log_id(&target.name), &stored.request, reason, "rejected");
     Ok(rendered(&ApprovalState { state: "rejected", fence: slot.fence, pending_approval: None }))
 }
 
-fn audit(call: &Call<'_>, log_id: String, request: &PendingApproval, reason: &str, event: &str) {
+fn log(call: &Call<'_>, log_id: String, request: &PendingApproval, reason: &str, event: &str) {
     tracing::info!(
         by = call.admin.name,
         log_id,

@@ -81,6 +81,8 @@ pub(in crate::api) async fn accept_clock<B: Backend>(
     let call = Call::receive(&api, request, Role::Operator).await?;
     let body: AcceptClockBody<'_> = extract::body(&call.body)?;
     let reason = reason_of(&body.reason)?;
+    let entry = call.entry("cluster.accept-clock", Some(reason))?;
+    call.audit_best_effort(entry.detail("step_ms", api.backend.cluster_time().step_ms)).await;
     let step_ms = match api.backend.accept_clock_step().await {
         Ok(step_ms) => {
             tracing::info!(by = call.admin.name, reason, step_ms, "clock step accepted");

@@ -114,6 +114,8 @@ struct FeatureVersionView {
 struct TransferBody {
     shard: u16,
     to: u64,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// A shard and its new leader.
@@ -164,7 +166,9 @@ pub(in crate::api) async fn transfer<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let TransferBody { shard, to } = extract::body(&call.body)?;
+    let TransferBody { shard, to, reason } = extract::body(&call.body)?;
+    let entry = call.entry("cluster.transfer", reason.as_deref())?;
+    call.audit_best_effort(entry.detail("shard", shard).detail("to", to)).await;
     require_undrained(&api.backend, to)?;
     able(&api.backend, to).await?;
     let moved = api.backend.transfer(ShardId(shard), NodeId(to)).await;

@@ -30,7 +30,7 @@ const CONCURRENCY: usize = 256;
 #[serde(deny_unknown_fields)]
 struct EraseBody {
     tenant: String,
-    /// Written to the log.
+    /// Recorded in the audit log.
     reason: String,
     /// Count the records without changing them.
     #[serde(default)]
@@ -75,7 +75,10 @@ pub(in crate::api) async fn erase<B: Backend>(
     };
     let (commands, unfinished) = plan(page.records);
     let mut erased = commands.len();
-    if !dry_run && erased > 0 {
+    // The first step records that an erasure was made, even if it finds nothing.
+    if !dry_run && (erased > 0 || after.is_none()) {
+        let entry = call.entry("record.erase", Some(reason))?.tenant(&tenant);
+        call.audit(entry.detail("records", erased).detail("unfinished", unfinished)).await?;
         let admin = &call.admin.name;
         tracing::info!(admin, tenant, reason, records = erased, "erasing stored responses");
         let submit =

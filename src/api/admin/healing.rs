@@ -56,6 +56,8 @@ impl From<HealingStatus> for HealingView {
 #[serde(deny_unknown_fields)]
 struct DrainBody {
     id: u64,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// Whether leaders are kept off a node.
@@ -70,6 +72,9 @@ struct DrainResponse {
 #[serde(deny_unknown_fields)]
 struct DeadAfter {
     dead_after_ms: u64,
+    /// Recorded in the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 /// `POST /v1/admin/cluster/drain`: keeps leaders off a node, for maintenance. Idempotent.
@@ -108,7 +113,9 @@ async fn set_drained<B: Backend>(
     drained: bool,
 ) -> Result<Response, Problem> {
     let call = Call::receive(api, request, Role::Operator).await?;
-    let DrainBody { id } = extract::body(&call.body)?;
+    let DrainBody { id, reason } = extract::body(&call.body)?;
+    let action = if drained { "cluster.drain" } else { "cluster.undrain" };
+    call.audit(call.entry(action, reason.as_deref())?.detail("id", id)).await?;
     let changed = client(api)?.set_drained(NodeId(id), drained, call.deadline).await?;
     let version = changed.map_err(refused)?;
     tracing::info!(admin = call.admin.name, node = id, drained, "drain changed");
@@ -130,15 +137,17 @@ pub(in crate::api) async fn set_dead_after<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let DeadAfter { dead_after_ms } = extract::body(&call.body)?;
+    let DeadAfter { dead_after_ms, reason } = extract::body(&call.body)?;
     if !DEAD_AFTER_MS.contains(&dead_after_ms) {
         return Err(Problem::invalid("\"dead_after_ms\" must be from 5 seconds to 365 days"));
     }
+    let entry = call.entry("cluster.set-dead-after", reason.as_deref())?;
+    call.audit(entry.detail("dead_after_ms", dead_after_ms)).await?;
     let delay = Duration::from_millis(dead_after_ms);
     let version = client(&api)?.set_dead_after(delay, call.deadline).await?.map_err(refused)?;
     tracing::info!(admin = call.admin.name, dead_after_ms, "dead-after time changed");
     drop(metadata_at_least(&api.backend, version, call.deadline).await);
-    Ok(rendered(&DeadAfter { dead_after_ms }))
+    Ok(rendered(&DeadAfter { dead_after_ms, reason: None }))
 }
 
 /// Refuses to move a leader to a node that would hand it back.

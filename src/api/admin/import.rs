@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -14,7 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{Call, locate, not_an_id};
+use super::{Call, locate, not_an_id, reason_of};
 use crate::api::Api;
 use crate::api::claims::body::{ClaimBody, RequestBody, ResponseBody};
 use crate::api::claims::outcome::{StateResponse, rendered};
@@ -29,6 +30,7 @@ use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
 use crate::net::body::budget::Reservation;
 use crate::problem::{Code, Executed, Problem};
+use crate::service::audit::AuditOutcome;
 use crate::service::backend::Backend;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
@@ -67,6 +69,8 @@ struct ImportBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = Option<Value>)]
     expires_at: Option<&'a RawValue>,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// `POST /v1/admin/records/import`: stores an outcome unless the key has a record.
@@ -92,6 +96,7 @@ pub(in crate::api) async fn import<B: Backend>(
 async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Problem> {
     let body: ImportBody<'_> = extract::body(&call.body)?;
     call.admin.require_tenant(&body.tenant)?;
+    let reason = body.reason.as_deref().map(reason_of).transpose()?.map(str::to_owned);
     require_keys(&api.backend, call.policy)?;
     let until = body.expires_at.map(instant).transpose()?;
     let clock = api.backend.cluster_time();
@@ -101,9 +106,25 @@ async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Pr
     }
     // While cluster time is ahead of the wall clocks, the record must outlast the date on both.
     let until = until.map(|until| until.plus(now.since(clock.earliest())));
+    let tenant = body.tenant.clone();
     let (import, store) = build_import(api, &call.admin, body, until, now).await?;
-    let command = Command::Import(Box::new(import));
-    match submit::command(&store, command, call.deadline).await?.outcome {
+    let author = (call.admin.name.as_str(), tenant.as_str(), reason.as_deref());
+    let batch = api.imports.join(call.audit_log, author).await?;
+    let result = commit(&store, import, now, call.deadline).await;
+    batch.count(match &result {
+        Ok(_) => AuditOutcome::Succeeded,
+        Err(problem) => AuditOutcome::of(problem.code()),
+    });
+    result
+}
+
+async fn commit<B: Backend>(
+    store: &B,
+    import: Import,
+    now: Timestamp,
+    deadline: Instant,
+) -> Result<Response, Problem> {
+    match submit::command(store, Command::Import(Box::new(import)), deadline).await?.outcome {
         Outcome::Kept => Ok(rendered(&StateResponse { state: "completed" })),
         Outcome::Conflict => {
             let detail = "this key already has a record with a different or pending outcome; it \

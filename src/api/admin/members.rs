@@ -35,6 +35,8 @@ struct AddNodeBody {
     region: String,
     /// The node's zone within its region. A member without one gets it.
     zone: Option<String>,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// The body of `remove-node`.
@@ -42,6 +44,8 @@ struct AddNodeBody {
 #[serde(deny_unknown_fields)]
 struct RemoveNodeBody {
     id: u64,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// The body of `move-shard`.
@@ -51,6 +55,9 @@ struct MoveShardBody {
     shard: u16,
     from: u64,
     to: u64,
+    /// Recorded in the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 /// A node whose membership is changing.
@@ -74,7 +81,7 @@ pub(in crate::api) async fn add_node<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let AddNodeBody { id, addr, region, zone } = extract::body(&call.body)?;
+    let AddNodeBody { id, addr, region, zone, reason } = extract::body(&call.body)?;
     if !NODE_IDS.contains(&id) {
         return Err(Problem::invalid("\"id\" must be from 1 to 9223372036854775807"));
     }
@@ -89,6 +96,9 @@ pub(in crate::api) async fn add_node<B: Backend>(
         return Err(conflict(format!("a cluster has at most {NODES_MAX} nodes; remove one first")));
     }
     let address = peer_address(&addr)?;
+    let entry = call.entry("cluster.add-node", reason.as_deref())?.detail("id", id);
+    let entry = entry.detail("addr", address.to_string()).detail("region", region.as_str());
+    call.audit(entry.detail("zone", zone.clone())).await?;
     let add = |metadata: &Meta, _: &BTreeSet<NodeId>| {
         let (node, known) = (NodeId(id), api.backend.addresses());
         let addition = metadata.addition_at(node, &address, region.clone(), &known)?;
@@ -118,7 +128,8 @@ pub(in crate::api) async fn remove_node<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let RemoveNodeBody { id } = extract::body(&call.body)?;
+    let RemoveNodeBody { id, reason } = extract::body(&call.body)?;
+    call.audit(call.entry("cluster.remove-node", reason.as_deref())?.detail("id", id)).await?;
     let remove = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
         let change = match api.backend.client() {
             Some(client) => client.removal(NodeId(id), reached)?,
@@ -143,7 +154,9 @@ pub(in crate::api) async fn move_shard<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let MoveShardBody { shard, from, to } = extract::body(&call.body)?;
+    let MoveShardBody { shard, from, to, reason } = extract::body(&call.body)?;
+    let entry = call.entry("cluster.move-shard", reason.as_deref())?.detail("shard", shard);
+    call.audit(entry.detail("from", from).detail("to", to)).await?;
     able(&api.backend, to).await?;
     let relocate = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
         let change = match api.backend.client() {
@@ -153,7 +166,7 @@ pub(in crate::api) async fn move_shard<B: Backend>(
         Ok(change.map(Step::Change))
     };
     execute(&api, &call, None, relocate).await?;
-    Ok(rendered(&MoveShardBody { shard, from, to }))
+    Ok(rendered(&MoveShardBody { shard, from, to, reason: None }))
 }
 
 /// A node and the address of its peer listener.
@@ -164,6 +177,9 @@ struct NodeAddress {
     id: u64,
     /// A host name or IP address, and a port.
     addr: String,
+    /// Recorded in the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 /// `POST /v1/admin/cluster/set-address`: changes the address at which peers reach a node.
@@ -179,8 +195,10 @@ pub(in crate::api) async fn set_address<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let NodeAddress { id, addr } = extract::body(&call.body)?;
+    let NodeAddress { id, addr, reason } = extract::body(&call.body)?;
     let address = peer_address(&addr)?;
+    let entry = call.entry("cluster.set-address", reason.as_deref())?.detail("id", id);
+    call.audit(entry.detail("addr", address.to_string())).await?;
     let change = |metadata: &Meta, _: &BTreeSet<NodeId>| {
         Ok(Some(Step::Change(metadata.address_change(
             NodeId(id),
@@ -189,7 +207,7 @@ pub(in crate::api) async fn set_address<B: Backend>(
         )?)))
     };
     execute(&api, &call, Some(&address), change).await?;
-    Ok(rendered(&NodeAddress { id, addr: address.to_string() }))
+    Ok(rendered(&NodeAddress { id, addr: address.to_string(), reason: None }))
 }
 
 fn peer_address(text: &str) -> Result<Address, Problem> {

@@ -3,6 +3,7 @@
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(
     super::approval::reject,
+    super::audit::list_audit,
     super::clock::accept_clock,
     super::cluster::status,
     super::cluster::transfer,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
-use super::policy_history;
+use super::{policy_history, reason_of};
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
@@ -23,7 +23,7 @@ use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::Backend;
-use crate::service::policy::{self, ApplyError, NamingProgress, PolicyUpdate};
+use crate::service::policy::{self, ApplyError, NamingProgress, PolicyUpdate, Purpose};
 
 /// The body of a policy update.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -39,6 +39,10 @@ struct PolicyBody {
     /// Whether this is a dry run.
     #[serde(default)]
     check: bool,
+    /// Recorded in the audit log.
+    reason: Option<String>,
+    /// Records the change as a rollback to this version, which must have the same text.
+    rollback_to: Option<u64>,
 }
 
 impl PolicyBody {
@@ -47,6 +51,17 @@ impl PolicyBody {
         policy::refuse_empty(file, &body.policy)
             .map_err(|diagnostic| apply_problem(ApplyError::Refused(diagnostic.into())))?;
         Ok(body)
+    }
+
+    async fn purpose<B: Backend>(&self, backend: &B) -> Result<Purpose, Problem> {
+        let rollback_to = self.rollback_to;
+        if rollback_to.is_some()
+            && policy_history::find(backend, rollback_to).await?.text != self.policy
+        {
+            return Err(Problem::invalid("\"policy\" is not the text of version \"rollback_to\""));
+        }
+        let reason = self.reason.as_deref().map(reason_of).transpose()?.map(str::to_owned);
+        Ok(Purpose { reason, rollback_to })
     }
 }
 
@@ -144,6 +159,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
     let admin = if body.check { admin } else { admin.acting_as(Role::Operator)?.unrestricted()? };
     let unreadable_secrets = check_secrets(&api, &body.policy).await;
     let update = PolicyUpdate {
+        purpose: body.purpose(&api.backend).await?,
         text: body.policy,
         folder,
         author: admin.name.clone(),
@@ -213,7 +229,9 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         ApplyError::Sets(_) => {
             Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
         }
-        ApplyError::ScanLimit | ApplyError::ShardUnavailable(_) => Problem::unavailable(detail),
+        ApplyError::ScanLimit | ApplyError::ShardUnavailable(_) | ApplyError::Audit(_) => {
+            Problem::unavailable(detail)
+        }
         ApplyError::Submit(error) => {
             let executed = match error.certainty() {
                 Certainty::Definite => Executed::No,

@@ -38,6 +38,8 @@ struct PolicyVersion {
 struct AbandonBody {
     /// The former naming's ID.
     id: u64,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 /// `GET /v1/admin/policy/history`: the recent policy versions.
@@ -99,7 +101,8 @@ pub(in crate::api) async fn abandon_naming<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let AbandonBody { id } = extract::body(&call.body)?;
+    let AbandonBody { id, reason } = extract::body(&call.body)?;
+    call.audit(call.entry("policy.abandon", reason.as_deref())?.detail("id", id)).await?;
     let abandoned = match api.backend.client() {
         Some(client) => drain::abandon(client, id).await,
         None => Err(DrainError::Unknown(id)),

@@ -100,6 +100,8 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
     let call = Call::receive(&api, request, Role::Operator).await?;
     let body: EndQuarantineBody<'_> = extract::body(&call.body)?;
     let (by, reason) = (call.admin.name.as_str(), reason_of(&body.reason)?);
+    let entry = call.entry("cluster.end-quarantine", Some(reason))?;
+    call.audit(entry.detail("force", body.force)).await?;
     let known_until = known_until(&api.backend).await;
     let epoch = note(&api.backend, &call, body.force, by, reason).await?;
     tracing::info!(by, reason, force = body.force, epoch, "quarantine ended");

@@ -25,6 +25,7 @@ use crate::api::extract;
 use crate::api::record_view::{time, view};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
+use crate::service::audit::Entry;
 use crate::service::backend::Backend;
 use crate::service::submit;
 
@@ -119,12 +120,12 @@ pub(in crate::api) async fn resolve<B: Backend>(
         }
         _ => return Err(Problem::invalid("\"verdict\" must be \"completed\" or \"released\"")),
     };
-    let mut reason = reason_of(&reason)?.to_owned();
+    let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
     if matches!(verdict, Verdict::Released) {
         let action = ApprovalAction::Release;
         let proposal = Proposal { action, fence, reason: &reason, force, dry_run };
         match proposal.review(&api, &call, &target).await? {
-            Review::Approved(with_request) => reason = with_request,
+            Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
             Review::Pending(response) => return Ok(response),
         }
     }
@@ -133,6 +134,8 @@ pub(in crate::api) async fn resolve<B: Backend>(
         decision.check(&api.backend, &call, &target, Fence::from_number(fence)).await?;
         return Ok(rendered(&ResolveResponse { state: decision.word(), fence, dry_run }));
     }
+    let entry = call.record_entry(&api.backend, &target, ("record.resolve", &reason))?;
+    call.audit(decision.describe(entry, fence).detail("requested_by", requested_by)).await?;
     let resolved =
         decision.apply_decision(&api.backend, &call, &target, Fence::from_number(fence)).await?;
     tracing::info!(
@@ -176,10 +179,12 @@ pub(in crate::api) async fn forget<B: Backend>(
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let action = ApprovalAction::Forget;
     let proposal = Proposal { action, fence, reason, force: false, dry_run: false };
-    let reason = match proposal.review(&api, &call, &target).await? {
-        Review::Approved(reason) => reason,
+    let (reason, requested_by) = match proposal.review(&api, &call, &target).await? {
+        Review::Approved(reason, by) => (reason, by),
         Review::Pending(response) => return Ok(response),
     };
+    let entry = call.record_entry(&api.backend, &target, ("record.forget", &reason))?;
+    call.audit(entry.detail("fence", fence).detail("requested_by", requested_by)).await?;
     let (name, seen) = (target.name.clone(), Fence::from_number(fence));
     // The command is idempotent, so it is retried if the response is lost.
     let command = Command::Forget { name, fence: seen };
@@ -213,6 +218,10 @@ impl AdminDecision<'_> {
             Verdict::Completed(_) => "completed",
             Verdict::Released => "released",
         }
+    }
+
+    fn describe(&self, entry: Entry, fence: u64) -> Entry {
+        entry.detail("verdict", self.word()).detail("fence", fence).detail("force", self.force)
     }
 
     fn command(&self, call: &Call<'_>, target: &Target<'_>, fence: Fence) -> Command {

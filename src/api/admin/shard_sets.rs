@@ -13,7 +13,7 @@ use super::policy::apply_problem;
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::service::backend::Backend;
 use crate::service::policy;
 
@@ -82,6 +82,8 @@ struct ReshardBody {
     shards: u16,
     /// The home. The default is the shards of tenants without one.
     home: Option<String>,
+    /// Recorded in the audit log.
+    reason: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -104,15 +106,12 @@ pub(in crate::api) async fn reshard<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
-    let ReshardBody { shards, home } = extract::body(&call.body)?;
-    let (backend, admin) = (api.backend.clone(), call.admin.name.clone());
-    // Spawned, so that it finishes even if the client disconnects.
-    let resharded = tokio::spawn(async move {
-        let result = policy::reshard(&backend, (home.clone(), shards), admin.clone()).await;
-        tracing::info!(admin, home, shards, applied = result.is_ok(), "resharding requested");
-        result
-    });
-    let resharded = resharded.await.map_err(|_| Problem::new(Code::Internal, "internal error"))?;
+    let ReshardBody { shards, home, reason } = extract::body(&call.body)?;
+    let entry = call.entry("cluster.reshard", reason.as_deref())?;
+    call.audit(entry.detail("shards", shards).detail("home", home.clone())).await?;
+    let admin = &call.admin.name;
+    let resharded = policy::reshard(&api.backend, (home.clone(), shards), admin.clone()).await;
+    tracing::info!(admin, home, shards, applied = resharded.is_ok(), "resharding requested");
     let policy_version = resharded.map_err(apply_problem)?;
     let shard_sets = ShardSetView::all(&api.backend);
     let mut response = rendered(&ReshardResponse { policy_version, shard_sets });

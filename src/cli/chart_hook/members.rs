@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use cluster::meta::{MemberState, Meta, PlacementError, TopologyError};
-use cluster::{Address, Addresses, NodeId};
+use cluster::meta::{MemberState, Meta, PlacementError, Refusal, TopologyError};
+use cluster::{Address, Addresses, Client, NodeId, SubmitError};
 
 use super::release::{PlannedNode, Release, peer_address};
-use super::{Hook, Obstacle, TIMEOUT};
+use super::{AUTHOR, Hook, Obstacle, TIMEOUT};
 use crate::config::syntax::limits::{invalid_region, invalid_zone};
+use crate::service::audit::{Ending, Entry};
 
 /// Ends the host name of a node whose pod has a new ID. Two members cannot share an address.
 const REPLACED: &str = ".replaced.invalid";
@@ -134,27 +135,34 @@ impl Membership {
 }
 
 async fn perform(hook: &Hook<'_>, meta: &Meta, action: &Action) -> Result<(), Obstacle> {
-    let (client, known) = (hook.client, hook.client.addresses());
-    let (base, deadline) = (meta.version, Instant::now() + TIMEOUT);
-    let (outcome, done) = match *action {
+    let (client, known, base) = (hook.client, hook.client.addresses(), meta.version);
+    let entry = |action, id: NodeId| Entry::new(action, AUTHOR, None).detail("id", id.0);
+    let done = match *action {
         Action::Displace(id) => {
             let address = peer_address(&format!("node-{id}{REPLACED}"))?;
             let change = meta.address_change(id, &address, &known).map_err(obstacle)?;
-            let outcome = client.change_with_address(base, change, address, deadline).await;
-            (outcome, format!("node {id} no longer has a pod"))
+            let entry = entry("cluster.set-address", id).detail("addr", address.to_string());
+            let change = |until| client.change_with_address(base, change, address, until);
+            commit(client, entry, change).await?;
+            format!("node {id} no longer has a pod")
         }
         Action::Add(ordinal) => {
             let PlannedNode { id, region, zone } = &hook.release.nodes[ordinal];
             let address = hook.release.address(ordinal)?;
             let change = meta.addition_at(*id, &address, region.clone(), &known);
             let Some(change) = change.map_err(obstacle)? else { return Ok(()) };
-            let outcome = match zone.clone() {
-                Some(it) => {
-                    client.set_zone(base, (*id, it), Some((change, address)), deadline).await
+            let entry = entry("cluster.add-node", *id).detail("addr", address.to_string());
+            let entry = entry.detail("region", region.as_str()).detail("zone", zone.clone());
+            let change = |until| async move {
+                match zone.clone() {
+                    Some(it) => {
+                        client.set_zone(base, (*id, it), Some((change, address)), until).await
+                    }
+                    None => client.change_with_address(base, change, address, until).await,
                 }
-                None => client.change_with_address(base, change, address, deadline).await,
             };
-            (outcome, format!("node {id} may join"))
+            commit(client, entry, change).await?;
+            format!("node {id} may join")
         }
         Action::Remove(id) | Action::Discard(id) => {
             let members = client.status().members;
@@ -162,12 +170,30 @@ async fn perform(hook: &Hook<'_>, meta: &Meta, action: &Action) -> Result<(), Ob
             let Some(change) = client.removal(id, &reached).map_err(obstacle)? else {
                 return Ok(());
             };
-            (client.change(base, change, deadline).await, format!("node {id} is leaving"))
+            let change = |until| client.change(base, change, until);
+            commit(client, entry("cluster.remove-node", id), change).await?;
+            format!("node {id} is leaving")
         }
     };
-    outcome?.map_err(|refusal| Obstacle::Wait(format!("membership: {refusal}")))?;
     println!("{done}");
     Ok(())
+}
+
+/// Makes a change under its audit entry. `change` gets the deadline.
+async fn commit<F: Future<Output = Result<Result<u64, Refusal>, SubmitError>>>(
+    client: &Client,
+    entry: Entry,
+    change: impl FnOnce(Instant) -> F,
+) -> Result<(), Obstacle> {
+    let entry = entry.begin(Some(client)).await.map_err(|it| Obstacle::Wait(it.to_string()))?;
+    let outcome = change(Instant::now() + TIMEOUT).await;
+    let ending = match &outcome {
+        Ok(Ok(_)) => Ending::SUCCEEDED,
+        Ok(Err(refusal)) => Ending::failed(refusal),
+        Err(error) => Ending::of_error(error),
+    };
+    entry.finish(ending).await;
+    outcome?.map(drop).map_err(|refusal| Obstacle::Wait(format!("membership: {refusal}")))
 }
 
 fn obstacle(error: impl Into<PlacementError>) -> Obstacle {

@@ -9,12 +9,11 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::kubernetes::ResourcePath;
-use super::{Hook, Obstacle, Phase};
+use super::{AUTHOR, Hook, Obstacle, Phase};
 use crate::cli::policy::revived_secrets;
 use crate::cli::{FIRST_AUTHOR, hex};
 use crate::service::policy::{self, ApplyError, PolicyUpdate, difference};
 
-const AUTHOR: &str = "Helm chart";
 const ANNOTATION: &str = "oncegate/applied-policy";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -128,6 +127,7 @@ async fn activate(hook: &Hook<'_>, text: &str, base: u64) -> Result<(), Obstacle
         text: text.to_owned(),
         folder: hook.folder.clone(),
         author: AUTHOR.to_owned(),
+        purpose: Default::default(),
         base: Some(base),
         abandon_old_names: false,
         check,
@@ -154,6 +154,7 @@ fn obstacle(error: ApplyError) -> Obstacle {
         | ApplyError::Overtaken(_)
         | ApplyError::Busy(_)
         | ApplyError::ShardUnavailable(_)
+        | ApplyError::Audit(_)
         | ApplyError::Submit(_) => Obstacle::Wait(reason),
         _ => Obstacle::Refusal(reason),
     }

@@ -12,7 +12,7 @@ use crate::cli::admin_api::ApiArgs;
 pub(super) struct AcceptClockArgs {
     #[command(flatten)]
     api: ApiArgs,
-    /// Why the wall clocks are right; recorded in the log
+    /// Why the wall clocks are right; recorded in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: String,
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::{WaitArgs, conclude, node, request_change};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::audit::ReasonArgs;
 
 #[derive(Debug, Args)]
 pub(super) struct DrainArgs {
@@ -18,6 +19,8 @@ pub(super) struct DrainArgs {
     id: u64,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -27,6 +30,8 @@ pub(super) struct UndrainArgs {
     /// ID of the node
     #[arg(long, value_name = "NODE")]
     id: u64,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -36,10 +41,12 @@ pub(super) struct SetDeadAfterArgs {
     /// From 5s to 365d; a new cluster has 10m
     #[arg(value_name = "DURATION", value_parser = humantime::parse_duration)]
     delay: Duration,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 pub(super) fn drain(args: &DrainArgs) -> Result<(), CliError> {
-    request_change(&args.api, "drain", [("id", args.id.into())])?;
+    request_change(&args.api, &args.reason, "drain", [("id", args.id.into())])?;
     let leads =
         |status: &Value| node(status, args.id).and_then(|it| it["leads"].as_u64()).unwrap_or(0);
     let words = ["is handing over its leaderships", "is drained and leads no shard"];
@@ -48,7 +55,7 @@ pub(super) fn drain(args: &DrainArgs) -> Result<(), CliError> {
 }
 
 pub(super) fn undrain(args: &UndrainArgs) -> Result<(), CliError> {
-    let changed = request_change(&args.api, "undrain", [("id", args.id.into())])?;
+    let changed = request_change(&args.api, &args.reason, "undrain", [("id", args.id.into())])?;
     if args.api.json {
         println!("{changed}");
     } else {
@@ -59,7 +66,12 @@ pub(super) fn undrain(args: &UndrainArgs) -> Result<(), CliError> {
 
 pub(super) fn set_dead_after(args: &SetDeadAfterArgs) -> Result<(), CliError> {
     let millis = u64::try_from(args.delay.as_millis()).unwrap_or(u64::MAX);
-    let changed = request_change(&args.api, "set-dead-after", [("dead_after_ms", millis.into())])?;
+    let changed = request_change(
+        &args.api,
+        &args.reason,
+        "set-dead-after",
+        [("dead_after_ms", millis.into())],
+    )?;
     if args.api.json {
         println!("{changed}");
     } else {

@@ -9,6 +9,7 @@ use super::init::shard_count;
 use super::{WaitArgs, conclude};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::audit::ReasonArgs;
 use crate::cli::former_namings::remaining;
 use crate::telemetry::text::printable;
 
@@ -27,11 +28,14 @@ pub(super) struct ReshardArgs {
     home: Option<String>,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 pub(super) fn run(args: &ReshardArgs) -> Result<(), CliError> {
     let mut body = Map::from_iter([("shards".to_owned(), args.shards.into())]);
     body.extend(args.home.iter().map(|home| ("home".to_owned(), home.as_str().into())));
+    body.extend(args.reason.field());
     args.api.post_within("/v1/admin/cluster/reshard", body, TIMEOUT)?;
     let old_shards = |status: &Value| {
         let is_old = |set: &&Value| {

@@ -12,10 +12,12 @@ use super::backups::{counts, follow, load, print_counts, runtime};
 use super::coverage::{CoverageArgs, CoverageReport};
 use super::location::Target;
 use crate::api::record_view::time;
+use crate::cli::audit::ReasonArgs;
 use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
 use crate::config::keyring::Keyring;
 use crate::config::{ConfigError, Diagnostic, Policy, ProcessOptions};
+use crate::service::audit::{Ending, Entry};
 use crate::service::backend::ClusterBackend;
 use crate::service::encryption::KeyCheck;
 use crate::service::policy::{self, PolicyChoice, RestoreError, RestorePolicy};
@@ -62,6 +64,8 @@ pub(super) struct RestoreArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 /// What the command reports, whether or not it restores anything.
@@ -111,7 +115,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let progress = runtime()?.block_on(async {
         let remote = by_secret::reach_new(process, &options).await?;
         let restored = match plan(args, remote.client(), &document, choice, &mut report).await {
-            Ok(plan) => restore(remote.client(), backup, &plan, &report.keys).await,
+            Ok(plan) => {
+                let records = backup.records();
+                let work = restore(remote.client(), backup, &plan, &report.keys);
+                audited(args, remote.client(), records, work).await
+            }
             Err(error) => Err(error),
         };
         remote.stop().await;
@@ -225,6 +233,22 @@ async fn plan(
         Err(_) => {}
     }
     Ok(plan?)
+}
+
+/// Restores under an audit entry.
+async fn audited(
+    args: &RestoreArgs,
+    client: &Client,
+    records: u64,
+    work: impl Future<Output = Result<Progress, CliError>>,
+) -> Result<Progress, CliError> {
+    let entry =
+        Entry::new("cluster.restore", policy::RESTORE_AUTHOR, args.reason.reason.as_deref());
+    let entry = entry.detail("records", records).begin(Some(client)).await;
+    let entry = entry.map_err(|error| CliError::Message(error.to_string()))?;
+    let restored = work.await;
+    entry.finish(restored.as_ref().map_or_else(Ending::unknown, |_| Ending::SUCCEEDED)).await;
+    restored
 }
 
 /// Closes the shards, restores the policy and the records, and opens the shards in quarantine.

@@ -11,6 +11,7 @@ use super::{APPLY_TIMEOUT, PATH, print};
 use crate::api::record_view::time;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::audit::ReasonArgs;
 use crate::cli::toml_text::escapable;
 use crate::service::policy::{difference, widened_access};
 use crate::telemetry::text::printable;
@@ -59,6 +60,8 @@ pub(super) struct RollbackArgs {
     abandon_old_names: bool,
     #[command(flatten)]
     api: ApiArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
 }
 
 fn fetch(api: &ApiArgs, version: Option<u64>) -> Result<Value, CliError> {
@@ -121,12 +124,14 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
             printable(&revived.join(", "))
         )));
     }
-    let body = Map::from_iter([
+    let mut body = Map::from_iter([
         ("policy".into(), text(&earlier).into()),
         ("base".into(), active["version"].clone()),
         ("check".into(), args.check.into()),
         ("abandon_old_names".into(), args.abandon_old_names.into()),
+        ("rollback_to".into(), args.version.into()),
     ]);
+    body.extend(args.reason.field());
     let label = format!("version {}", args.version);
     print(&args.api.post_file(PATH, (body, Path::new(&label)), APPLY_TIMEOUT)?, args.api.json);
     Ok(())

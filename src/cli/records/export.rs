@@ -1,11 +1,11 @@
 //! `oncegate records export`: writes the indeterminate queue in a form that `resolve --file` reads.
 
 use clap::{Args, ValueEnum};
-use serde_json::Value;
 
-use super::list::{Filters, cell};
+use super::list::Filters;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::cells::csv_field;
 
 /// The CSV columns. The first three are left empty for the operator.
 const COLUMNS: [&str; 22] = [
@@ -64,14 +64,4 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
         }
     })?;
     Ok(())
-}
-
-/// Quotes a value, and marks as text anything that a spreadsheet would evaluate as a formula.
-fn csv_field(value: &Value) -> String {
-    let text = cell(value).replace('"', "\"\"");
-    match text.trim_start().chars().next() {
-        None => text,
-        Some('=' | '+' | '-' | '@') => format!("\"'{text}\""),
-        Some(_) => format!("\"{text}\""),
-    }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::session::{Session, block_on};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
-use crate::telemetry::text::printable;
+use crate::cli::cells::cell;
 
 const PAGE_MAX: usize = 100;
 
@@ -131,13 +131,4 @@ fn print_record(record: &Value) {
         line(&["pending_approval"]),
     ];
     lines.iter().filter(|line| !line.is_empty()).for_each(|line| println!("    {line}"));
-}
-
-/// A value as one line of printable text.
-pub(super) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => printable(text).into_owned(),
-        other => printable(&other.to_string()).into_owned(),
-    }
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use http::{HeaderName, Method};
+use protocol::record::Retention;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -48,7 +49,8 @@ impl Policy {
             match policy {
                 Some(mut policy) if errors.is_empty() => {
                     policy.tenant_headers.append(&mut disabled.tenant_headers);
-                    return Self { disabled, ..policy };
+                    // The unreadable part may be a longer retention.
+                    return Self { disabled, audit_retention: Retention::Forever, ..policy };
                 }
                 // The errors belong to no part that could be removed. An empty policy is valid.
                 _ if errors == previous => table = disabled.everything(),
@@ -121,7 +123,7 @@ impl Disabled {
         if !errors.contains(&key.span().start) && !has_error(value, errors) {
             return true;
         }
-        self.all_operations |= !matches!(name, "cors" | "rate_limit" | "admin" | "sso");
+        self.all_operations |= !matches!(name, "cors" | "rate_limit" | "admin" | "sso" | "audit");
         self.passthrough |= matches!(name, "auth" | "operation" | "service")
             || value.get_ref().get("forward").is_some();
         false

@@ -169,6 +169,7 @@ mod tests {
         for (text, setting) in [
             ("new = 1", "new"),
             ("[sso]", "sso"),
+            ("audit.retention = 'forever'", "audit"),
             ("[[admin]]\nname = 'a'\nrole = 'viewer'\ntenants = ['a']", "admin.tenants"),
             ("[[admin]]\ntoken_sha256 = 'a'\n[[admin]]\ngroup = 'a'", "admin.group"),
             ("auth.forward.new = 1", "auth.forward.new"),

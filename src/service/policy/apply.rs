@@ -15,6 +15,7 @@ use protocol::Millis;
 use thiserror::Error;
 use tokio::time::timeout;
 
+use super::audit::{self, Purpose};
 use super::barrier::{self, Namings, STEP, commit};
 use super::census::{Census, Raise};
 use super::document::{pin_meaning, place};
@@ -25,6 +26,7 @@ use super::{drain, sets};
 use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
+use crate::service::audit::AuditError;
 use crate::service::backend::{ClusterAdmin, latest_metadata};
 
 /// How long a change waits for its records to be counted, which then continues in the background.
@@ -48,6 +50,7 @@ pub(crate) struct PolicyUpdate {
     pub(crate) folder: PathBuf,
     /// Who submitted the update.
     pub(crate) author: String,
+    pub(crate) purpose: Purpose,
     /// If set, the version that must still be active.
     pub(crate) base: Option<u64>,
     /// Whether keys whose names change may run again.
@@ -167,12 +170,15 @@ pub(crate) enum ApplyError {
          overloaded; retry, or pass --abandon-old-names to skip the check"
     )]
     ScanLimit,
+    /// The audit entry was not committed.
+    #[error(transparent)]
+    Audit(#[from] AuditError),
     /// The cluster did not respond.
     #[error("the cluster did not respond: {0}")]
     Submit(#[from] SubmitError),
 }
 
-/// Validates and activates a policy.
+/// Validates and activates a policy, and records that in the audit log.
 ///
 /// # Errors
 ///
@@ -181,7 +187,8 @@ pub(crate) async fn apply<B: ClusterAdmin>(
     backend: &B,
     update: PolicyUpdate,
 ) -> Result<ApplyReport, ApplyError> {
-    let (bytes, check) = (update.text.len(), update.check);
+    let (bytes, check, abandons) = (update.text.len(), update.check, update.abandon_old_names);
+    let entry = update.purpose.entry(&update.author).detail("abandon_old_names", abandons);
     let parse = if update.from_backup.is_some() { Policy::parse_accepted } else { Policy::parse };
     let work = move || (parse(&place(&update.folder), &update.text), update);
     let (parsed, update) = offload::run_unqueued(bytes, work).await;
@@ -215,7 +222,11 @@ pub(crate) async fn apply<B: ClusterAdmin>(
     let keeps_any = plan.history.0.iter().any(|naming| !naming.is_empty());
     let is_supported = backend.features().active >= FORMER_NAMINGS
         || (keeps_any && plan.needs_barrier && has_feature(backend, FORMER_NAMINGS).await);
-    match backend.client().filter(|_| is_supported) {
+    let version = plan.report.version + u64::from(plan.next.is_some());
+    let changes = !check && (plan.next.is_some() || abandons);
+    let entry = audit::describe(entry, version, &plan.report);
+    let entry = entry.begin(backend.client().filter(|_| changes)).await?;
+    let result = match backend.client().filter(|_| is_supported) {
         Some(client) => {
             let steps =
                 Steps { backend, client, metadata: &metadata, stored, sets, folder: &folder };
@@ -223,7 +234,9 @@ pub(crate) async fn apply<B: ClusterAdmin>(
         }
         None if is_restore && keeps_any => Err(ApplyError::NamingsPending("the backup".to_owned())),
         None => Box::pin(apply_without_namings(backend, &metadata, plan, (check, &folder))).await,
-    }
+    };
+    entry.finish(audit::ending(&result)).await;
+    result
 }
 
 /// A change in a cluster that keeps former namings.

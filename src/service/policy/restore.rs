@@ -19,8 +19,8 @@ use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
 use crate::service::backend::{ClusterAdmin, latest_metadata};
 
-/// The author of the policy that a restore activates.
-const AUTHOR: &str = "restore";
+/// The author of a restore, and of the policy that it activates.
+pub(crate) const AUTHOR: &str = "restore";
 
 /// The timeout for reading the cluster's metadata.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,6 +93,7 @@ impl RestorePolicy {
             text: backup.text.clone(),
             folder: folder.to_owned(),
             author: AUTHOR.to_owned(),
+            purpose: Default::default(),
             base: Some(active.map_or(0, |it| it.version)),
             // The cluster has no records of its own.
             abandon_old_names: true,

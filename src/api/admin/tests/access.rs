@@ -65,7 +65,7 @@ async fn no_route_gives_a_limited_admin_access_to_another_tenant() {
         let send = async |(query, body): (String, Value)| {
             served.send(&method, &format!("{path}?{query}"), token, body).await
         };
-        if matches!(&path[..], "/v1/admin/records" | "/v1/admin/operations" | "/v1/admin/whoami") {
+        if matches!(&path["/v1/admin/".len()..], "records" | "operations" | "whoami" | "audit") {
             let (status, body) = send((String::new(), Value::Null)).await;
             assert!(status == 200 && !body.to_string().contains("\"B\""), "{route}: {body}");
             continue;
