@@ -6,11 +6,13 @@ use std::process::Command;
 
 use http::Method;
 use nix::sys::signal::{Signal, kill};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::audit::await_entry;
 use crate::passthrough_auth::{self, passthrough};
 use crate::standalone_gateways::Gateway;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::console::Admin;
 use crate::support::http::{Order, send};
 use crate::support::policy::policy;
 use crate::support::upstream::Upstream;
@@ -130,6 +132,26 @@ async fn await_traffic(api: SocketAddr) {
     .await;
 }
 
+/// A request that forgets the record of an order of tenant "a".
+async fn forget_request(ops: Admin, order: &Order) -> Value {
+    let record =
+        ops.get(&format!("record?tenant=a&operation=POST+/orders&key={}", order.key)).await;
+    json!({ "record": record["record"], "fence": record["fence"], "reason": "test" })
+}
+
+/// The home's shards are available and the metadata group is not, so no entry can be written.
+async fn assert_only_repairs_work(ops: Admin, order: &Order) {
+    let (body, headers) = (forget_request(ops, order).await, [("authorization", "Bearer ops")]);
+    let forget = send(ops.1, Method::POST, "/v1/admin/records/forget", &headers, body.to_string());
+    let refused = forget.await.unwrap();
+    assert!(refused.status == 503 && refused.text().contains("audit log"), "{refused:?}");
+    let transfer = json!({ "shard": 0, "to": 3 });
+    until("a leader moves", || async {
+        ops.post("cluster/transfer", &transfer).await.status == 200
+    })
+    .await;
+}
+
 #[test]
 fn zone_home_stays_in_its_region_through_membership_changes_and_a_restore() {
     run(async {
@@ -141,6 +163,14 @@ fn zone_home_stays_in_its_region_through_membership_changes_and_a_restore() {
         assert_eq!(control.deliver(cluster.gateway(0)).await.status, 201);
         assert!(holders(&cluster, &control.key).iter().any(|index| ABROAD.contains(index)));
         assert!(admin(&cluster, "status").await.unwrap().contains("zone c"));
+
+        // The audit log is on every node, so it must not hold the key.
+        let (ops, forgotten) = (Admin("ops", cluster.api(2)), Order::new(&fresh_key()));
+        forgotten.deliver(cluster.gateway(0)).await;
+        let request = forget_request(ops, &forgotten).await;
+        assert_eq!(ops.post("records/forget", &request).await.status, 200);
+        let query = format!("record={}", request["record"].as_str().unwrap());
+        assert_eq!(await_entry(ops, &query, "succeeded").await["record"], Value::Null);
 
         let refused = admin(&cluster, "remove-node --id 2").await.unwrap_err();
         assert!(refused.contains("3 zones of region \"eu\""), "{refused}");
@@ -199,6 +229,7 @@ fn zone_home_serves_without_other_regions_and_moves_online() {
         );
         let unchanged = cluster.apply(2, &home_policy("eu", "region"), false).await;
         assert_eq!(unchanged.status, 503, "the metadata group has no quorum");
+        assert_only_repairs_work(Admin("ops", cluster.api(2)), &orders[0]).await;
         assert_replayed(&orders, gateway.listen, &upstream).await;
         await_traffic(gateway.api).await;
 
