@@ -12,6 +12,7 @@ pub(crate) mod graphql;
 pub(crate) mod latency;
 pub(crate) mod naming;
 pub(crate) mod policy;
+pub(crate) mod quarantine;
 pub mod rate_limit;
 pub(crate) mod raw_json;
 pub(crate) mod reconciler;

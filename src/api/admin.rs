@@ -51,6 +51,7 @@ mod policy;
 mod policy_history;
 mod quarantine;
 mod record_filter;
+mod record_search;
 mod records;
 mod replicas;
 mod resolve;

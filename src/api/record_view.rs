@@ -8,11 +8,15 @@ use utoipa::ToSchema;
 
 use super::claims::response::ResponseView;
 
+/// Every value of a record's `state`.
+pub(crate) const STATES: [&str; 6] =
+    ["claimed", "claimable", "indeterminate", "completed", "released", "forgotten"];
+
 /// A record, without the fields that do not apply to its state.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct RecordView<'a> {
     /// `claimed`, `claimable`, `indeterminate`, `completed`, `released` or `forgotten`.
-    state: &'static str,
+    pub(super) state: &'static str,
     #[serde(flatten)]
     generation: Option<GenerationView>,
     #[serde(flatten)]

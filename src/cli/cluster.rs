@@ -6,6 +6,7 @@ mod coverage;
 mod healing;
 mod init;
 mod location;
+mod quarantine;
 mod reshard;
 mod restore;
 mod safe_to_stop;
@@ -20,10 +21,11 @@ use serde_json::{Map, Value};
 use super::CliError;
 use super::admin_api::ApiArgs;
 use super::audit::ReasonArgs;
-use backups::{BackupArgs, EndQuarantineArgs, RecoverArgs};
+use backups::{BackupArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
 use init::InitArgs;
+use quarantine::EndQuarantineArgs;
 use reshard::ReshardArgs;
 use restore::RestoreArgs;
 use safe_to_stop::SafeToStopArgs;
@@ -228,7 +230,7 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
         ClusterCommand::Backup(args) => backups::take(args),
         ClusterCommand::Restore(args) => restore::run(args),
         ClusterCommand::Recover(args) => backups::recover(args),
-        ClusterCommand::EndQuarantine(args) => backups::end_quarantine(args),
+        ClusterCommand::EndQuarantine(args) => quarantine::end(args),
         ClusterCommand::AcceptClock(args) => clock::accept(args),
         ClusterCommand::Init(args) => init::run(args),
         ClusterCommand::AddNode(args) => add_node(args),

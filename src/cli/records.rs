@@ -30,9 +30,10 @@ pub(super) struct RecordsArgs {
 
 #[derive(Debug, Subcommand)]
 enum RecordsCommand {
-    /// List indeterminate records, oldest first
-    #[command(after_help = "Example:\n  \
-        ONCEGATE_TOKEN=... oncegate records list --api 127.0.0.1:7201")]
+    /// List indeterminate records, oldest first, or search records in any state
+    #[command(after_help = "Examples:\n  \
+        ONCEGATE_TOKEN=... oncegate records list --api 127.0.0.1:7201\n  \
+        oncegate records list --reference 4711")]
     List(list::ListArgs),
     /// Write all indeterminate records that match the filters to standard output
     #[command(after_help = "Example:\n  \

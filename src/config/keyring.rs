@@ -53,6 +53,11 @@ impl Key {
     pub(crate) fn digest(&self, name: &[u8]) -> [u8; 32] {
         mac(&self.digests, name)
     }
+
+    /// The keyed form of a search term. No record name is this short.
+    pub(crate) fn term(&self, term: u64) -> u64 {
+        u64::from_be_bytes(mac(&self.digests, &term.to_be_bytes()))
+    }
 }
 
 impl Keyring {
@@ -79,6 +84,10 @@ impl Keyring {
     /// The key that encrypts.
     pub(crate) fn primary(&self) -> &Key {
         &self.0[0]
+    }
+
+    pub(crate) fn keys(&self) -> &[Key] {
+        &self.0
     }
 
     pub(crate) fn get(&self, id: KeyId) -> Option<&Key> {

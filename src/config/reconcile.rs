@@ -87,10 +87,35 @@ impl Reconcile {
         self.references.iter().find(|it| it.name == *name).map(|it| &it.field)
     }
 
+    /// Whether the lookup sends the client's key or the forwarded one.
+    pub(crate) fn sends_key(&self) -> bool {
+        self.request
+            .placeholders()
+            .any(|it| matches!(it, Placeholder::Key | Placeholder::UpstreamKey))
+    }
+
+    /// Whether the lookup finds a request whichever generation and attempt executed it, if the API
+    /// receives keys of this kind. Only then does a miss say anything about a lost cluster.
+    pub(crate) fn spans_generations(&self, key: KeyKind) -> bool {
+        self.selectors().all(|placeholder| match placeholder {
+            Placeholder::RequestId => false,
+            Placeholder::UpstreamKey => key != KeyKind::Derived,
+            other => !matches!(self.field(other), Some(Field::Header(_))),
+        })
+    }
+
     /// The values that a found request has: those that are sent, and those that `found` compares.
     fn selectors(&self) -> impl Iterator<Item = &Placeholder> {
         let compared = self.found.iter().flat_map(Condition::required_placeholders);
         self.request.placeholders().chain(compared)
+    }
+}
+
+impl super::OperationSettings {
+    /// How long after a backup the reconciler decides the keys that it lacks; `None` if it cannot.
+    pub(crate) fn quarantine_max_age(&self) -> Option<Millis> {
+        let lookup = self.reconcile.as_ref().filter(|it| it.release.is_some())?;
+        lookup.spans_generations(KeyKind::of(self)).then_some(lookup.max_age)
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use http::request::Parts;
-use protocol::record::State;
+use protocol::reconcile::Reconciliation;
+use protocol::record::{Generation, State};
 use protocol::{Millis, Record, RecordName};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -141,7 +142,15 @@ async fn until_finished<B: ClaimStore>(backend: B, name: RecordName) {
         let Some(Record::Live(generation)) = found.record else { return };
         match generation.state {
             State::InFlight { lease_until } if found.basis.time < lease_until => {}
+            // After a restore, the reconciler decides it.
+            State::Indeterminate { .. } if is_awaited(&generation, found.basis.epoch) => {}
             _ => return,
         }
     }
+}
+
+fn is_awaited(generation: &Generation, epoch: u8) -> bool {
+    let lookup = generation.trail().and_then(|trail| trail.lookup);
+    Reconciliation::new(generation).spans_restore(epoch)
+        && lookup.is_none_or(|it| !it.result.needs_operator())
 }

@@ -372,6 +372,7 @@ async fn run_node(
     let ProcessContext { metrics, edge, folder, .. } = shared;
     let upkeep = tokio::spawn(telemetry::upkeep(metrics));
     let namings = tokio::spawn(drain::run(node.client().clone(), folder));
+    let held_keys = tokio::spawn(crate::service::quarantine::free_held_keys(node.client().clone()));
     let mut serve = http.spawn(listener::serve_routes(api, router, edge.clone(), DRAIN));
     let (draining, mut drain) = (node.clone(), edge.clone());
     tokio::spawn(async move {
@@ -399,6 +400,7 @@ async fn run_node(
     serve.abort();
     upkeep.abort();
     namings.abort();
+    held_keys.abort();
 }
 
 /// Builds the runtime for the API, the gateway and everything else outside the nodes.

@@ -18,6 +18,7 @@ use cluster::{
     QuorumRisk, Readiness, RecordLookup, ScanCursor, ScanPage, ShardDigest, ShardId, SubmitError,
     TransferError,
 };
+use protocol::annex::QuarantineRule;
 use protocol::command::ShardCommand;
 use protocol::naming::{NameStatus, Qualifier};
 use protocol::{Claim, Command, CommandOutput, Fence, RecordName, ShardPosition, Timestamp};
@@ -135,6 +136,16 @@ pub trait ClaimStore: Clock {
         false
     }
 
+    /// Whether every replica can store search terms and the rest of the [annex](protocol::annex).
+    fn stores_annex(&self) -> bool {
+        false
+    }
+
+    /// The rule for claims on a tenant's operation, if the cluster is in quarantine.
+    fn quarantine_rule(&self, _tenant: &str, _operation: &str) -> Option<QuarantineRule> {
+        None
+    }
+
     /// This backend with the key digests and required key of `policy`.
     #[must_use]
     fn under_policy(&self, _policy: &Policy) -> Self {
@@ -191,6 +202,17 @@ pub trait ClusterAdmin: Clone + Send + Sync + 'static {
         _deadline: Instant,
     ) -> impl Future<Output = Result<Option<ScanPage>, SubmitError>> + Send {
         async { Ok(None) }
+    }
+
+    /// One step of a search for the records that have one of `terms`, or with `None` for those that
+    /// have no terms. Requires [`ClaimStore::stores_annex`].
+    fn search(
+        &self,
+        _terms: Option<Vec<u64>>,
+        _after: Option<RecordName>,
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<cluster::SearchPage, SubmitError>> + Send {
+        async { Ok(cluster::SearchPage::default()) }
     }
 
     /// Whether this process can serve claims.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
+use protocol::annex::QuarantineRule;
 use protocol::fingerprint::OutlineKey;
 use protocol::record::RecordPolicy;
-use protocol::{Claim, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
+use protocol::{Claim, Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
 use super::backend::ClaimStore;
 use super::claim_input::{ClaimContent, ClaimInput};
-use super::details::{NewDetails, Origin, UpstreamKey};
+use super::details::{Details, NewDetails, Origin, UpstreamKey};
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, requires_match, shares_with_unverified};
 use crate::config::{Policy, RouteMatch};
@@ -78,11 +79,27 @@ impl<'a> ClaimBuilder<'a> {
         let details =
             store.stores_details().then(|| self.details(&content, &name, store.hides_keys()));
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
+        let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
+        let rule = self.quarantine_rule(store);
         let mut prepared = self.finish(store, input, |_| name)?;
-        if let Some(details) = details {
-            prepared.claim.print.set_details(details).expect("encoded details are bounded");
+        let Claim { name, print, .. } = &mut prepared.claim;
+        if is_indexed {
+            let details = Details::decode(name, details.as_deref(), Fence::new(0, 0));
+            print.set_search_terms(details.terms());
         }
+        if let Some(details) = details {
+            print.set_details(details).expect("encoded details are bounded");
+        }
+        print.set_quarantine_rule(rule);
         Ok(prepared)
+    }
+
+    fn quarantine_rule(&self, store: &impl ClaimStore) -> Option<QuarantineRule> {
+        let mut rule = store.quarantine_rule(&self.record.identity.tenant, &self.route.name)?;
+        if let QuarantineRule::Hold { lookup_max_age, .. } = &mut rule {
+            *lookup_max_age = self.route.settings.quarantine_max_age();
+        }
+        Some(rule)
     }
 
     fn details(&self, content: &ClaimContent, name: &RecordName, hides_key: bool) -> Vec<u8> {

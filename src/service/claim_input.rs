@@ -176,6 +176,8 @@ impl ClaimInput {
             differs.then(|| self.digest(stored.rules(), is_graphql(stored)))?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
         request_digest.set_provisional(own.is_provisional());
+        request_digest.set_search_terms(own.search_terms().to_vec());
+        request_digest.set_quarantine_rule(own.quarantine_rule());
         (request_digest.fingerprint == stored.fingerprint).then_some(request_digest)
     }
 

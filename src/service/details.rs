@@ -4,18 +4,21 @@
 //! length and a value. Readers skip unknown tags. Values are truncated, never rejected.
 
 mod origin;
+mod terms;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use protocol::derived::derived_key;
 use protocol::record::Generation;
-use protocol::{IdempotencyKey, RecordName};
+use protocol::{Fence, IdempotencyKey, RecordName};
 
 pub(crate) use self::origin::{Origin, TraceContext, name_gateway};
+pub(crate) use self::terms::{Kind, term};
 use super::claim_input::ClaimContent;
 use super::raw_json;
 use super::sub_account::FieldSource;
@@ -154,9 +157,14 @@ impl NewDetails<'_> {
 impl<'a> Details<'a> {
     /// Decodes the details of a generation of the record `name`.
     pub(crate) fn of(name: &RecordName, generation: &'a Generation) -> Self {
+        Self::decode(name, generation.print.details(), generation.id)
+    }
+
+    /// Decodes details. `generation` matters only to a derived key.
+    pub(crate) fn decode(name: &RecordName, encoded: Option<&'a [u8]>, generation: Fence) -> Self {
         let (mut details, mut reference) = (Self::default(), None);
         let (mut real_name, mut key_tag) = (None::<Vec<u8>>, None);
-        let encoded = generation.print.details().and_then(|bytes| bytes.strip_prefix(&[FORMAT]));
+        let encoded = encoded.and_then(|bytes| bytes.strip_prefix(&[FORMAT]));
         let mut rest = encoded.unwrap_or_default();
         while let [tag, length, after @ ..] = rest
             && let Some((value, after)) = after.split_at_checked(usize::from(*length))
@@ -183,7 +191,7 @@ impl<'a> Details<'a> {
         details.is_key_derived = key_tag == Some(DERIVED_KEY);
         match key_tag.zip(details.key.as_ref()) {
             Some((SAME_KEY, key)) => details.upstream_key = Some(key.clone()),
-            Some(_derived) => details.upstream_key = Some(derived_key(&name, generation.id)),
+            Some(_derived) => details.upstream_key = Some(derived_key(&name, generation)),
             None => {}
         }
         details
@@ -217,11 +225,14 @@ fn put_name(out: &mut Vec<u8>, name: &[u8]) {
 }
 
 fn put_text(out: &mut Vec<u8>, tag: u8, text: &str, max: usize) {
+    put(out, tag, &[truncated(text, max).as_bytes()]);
+}
+
+fn truncated(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
-        return put(out, tag, &[text.as_bytes()]);
+        return text.into();
     }
-    let prefix = (0..=max - ELLIPSIS.len()).rev().find_map(|end| text.get(..end));
-    put(out, tag, &[prefix.unwrap_or_default().as_bytes(), ELLIPSIS.as_bytes()]);
+    [&text[..text.floor_char_boundary(max - ELLIPSIS.len())], ELLIPSIS].concat().into()
 }
 
 fn put(out: &mut Vec<u8>, tag: u8, parts: &[&[u8]]) {

@@ -104,6 +104,16 @@ impl Encryption {
         Ok(name.with_key_digest(|name| key.digest(name)))
     }
 
+    /// Every form in which records may have these search terms: plain, or under any key.
+    pub(super) fn stored_terms(&self, mut terms: Vec<u64>) -> Vec<u64> {
+        terms.sort_unstable();
+        terms.dedup();
+        let keyring = self.keyring();
+        let keys = keyring.iter().flat_map(|keyring| keyring.keys());
+        let keyed = Vec::from_iter(keys.flat_map(|key| terms.iter().map(|it| key.term(*it))));
+        [terms, keyed].concat()
+    }
+
     fn keyring(&self) -> Option<Arc<Keyring>> {
         self.keys.as_ref().map(|keys| keys.value())
     }
@@ -117,6 +127,10 @@ impl Encryption {
         let name = self.stored_name(&claim.name)?;
         if let Some(keys) = self.encrypting() {
             encrypt_details(keys.primary(), &name, &mut claim.print);
+            if !claim.print.search_terms().is_empty() {
+                let terms = claim.print.search_terms().iter().map(|it| keys.primary().term(*it));
+                claim.print.set_search_terms(terms.collect());
+            }
             claim.name = name.clone();
         } else if self.hides_keys() {
             // The details hold the plaintext key.

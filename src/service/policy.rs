@@ -21,7 +21,7 @@ pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
 pub(crate) use audit::Purpose;
 pub(crate) use diff::{difference, widened_access};
 use document::read;
-pub(crate) use document::{document, place, refuse_empty};
+pub(crate) use document::{document, place, read_rules, refuse_empty};
 pub(crate) use progress::NamingProgress;
 pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{AUTHOR as RESTORE_AUTHOR, PolicyChoice, RestoreError, RestorePolicy};

@@ -6,6 +6,7 @@
 mod attempt;
 mod client;
 mod lookup;
+mod precedents;
 mod queue;
 mod targets;
 #[cfg(test)]
@@ -19,8 +20,8 @@ use std::time::Duration;
 use cluster::SubmitError;
 use futures_util::future::join_all;
 use protocol::reconcile::Reconciliation;
-use protocol::{Record, RecordName};
-use tokio::sync::watch;
+use protocol::{Millis, Record, RecordName, Timestamp};
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
 use self::attempt::Worker;
@@ -36,7 +37,10 @@ use crate::net::shutdown::Stop;
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_PAGE: usize = 100;
 
-/// A scan is followed by a pause at least this many times as long.
+/// How far a scan of the newest records goes back, for clock skew and replication.
+const SCAN_OVERLAP: Millis = Millis::from_secs(2);
+
+/// A scan of the whole queue is followed by a pause at least this many times as long.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
 /// The most records tracked per operation. Newer ones wait for older ones to resolve or age out.
@@ -91,11 +95,13 @@ pub(crate) fn spawn<B: Backend>(
 
 /// Feeds one queue per operation, so that a slow API delays only its own records.
 async fn run<B: Backend>(backend: &B, client: &LookupClient, targets: &Targets) {
+    let Some(policy) = targets.policy.as_deref() else { return };
+    let precedents = &OnceCell::new();
     let (mut feeds, mut queues) = (Vec::new(), Vec::new());
     for target in &targets.all {
         let (feed, candidates) = watch::channel(Candidates::new());
         feeds.push(feed);
-        queues.push(queue::run(Worker { backend, client, target }, candidates));
+        queues.push(queue::run(Worker { backend, client, target, policy, precedents }, candidates));
     }
     tokio::select! {
         never = keep_scanning(backend, targets, &feeds) => match never {},
@@ -103,38 +109,55 @@ async fn run<B: Backend>(backend: &B, client: &LookupClient, targets: &Targets) 
     }
 }
 
+/// Scans the whole queue as often as its length allows, and in between only its newest records.
 async fn keep_scanning<B: Backend>(
     backend: &B,
     targets: &Targets,
     feeds: &[watch::Sender<Candidates>],
 ) -> Infallible {
+    let (began_at, mut found) = (backend.time(), vec![Candidates::new(); targets.all.len()]);
+    let (mut next_full, mut scanned_at) = (Instant::now(), began_at);
+    let max_age = targets.all.iter().map(|it| it.settings.max_age).max().unwrap_or_default();
     loop {
-        let started = Instant::now();
-        match scan(backend, targets).await {
-            Ok(found) => {
-                for (feed, candidates) in feeds.iter().zip(found) {
-                    feed.send_replace(candidates);
+        let (started, now) = (Instant::now(), backend.time());
+        let is_full = started >= next_full;
+        let since = if is_full { now.minus(max_age) } else { scanned_at.minus(SCAN_OVERLAP) };
+        match scan(backend, targets, since.unwrap_or_default(), began_at).await {
+            Ok(scanned) => {
+                for ((feed, all), new) in feeds.iter().zip(&mut found).zip(scanned) {
+                    all.retain(|_, _| !is_full);
+                    all.extend(new.into_iter().take(CANDIDATES_MAX - all.len()));
+                    feed.send_replace(all.clone());
                 }
+                scanned_at = now;
             }
             Err(error) => tracing::debug!(%error, "cannot list records to reconcile"),
         }
-        tokio::time::sleep(SCAN_INTERVAL.max(started.elapsed() * SCAN_PAUSE_FACTOR)).await;
+        if is_full {
+            next_full = Instant::now() + started.elapsed() * SCAN_PAUSE_FACTOR;
+        }
+        tokio::time::sleep(SCAN_INTERVAL).await;
     }
 }
 
-/// Lists, for each target, the indeterminate records that this node should reconcile.
-async fn scan<B: Backend>(backend: &B, targets: &Targets) -> Result<Vec<Candidates>, SubmitError> {
-    let now = backend.time();
-    let oldest =
-        now.minus(targets.all.iter().map(|it| it.settings.max_age).max().unwrap_or_default());
-    let mut after = oldest.map(|since| (since, RecordName::from_bytes(Vec::new())));
+/// Lists, for each target, the records that this node should reconcile among those that have become
+/// indeterminate `since`. Leaves out the ones that the reconciler gave up after `began_at`.
+async fn scan<B: Backend>(
+    backend: &B,
+    targets: &Targets,
+    since: Timestamp,
+    began_at: Timestamp,
+) -> Result<Vec<Candidates>, SubmitError> {
+    let (now, mut after) = (backend.time(), Some((since, RecordName::from_bytes(Vec::new()))));
     let mut found = vec![Candidates::new(); targets.all.len()];
     loop {
         let page = backend.indeterminate_led(after, SCAN_PAGE).await?;
         after = page.get(SCAN_PAGE - 1).map(|last| (last.since, last.name.clone()));
         for listed in page {
             let Record::Live(generation) = &listed.record else { continue };
+            let lookup = generation.trail().and_then(|trail| trail.lookup);
             if let Some(at) = targets.of_record(&listed.name, generation)
+                && lookup.is_none_or(|it| it.next_at.is_some() || it.at < began_at)
                 && now.since(generation.first_granted_at) <= targets.all[at].settings.max_age
                 && found[at].len() < CANDIDATES_MAX
                 // A name that was abandoned for key digests can no longer be read.

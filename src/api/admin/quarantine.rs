@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::meta::{Change, Quarantine};
+use cluster::meta::{Change, ENDED_SCOPES_MAX, EndedScope, Quarantine, QuarantineEnd, Refusal};
 use futures_util::future::try_join_all;
 use protocol::Timestamp;
 use protocol::command::ShardCommand;
@@ -23,6 +23,9 @@ use crate::api::record_view::time;
 use crate::config::{Policy, Role};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Backend, latest_metadata};
+use crate::service::quarantine::restored_at;
+
+const NAME_BYTES_MAX: usize = 1024;
 
 /// The maximum number of attempts when the metadata changes concurrently.
 const TRIES: usize = 5;
@@ -41,11 +44,16 @@ struct EndQuarantineBody<'a> {
     reason: Cow<'a, str>,
     #[serde(default)]
     force: bool,
+    /// Ends the quarantine only for this tenant.
+    tenant: Option<String>,
+    /// Ends the quarantine only for this operation.
+    operation: Option<String>,
 }
 
 /// The response of `end-quarantine`.
 #[derive(Serialize, ToSchema)]
 struct EndQuarantineResponse<'a> {
+    /// `open`, or `partly_open` for a tenant or an operation.
     state: &'static str,
     by: &'a str,
     reason: &'a str,
@@ -68,12 +76,35 @@ pub(super) struct QuarantineView<'a> {
     ended_by: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
+    /// The tenants and operations for which it has ended on its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ended_for: Vec<EndedScopeView>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct EndedScopeView {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<String>,
+    ended_at: String,
+    ended_by: String,
+    reason: String,
+}
+
+impl From<EndedScope> for EndedScopeView {
+    fn from(EndedScope { tenant, operation, end, .. }: EndedScope) -> Self {
+        Self { tenant, operation, ended_at: time(end.at), ended_by: end.by, reason: end.reason }
+    }
 }
 
 impl<'a> QuarantineView<'a> {
     pub(super) async fn load<B: Backend>(backend: &B, quarantine: &'a Quarantine) -> Self {
         let ended = quarantine.ended.as_ref();
+        let scopes =
+            backend.client().and_then(|it| it.with_quarantine(|_, scopes| scopes.to_vec()));
         Self {
+            ended_for: scopes.into_iter().flatten().map(EndedScopeView::from).collect(),
             since: time(quarantine.since),
             backup_at: time(quarantine.backup_at),
             known_until: if ended.is_none() { known_until(backend).await } else { None },
@@ -100,9 +131,30 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
     let call = Call::receive(&api, request, Role::Operator).await?;
     let body: EndQuarantineBody<'_> = extract::body(&call.body)?;
     let (by, reason) = (call.admin.name.as_str(), reason_of(&body.reason)?);
+    if body
+        .tenant
+        .iter()
+        .chain(&body.operation)
+        .any(|it| it.is_empty() || it.len() > NAME_BYTES_MAX)
+    {
+        let rule = format!("\"tenant\" and \"operation\" must have 1 to {NAME_BYTES_MAX} bytes");
+        return Err(Problem::invalid(rule));
+    }
     let entry = call.entry("cluster.end-quarantine", Some(reason))?;
+    let scope = [("tenant", &body.tenant), ("operation", &body.operation)];
+    let scope = scope.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
+    let entry = scope.fold(entry, |entry, (name, value)| entry.detail(name, value));
     call.audit(entry.detail("force", body.force)).await?;
     let known_until = known_until(&api.backend).await;
+    if body.tenant.is_some() || body.operation.is_some() {
+        end_scope(&api.backend, &call, &body, reason).await?;
+        return Ok(rendered(&EndQuarantineResponse {
+            state: "partly_open",
+            by,
+            reason,
+            known_until,
+        }));
+    }
     let epoch = note(&api.backend, &call, body.force, by, reason).await?;
     tracing::info!(by, reason, force = body.force, epoch, "quarantine ended");
     let shards = api.backend.status().shards.into_iter().map(|it| it.shard);
@@ -134,29 +186,13 @@ async fn note<B: Backend>(
 ) -> Result<u8, Problem> {
     for _ in 0..TRIES {
         let metadata = latest_metadata(backend, call.deadline).await?;
-        let Some(quarantine) = &metadata.quarantine else {
-            let detail = "the cluster was never restored from a backup";
-            return Err(Problem::new(Code::StateConflict, detail).with_executed(Executed::No));
-        };
+        let quarantine = metadata.quarantine.as_ref().ok_or_else(never_restored)?;
         let epoch = quarantine.epoch;
         if quarantine.ended.is_some() {
             return Ok(epoch);
         }
-        // Time that passed before cluster time was last set may not have been real.
-        let clock = backend.cluster_time();
-        let since = if quarantine.since > clock.time.plus(DRAIN_MARGIN) {
-            clock.set_at
-        } else {
-            quarantine.since
-        };
-        let drained = drained_at(call.policy, since.max(clock.set_at));
-        if clock.time < drained && !force {
-            let detail = format!(
-                "requests started by the lost cluster may still be executing until {}; wait until \
-                 then or set \"force\" (--force)",
-                time(drained)
-            );
-            return Err(Problem::new(Code::StateConflict, detail).with_executed(Executed::No));
+        if !force {
+            require_drained(backend, call.policy, quarantine)?;
         }
         let (by, reason) = (by.to_owned(), reason.to_owned());
         let change = Change::EndQuarantine { epoch, by, reason };
@@ -172,8 +208,67 @@ async fn note<B: Backend>(
     Err(Problem::unavailable("the change was not confirmed; retry the request"))
 }
 
-/// The time by which every execution started before the restore has ended.
-fn drained_at(policy: &Policy, since: Timestamp) -> Timestamp {
+/// Ends the quarantine for the body's tenant or operation. Gateways then exempt their claims.
+async fn end_scope<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    body: &EndQuarantineBody<'_>,
+    reason: &str,
+) -> Result<(), Problem> {
+    let (tenant, operation) = (body.tenant.clone(), body.operation.clone());
+    // Records name an unlisted route by its method and path.
+    let is_known = |name: &str| call.policy.of_stored(name).listed || name.contains(" /");
+    if let Some(unknown) = operation.as_ref().filter(|name| !is_known(name)) {
+        return Err(Problem::invalid(format!("the policy has no operation {unknown:?}")));
+    }
+    let metadata = latest_metadata(backend, call.deadline).await?;
+    let quarantine = metadata.quarantine.as_ref().ok_or_else(never_restored)?;
+    if !body.force && quarantine.ended.is_none() {
+        require_drained(backend, call.policy, quarantine)?;
+    }
+    let (by, force) = (call.admin.name.clone(), body.force);
+    let end = QuarantineEnd { at: backend.time(), by, reason: reason.to_owned() };
+    let scope = EndedScope::new(quarantine.epoch, tenant, operation, end);
+    let client = backend.client().ok_or_else(never_restored)?;
+    match client.end_quarantine_for(scope.clone(), call.deadline).await? {
+        Ok(_) => {
+            let EndedScope { tenant, operation, end, .. } = scope;
+            tracing::info!(by = end.by, reason, force, tenant, operation, "quarantine ended");
+            Ok(())
+        }
+        Err(Refusal::TooLong) => Err(conflict(format!(
+            "a quarantine can end for at most {ENDED_SCOPES_MAX} scopes; end all of it"
+        ))),
+        Err(_) => {
+            Err(conflict("upgrade every node and gateway first, or end all of the quarantine"))
+        }
+    }
+}
+
+/// Fails until every execution that started before the restore has ended.
+fn require_drained<B: Backend>(
+    backend: &B,
+    policy: &Policy,
+    quarantine: &Quarantine,
+) -> Result<(), Problem> {
+    let clock = backend.cluster_time();
     let longest = policy.with_unlisted().map(|it| it.lease.plus(it.max_execution)).max();
-    since.plus(longest.unwrap_or_default()).plus(DRAIN_MARGIN)
+    let drained =
+        restored_at(quarantine, clock).plus(longest.unwrap_or_default()).plus(DRAIN_MARGIN);
+    if clock.time >= drained {
+        return Ok(());
+    }
+    Err(conflict(format!(
+        "requests started by the lost cluster may still be executing until {}; wait until then or \
+         set \"force\" (--force)",
+        time(drained)
+    )))
+}
+
+fn never_restored() -> Problem {
+    conflict("the cluster was never restored from a backup")
+}
+
+fn conflict(detail: impl Into<String>) -> Problem {
+    Problem::new(Code::StateConflict, detail.into()).with_executed(Executed::No)
 }

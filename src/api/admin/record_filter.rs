@@ -4,12 +4,16 @@ use protocol::Timestamp;
 use protocol::cause::Cause;
 use serde::Deserialize;
 
+use crate::api::record_view::STATES;
 use crate::config::parse_duration;
 use crate::problem::Problem;
 
 /// The default page size.
 const LIST_DEFAULT: usize = 50;
 pub(super) const LIST_MAX: usize = 100;
+
+/// Longer than any key.
+const VALUE_BYTES_MAX: usize = 4096;
 
 /// Pagination and filters. A record must match every filter.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -26,6 +30,16 @@ pub(super) struct ListQuery {
     /// The client's key, or the key that the upstream received.
     pub(super) key: Option<String>,
     pub(super) request_id: Option<String>,
+    /// The value of one of the operation's `references`.
+    pub(super) reference: Option<String>,
+    pub(super) trace_id: Option<String>,
+    /// A reference, key, request ID or trace ID.
+    pub(super) q: Option<String>,
+    /// Only records in this state. Any but `indeterminate` needs a value to search for.
+    pub(super) state: Option<String>,
+    /// Also looks for a `reference` in the records that are not indexed.
+    #[serde(default)]
+    pub(super) scan: bool,
     pub(super) log_id: Option<String>,
     /// Indeterminate for at least this long, such as `10m`.
     older_than: Option<String>,
@@ -41,7 +55,35 @@ pub(super) struct Bounds {
 }
 
 impl ListQuery {
+    /// Whether only indeterminate records can match.
+    pub(super) fn is_limited_to_queue(&self) -> bool {
+        [&self.older_than, &self.newer_than, &self.cause, &self.log_id]
+            .iter()
+            .any(|it| it.is_some())
+            || self.state.as_deref() == Some("indeterminate")
+    }
+
+    fn validate_search(&self) -> Result<(), Problem> {
+        let values = [&self.q, &self.reference, &self.key, &self.request_id, &self.trace_id];
+        let values = Vec::from_iter(values.into_iter().flatten());
+        if values.iter().any(|value| value.len() > VALUE_BYTES_MAX) {
+            return Err(Problem::invalid(format!("a value has at most {VALUE_BYTES_MAX} bytes")));
+        }
+        match self.state.as_deref() {
+            None | Some("indeterminate") => Ok(()),
+            Some(state) if !STATES.contains(&state) => {
+                Err(Problem::invalid(format!("\"state\" must be one of {}", STATES.join(", "))))
+            }
+            Some(_) if values.is_empty() || self.is_limited_to_queue() => Err(Problem::invalid(
+                "this \"state\" needs a value to search for, such as \"reference\", and no filter \
+                 of the indeterminate queue",
+            )),
+            Some(_) => Ok(()),
+        }
+    }
+
     pub(super) fn validate(&self, now: Timestamp) -> Result<Bounds, Problem> {
+        self.validate_search()?;
         let limit = self.limit.unwrap_or(LIST_DEFAULT);
         if !(1..=LIST_MAX).contains(&limit) {
             return Err(Problem::invalid(format!("\"limit\" must be 1 to {LIST_MAX}")));

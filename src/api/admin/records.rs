@@ -1,4 +1,4 @@
-//! Reads single records and lists indeterminate ones.
+//! Reads single records, lists indeterminate ones and serves searches.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,12 +14,13 @@ use futures_util::future::try_join_all;
 use protocol::cause::Cause;
 use protocol::decide::{RecordStatus, standing};
 use protocol::record::State as RecordState;
-use protocol::{RecordName, Timestamp};
+use protocol::{Millis, Record, RecordName, Timestamp};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::approval::{self, PendingApproval};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
+use super::record_search::{Search, first_match, needles};
 use super::{RecordSelector, Target, id, named};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
@@ -57,7 +58,28 @@ struct Item<'a> {
     /// The earliest time at which a release does not require `force`.
     releasable_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    reconciler: Option<ReconcilerView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pending_approval: Option<PendingApproval>,
+}
+
+/// The lookups that did not resolve a record.
+#[derive(Debug, Serialize, ToSchema)]
+struct ReconcilerView {
+    lookups: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_at: Option<String>,
+    /// `not_found`, `unproven`, `inconclusive`, `error` or `skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<&'static str>,
+    /// The status of the API's response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<u16>,
+    /// Absent if no further lookup is planned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_at: Option<String>,
+    /// Whether the API's latest answer was inconclusive. A release may then execute it twice.
+    may_be_pending: bool,
 }
 
 /// A record's ID, scope and key.
@@ -129,7 +151,8 @@ pub(in crate::api) async fn get<B: Backend>(
     }
 }
 
-/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first.
+/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first, or
+/// those in any state that have a reference, key, request ID or trace ID.
 #[utoipa::path(
     get,
     path = "/v1/admin/records",
@@ -142,37 +165,50 @@ pub(in crate::api) async fn list<B: Backend>(
     request: Request,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
-    let (found, next) = search(&api, &admin, &extract::query(request.uri())?).await?;
-    let targets: Vec<_> =
-        found.iter().map(|it| named(&api.policy, it.name.clone())).collect::<Result<_, _>>()?;
+    let (query, now): (ListQuery, _) = (extract::query(request.uri())?, api.backend.time());
+    let bounds = query.validate(now)?;
+    // The record's own time applies while this process's clock is behind it.
+    let time_of = |record: &Record| record.indeterminate_since().unwrap_or(now);
+    let accepts = |name: &RecordName, record: &Record| {
+        named(&api.policy, name.clone()).is_ok_and(|target| {
+            admin.may_access(&target.scope.tenant)
+                && item(&api, &target, time_of(record), record).is_some_and(|it| it.matches(&query))
+        })
+    };
+    let (found, next) = match Search::of(&api.backend, &query) {
+        Some(search) => search.run(bounds.limit, accepts).await?,
+        None => list_queue(&api.backend, &admin, (&query, bounds), accepts).await?,
+    };
+    let targets = found.iter().map(|(name, _)| named(&api.policy, name.clone()));
+    let targets: Vec<_> = targets.collect::<Result<_, _>>()?;
     let records = found.iter().zip(&targets);
     let records = Vec::from_iter(
-        records.map(|(it, target)| with_approval(&api, target, it.since, Some(&it.record))),
+        records.map(|((_, it), target)| with_approval(&api, target, time_of(it), Some(it))),
     );
     let records = try_join_all(records).await?.into_iter().flatten().collect();
     Ok(rendered(&List { records, next }))
 }
 
-/// Returns the records that match `query`, and the cursor at which to continue.
-async fn search<B: Backend>(
-    api: &Api<B>,
+/// Returns the indeterminate records that match, and the cursor at which to continue.
+async fn list_queue<B: Backend>(
+    backend: &B,
     admin: &Principal,
-    query: &ListQuery,
-) -> Result<(Vec<IndeterminateRecord>, Option<String>), Problem> {
-    let Bounds { limit, earliest, latest } = query.validate(api.backend.time())?;
+    (query, Bounds { limit, earliest, latest }): (&ListQuery, Bounds),
+    accepts: impl Fn(&RecordName, &Record) -> bool,
+) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
     let start = earliest.map(|since| (since, RecordName::from_bytes(Vec::new())));
     let mut after = query.after.as_deref().map(from_cursor).transpose()?.max(start);
-    let first = after.clone();
+    let (first, needles, mut last_found) = (after.clone(), needles(query), None);
     let (started, mut found, mut size) = (Instant::now(), Vec::new(), limit);
     loop {
-        let page = api.backend.unsettled(after, size, Instant::now() + SUBMIT_TIMEOUT).await?;
+        let page = backend.unsettled(after, size, Instant::now() + SUBMIT_TIMEOUT).await?;
         for listed in page.iter().take_while(|listed| listed.since <= latest) {
-            let target = named(&api.policy, listed.name.clone())?;
-            if admin.may_access(&target.scope.tenant)
-                && item(&api.backend, &target, listed.since, &listed.record)
-                    .is_some_and(|it| it.matches(query))
+            let IndeterminateRecord { name, record, .. } = listed;
+            if (needles.is_empty() || first_match(backend, &needles, name, record).is_some())
+                && accepts(name, record)
             {
-                found.push(listed.clone());
+                found.push((name.clone(), record.clone()));
+                last_found = Some(position(listed));
                 if found.len() == limit {
                     return Ok((found, Some(cursor(&position(listed)))));
                 }
@@ -181,7 +217,7 @@ async fn search<B: Backend>(
         let Some(last) = page.get(size - 1).filter(|last| last.since <= latest) else {
             return Ok((found, None));
         };
-        let next = visible_position(admin, position(last), found.last().map(position));
+        let next = visible_position(admin, position(last), last_found.clone());
         if started.elapsed() >= SEARCH_TIME && Some(&next) > first.as_ref() {
             return Ok((found, Some(cursor(&next))));
         }
@@ -210,24 +246,24 @@ pub(super) fn visible_position(
 }
 
 impl Item<'_> {
+    /// Applies the filters other than the values that are searched for.
     fn matches(&self, query: &ListQuery) -> bool {
         let Self { named, details, .. } = self;
         let is = |wanted: &Option<String>, value: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == value
         };
-        let keys = [Some(&*named.key), details.upstream_key.as_deref()];
         is(&query.tenant, Some(named.tenant))
             && is(&query.operation, named.operation)
             && is(&query.cause, details.cause)
-            && is(&query.request_id, details.request_id)
+            && is(&query.state, Some(self.record.state))
             && is(&query.log_id, Some(&named.log_id))
-            && keys.into_iter().any(|key| is(&query.key, key))
     }
 }
 
-fn details<'a>(name: &RecordName, now: Timestamp, record: &'a protocol::Record) -> DetailsView<'a> {
-    let protocol::Record::Live(generation) = record else { return DetailsView::default() };
+fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> DetailsView<'a> {
+    let Record::Live(generation) = record else { return DetailsView::default() };
     let was_unknown = matches!(generation.state, RecordState::Done { by_operator: true, .. })
+        || generation.trail().is_some_and(|trail| trail.indeterminate_since.is_some())
         || matches!(
             standing(now, Some(record)),
             RecordStatus::Indeterminate | RecordStatus::Claimable
@@ -254,32 +290,52 @@ async fn with_approval<'a, B: Backend>(
     api: &Api<B>,
     target: &'a Target<'_>,
     now: Timestamp,
-    record: Option<&'a protocol::Record>,
+    record: Option<&'a Record>,
 ) -> Result<Option<Item<'a>>, Problem> {
     let Some(record) = record else { return Ok(None) };
     let pending_approval = approval::pending(api, target, now, record).await?;
-    Ok(item(&api.backend, target, now, record).map(|item| Item { pending_approval, ..item }))
+    Ok(item(api, target, now, record).map(|item| Item { pending_approval, ..item }))
 }
 
 fn item<'a>(
-    backend: &impl Backend,
+    api: &Api<impl Backend>,
     target: &'a Target<'_>,
     now: Timestamp,
-    record: &'a protocol::Record,
+    record: &'a Record,
 ) -> Option<Item<'a>> {
     let releasable_at = match record {
-        protocol::Record::Live(generation) => {
+        Record::Live(generation) => {
             record.indeterminate_since().map(|_| time(generation.drained_at()))
         }
-        protocol::Record::Tombstone(_) => None,
+        Record::Tombstone(_) => None,
     };
-    let mut named = target.named(backend.log_id(&target.name));
+    let mut named = target.named(api.backend.log_id(&target.name));
     named.operation = named.operation.or(unnamed_operation(record));
     let mut details = details(&target.name, now, record);
     if let Some(key) = details.key.take() {
         named.key = key.into();
     }
-    Some(Item { named, record: view(now, record)?, details, releasable_at, pending_approval: None })
+    let settings = api.policy.of_stored(named.operation.unwrap_or_default()).settings;
+    let reconciler = reconciler(record, settings.reconcile.as_ref().map(|it| it.max_age));
+    let record = view(now, record)?;
+    Some(Item { named, record, details, releasable_at, reconciler, pending_approval: None })
+}
+
+/// `max_age` is that of the operation's reconciler, if it has one.
+fn reconciler(record: &Record, max_age: Option<Millis>) -> Option<ReconcilerView> {
+    let Record::Live(generation) = record else { return None };
+    let trail = generation.trail().copied().unwrap_or_default();
+    let max_age = max_age.filter(|_| record.indeterminate_since().is_some());
+    let next_at = trail.lookup.map_or(Some(generation.drained_at()), |lookup| lookup.next_at);
+    let next_at = next_at.filter(|at| Some(at.since(generation.first_granted_at)) <= max_age);
+    (max_age.is_some() || trail.lookup.is_some()).then(|| ReconcilerView {
+        lookups: trail.lookups,
+        last_at: trail.lookup.map(|lookup| time(lookup.at)),
+        result: trail.lookup.map(|lookup| lookup.result.name()),
+        status: trail.lookup.and_then(|lookup| lookup.status),
+        next_at: next_at.map(time),
+        may_be_pending: trail.may_be_pending,
+    })
 }
 
 impl Target<'_> {

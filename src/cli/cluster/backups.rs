@@ -1,4 +1,4 @@
-//! Backup and disaster recovery: `oncegate cluster backup | recover | end-quarantine`.
+//! Backup and disaster recovery: `oncegate cluster backup | recover`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,13 +8,12 @@ use clap::Args;
 use cluster::backup::{self, Backup, BackupError, Progress};
 use cluster::{Clock, NodeConfig, SystemClock};
 use indicatif::HumanCount;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::coverage::{CoverageArgs, absent_keys};
+use super::coverage::CoverageArgs;
 use super::location::Target;
 use crate::api::record_view::time;
-use crate::cli::admin_api::ApiArgs;
 use crate::cli::{CliError, by_secret, print_warnings, progress};
 use crate::config::{Process, ProcessOptions};
 use crate::net::object_storage::{Location, ObjectStorage};
@@ -53,18 +52,6 @@ pub(super) struct RecoverArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct EndQuarantineArgs {
-    #[command(flatten)]
-    api: ApiArgs,
-    /// Why keys absent from the backup are safe to execute; recorded with the admin's name
-    #[arg(long)]
-    reason: String,
-    /// End the quarantine even if requests started by the lost cluster may still be executing
-    #[arg(long)]
-    force: bool,
 }
 
 fn parse_pace(text: &str) -> Result<ByteSize, String> {
@@ -159,22 +146,6 @@ pub(super) fn recover(args: &RecoverArgs) -> Result<(), CliError> {
         print_counts(progress, "recovered");
     }
     args.coverage.require_all_shards(&report)
-}
-
-pub(super) fn end_quarantine(args: &EndQuarantineArgs) -> Result<(), CliError> {
-    let mut body = Map::new();
-    body.insert("reason".into(), args.reason.as_str().into());
-    body.insert("force".into(), args.force.into());
-    let response = args.api.post("/v1/admin/cluster/end-quarantine", body)?;
-    if args.api.json {
-        println!("{response}");
-    } else {
-        println!("the quarantine has ended: keys absent from the backup now execute as new");
-        if let Some(known_until) = response.get("known_until") {
-            println!("{}", absent_keys(known_until.as_str()));
-        }
-    }
-    Ok(())
 }
 
 /// Shows each update until the runtime is dropped.

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::backups::{counts, follow, load, print_counts, runtime};
 use super::coverage::{CoverageArgs, CoverageReport};
 use super::location::Target;
+use super::quarantine::notice;
 use crate::api::record_view::time;
 use crate::cli::audit::ReasonArgs;
 use crate::cli::toml_text::escapable;
@@ -74,6 +75,7 @@ struct Report {
     keys: KeyCheck,
     /// See [`RestorePolicy::difference`]. `None` if no policies were compared.
     difference: Option<Vec<String>>,
+    quarantine_notice: String,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
@@ -95,7 +97,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     }
     let mut keys = KeyCheck::new(keyring(&options)?);
     let stored = (&document, &coverage.namings.former[..]);
-    let choice = choose_policy(args, stored, &mut keys)?;
+    let (choice, active) = choose_policy(args, stored, &mut keys)?;
     progress::spin("checking keys", || {
         coverage.for_each_record(backup, source, |name, record| keys.add(name, record))
     })?;
@@ -107,7 +109,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     };
     let usable = args.coverage.require_all_shards(&coverage);
     let usable = usable.and_then(|()| require_keys(args, &keys, &options));
-    let mut report = Report { coverage, keys, difference };
+    let mut report = Report { coverage, keys, difference, quarantine_notice: notice(&active) };
     if args.check || usable.is_err() {
         report.print(args, None);
         return usable;
@@ -140,7 +142,7 @@ fn choose_policy(
     args: &RestoreArgs,
     (backup, former_namings): (&PolicyDocument, &[u8]),
     keys: &mut KeyCheck,
-) -> Result<PolicyChoice, CliError> {
+) -> Result<(PolicyChoice, Policy), CliError> {
     let place = policy::place(&folder(&args.config));
     let (stored, _) = Policy::parse_accepted(&place, &backup.text)?;
     let mut active = stored.with_former_namings(former_namings, &place);
@@ -158,7 +160,7 @@ fn choose_policy(
     };
     let named = [active.encryption.digest_key, active.encryption.required_key];
     named.into_iter().flatten().for_each(|id| keys.require(id));
-    Ok(choice)
+    Ok((choice, active))
 }
 
 /// Resolves relative paths at `place`, as the cluster will, but reports diagnostics for `file`.
@@ -299,10 +301,7 @@ impl Report {
         self.print_difference(args);
         print_counts(progress, if restored.is_some() { "restored" } else { "read" });
         if restored.is_some() {
-            println!(
-                "the cluster is in quarantine: keys absent from the backup do not execute until \
-                 you run `oncegate cluster end-quarantine`"
-            );
+            println!("{}", self.quarantine_notice);
         }
     }
 

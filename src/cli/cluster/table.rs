@@ -89,6 +89,13 @@ fn quarantine_notice(quarantine: &Value) -> String {
             lines += &super::coverage::absent_keys(known_until.as_str());
             lines.push('\n');
         }
+        for scope in quarantine["ended_for"].as_array().into_iter().flatten() {
+            let part = |name: &str| match &scope[name] {
+                Value::Null => format!("every {name}"),
+                value => format!("{name} {}", text(value)),
+            };
+            lines += &format!("it has ended for {} of {}\n", part("operation"), part("tenant"));
+        }
     }
     lines
 }

@@ -8,7 +8,7 @@ use crate::cli::admin_api::ApiArgs;
 use crate::cli::cells::csv_field;
 
 /// The CSV columns. The first three are left empty for the operator.
-const COLUMNS: [&str; 22] = [
+const COLUMNS: [&str; 23] = [
     "verdict",
     "response",
     "reason",
@@ -31,6 +31,7 @@ const COLUMNS: [&str; 22] = [
     "log_id",
     "fence",
     "record",
+    "reconciler",
 ];
 
 #[derive(Debug, Args)]
@@ -52,7 +53,8 @@ enum Format {
 
 pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     let mut needs_header = args.format == Format::Csv;
-    args.filters.fetch(&args.api, None, usize::MAX, |records| {
+    let queue_only = [("state", args.filters.is_search().then_some("indeterminate"))];
+    args.filters.fetch((&args.api, &queue_only), None, usize::MAX, |records| {
         if std::mem::take(&mut needs_header) {
             println!("{}", COLUMNS.join(","));
         }

@@ -6,6 +6,7 @@ use protocol::cause::Cause;
 use serde_json::{Value, json};
 
 use super::session::{Session, block_on};
+use crate::api::record_view::STATES;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::cells::cell;
@@ -14,6 +15,15 @@ const PAGE_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
+    /// Search records in any state for this reference, key, request ID or trace ID
+    #[arg(value_name = "VALUE")]
+    value: Option<String>,
+    /// Only records in this state
+    #[arg(long, value_parser = PossibleValuesParser::new(STATES))]
+    state: Option<String>,
+    /// Also look for --reference in records from before their operation was indexed
+    #[arg(long, requires = "reference")]
+    scan: bool,
     #[command(flatten)]
     api: ApiArgs,
     #[command(flatten)]
@@ -49,16 +59,28 @@ pub(super) struct Filters {
     /// Only records with this request ID
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
+    /// Only records with this value among their references, such as an order number
+    #[arg(long, value_name = "VALUE")]
+    reference: Option<String>,
+    /// Only records with this trace ID
+    #[arg(long, value_name = "ID")]
+    trace_id: Option<String>,
     /// Only the record that logs name by this ID
     #[arg(long, value_name = "ID")]
     log_id: Option<String>,
 }
 
 impl Filters {
-    /// Passes up to `limit` matching records to `page`, and returns the cursor after them.
+    /// Whether a filter makes the server search records in any state.
+    pub(super) fn is_search(&self) -> bool {
+        [&self.key, &self.request_id, &self.reference, &self.trace_id].iter().any(|it| it.is_some())
+    }
+
+    /// Passes up to `limit` records that match these filters and `more` to `page`, and returns the
+    /// cursor after them.
     pub(super) fn fetch(
         &self,
-        api: &ApiArgs,
+        (api, more): (&ApiArgs, &[(&'static str, Option<&str>)]),
         mut after: Option<String>,
         mut limit: usize,
         mut page: impl FnMut(&[Value]),
@@ -67,7 +89,8 @@ impl Filters {
         let mut session = Session::new(&access);
         block_on(async {
             loop {
-                let query = self.query(after, limit.min(PAGE_MAX));
+                let mut query = self.query(after, limit.min(PAGE_MAX));
+                query.extend(more.iter().filter_map(|(name, it)| Some((*name, (*it)?.to_owned()))));
                 let response = session.get("/v1/admin/records", &query).await;
                 let (status, list) = response.map_err(CliError::Message)?;
                 let list = api.check_status(status, list)?;
@@ -93,6 +116,8 @@ impl Filters {
             ("newer_than", &self.newer_than),
             ("key", &self.key),
             ("request_id", &self.request_id),
+            ("reference", &self.reference),
+            ("trace_id", &self.trace_id),
             ("log_id", &self.log_id),
         ];
         parameters.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).collect()
@@ -100,16 +125,27 @@ impl Filters {
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
-    let mut records = Vec::new();
-    let collect = |page: &[Value]| records.extend_from_slice(page);
-    let next = args.filters.fetch(&args.api, args.after.clone(), args.limit as usize, collect)?;
+    let (mut records, (value, state)) =
+        (Vec::new(), (args.value.as_deref(), args.state.as_deref()));
+    let more = [("q", value), ("state", state), ("scan", args.scan.then_some("true"))];
+    // A search may continue for long after its first results.
+    let collect = |page: &[Value]| {
+        page.iter().filter(|_| !args.api.json).for_each(print_record);
+        records.extend_from_slice(page);
+    };
+    let (after, limit) = (args.after.clone(), args.limit as usize);
+    let next = args.filters.fetch((&args.api, &more), after, limit, collect)?;
     if args.api.json {
         println!("{}", json!({ "records": records, "next": next }));
         return Ok(());
     }
-    records.iter().for_each(print_record);
+    let is_search = value.is_some() || args.filters.is_search();
+    let are_waiting = records.iter().all(|record| record["state"] == "indeterminate");
     match next {
         Some(next) => println!("next page: --after {next}"),
+        None if is_search && (records.is_empty() || !are_waiting) => {
+            println!("{} found", records.len());
+        }
         None => println!("{} waiting", records.len()),
     }
     Ok(())
@@ -123,12 +159,35 @@ fn print_record(record: &Value) {
         fields.collect::<Vec<_>>().join("  ")
     };
     let identity = ["tenant", "sub_account", "credential", "operation", "key", "fence", "attempts"];
-    println!("{}  {}", cell(&record["indeterminate_since"]), line(&identity));
+    let times = ["completed_at", "indeterminate_since", "granted_at"].map(|name| &record[name]);
+    let time = times.into_iter().find(|time| !time.is_null()).unwrap_or(&Value::Null);
+    println!("{}  {}", cell(time), line(&identity));
+    let status = record["revisions"].as_array().and_then(|all| all.last());
+    let status = status.map(|it| format!("  status {}", cell(&it["response"]["status"])));
+    let state = line(&["state"]) + &status.unwrap_or_default();
     let lines = [
+        if record["state"] == "indeterminate" { String::new() } else { state },
         line(&["record"]),
         line(&["cause", "upstream_status", "method", "path", "upstream_key", "references"]),
         line(&["request_id", "trace_id", "gateway", "log_id"]),
         line(&["pending_approval"]),
+        lookups(&record["reconciler"]),
     ];
     lines.iter().filter(|line| !line.is_empty()).for_each(|line| println!("    {line}"));
+}
+
+/// The reconciler's last lookup; empty if there was none.
+fn lookups(reconciler: &Value) -> String {
+    let [result, at] = ["result", "last_at"].map(|name| cell(&reconciler[name]));
+    if result.is_empty() {
+        return result;
+    }
+    let mut line = format!("last lookup {result} at {at}");
+    if !reconciler["next_at"].is_null() {
+        line += &format!(", next at {}", cell(&reconciler["next_at"]));
+    }
+    if reconciler["may_be_pending"] == true {
+        line += "; the request may be pending at the API, and a release may execute it twice";
+    }
+    line
 }

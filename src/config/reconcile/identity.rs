@@ -73,7 +73,7 @@ pub(crate) struct LookupRule {
 
 impl KeyKind {
     /// The key that the gateway and middleware forward for this operation.
-    pub(super) fn of(operation: &Operation) -> Self {
+    pub(crate) fn of(operation: &Operation) -> Self {
         let is_derived = operation.forward.derived_key || !operation.natural_key.is_empty();
         if is_derived { Self::Derived } else { Self::Client }
     }

@@ -12,6 +12,7 @@ use cluster::{
     Address, Addresses, Client, IndeterminateRecord, NodeId, NodeStatus, QuorumRisk, Readiness,
     RecordLookup, ScanCursor, ScanPage, ShardId, SubmitError, TransferError,
 };
+use protocol::annex::QuarantineRule;
 use protocol::command::ShardCommand;
 use protocol::naming::{NameStatus, Qualifier};
 use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
@@ -157,6 +158,14 @@ impl ClaimStore for ClusterBackend {
     fn withdraws_grants(&self) -> bool {
         self.client.feature_version() >= PROVISIONAL_GRANTS
     }
+
+    fn stores_annex(&self) -> bool {
+        self.client.feature_version() >= cluster::features::RECORD_ANNEX
+    }
+
+    fn quarantine_rule(&self, tenant: &str, operation: &str) -> Option<QuarantineRule> {
+        crate::service::quarantine::rule(&self.client, tenant, operation)
+    }
 }
 
 impl ClusterAdmin for ClusterBackend {
@@ -187,6 +196,22 @@ impl ClusterAdmin for ClusterBackend {
             return Ok(None);
         }
         self.client.scan(tenant, cursor, deadline).await.map(Some)
+    }
+
+    async fn search(
+        &self,
+        terms: Option<Vec<u64>>,
+        after: Option<RecordName>,
+        deadline: Instant,
+    ) -> Result<cluster::SearchPage, SubmitError> {
+        let mut page = match terms.map(|terms| self.encryption.stored_terms(terms)) {
+            Some(terms) => self.client.search(terms, after, deadline).await?,
+            None => self.client.scan_unindexed(after, deadline).await?,
+        };
+        for (name, record) in &mut page.records {
+            self.encryption.decrypt_record(name, record)?;
+        }
+        Ok(page)
     }
 
     fn readiness(&self) -> Readiness {

@@ -94,7 +94,7 @@ pub(crate) fn read(
 }
 
 /// Like [`read`], without the tenants and with the former namings in `namings`.
-pub(super) fn read_rules(
+pub(crate) fn read_rules(
     document: &PolicyDocument,
     namings: &[u8],
     folder: &Path,

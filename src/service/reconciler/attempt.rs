@@ -3,17 +3,23 @@
 use std::time::{Duration, Instant};
 
 use metrics::counter;
+use protocol::annex::{self, LookupResult};
 use protocol::command::Verdict;
+use protocol::naming::Qualifier;
 use protocol::reconcile::{Finding, Reconciliation};
 use protocol::record::Generation;
-use protocol::{Command, Fence, Outcome, Record, RecordName};
+use protocol::{Command, Outcome, Record, RecordName, Timestamp};
+use tokio::sync::OnceCell;
 
 use super::client::LookupClient;
-use super::lookup::Lookup;
+use super::lookup::{Lookup, OTHER_VALUES};
+use super::precedents::Precedents;
 use super::targets::Target;
 use super::values::Values;
+use crate::config::Policy;
 use crate::net::offload;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Backend;
+use crate::service::details::Details;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
 /// The author of the reconciler's entries in a record's history.
@@ -29,10 +35,44 @@ pub(super) struct Worker<'a, B> {
     pub(super) backend: &'a B,
     pub(super) client: &'a LookupClient,
     pub(super) target: &'a Target,
+    pub(super) policy: &'a Policy,
+    /// Loaded for the first record that a restore has left open, and so after that restore.
+    pub(super) precedents: &'a OnceCell<Precedents>,
 }
 
-impl<B: ClaimStore> Worker<'_, B> {
-    /// Errors are for the log, so they contain nothing from the request or the response body.
+/// What one lookup showed.
+struct Report {
+    finding: Finding,
+    /// How the record shows it, unless it leads to a verdict.
+    result: LookupResult,
+    status: Option<u16>,
+    /// For the log, so it contains nothing from the request or the response body.
+    error: Option<String>,
+}
+
+impl Report {
+    /// Counts a lookup that was sent, or could not be.
+    fn new(finding: Result<Finding, String>, status: Option<u16>) -> Self {
+        let ambiguous = || "the response must match exactly one of found and not_found".to_owned();
+        let (label, finding, result, error) = match finding {
+            Ok(found @ Finding::Found(_)) => ("found", found, LookupResult::Inconclusive, None),
+            Ok(Finding::NotFound) => ("not_found", Finding::NotFound, LookupResult::NotFound, None),
+            Ok(finding) => ("inconclusive", finding, LookupResult::Inconclusive, Some(ambiguous())),
+            Err(_) if cluster::failpoint::is_armed(INJECTED_BUG) => {
+                ("error", Finding::NotFound, LookupResult::NotFound, None)
+            }
+            Err(error) if error == OTHER_VALUES => {
+                ("error", Finding::Inconclusive, LookupResult::Unproven, Some(error))
+            }
+            Err(error) => ("error", Finding::Inconclusive, LookupResult::Error, Some(error)),
+        };
+        counter!(LOOKUPS, "result" => label).increment(1);
+        Self { finding, result, status, error }
+    }
+}
+
+impl<B: Backend> Worker<'_, B> {
+    /// Errors are for the log.
     pub(super) async fn reconcile(
         &self,
         name: &RecordName,
@@ -42,44 +82,73 @@ impl<B: ClaimStore> Worker<'_, B> {
         let read = self.backend.read(name, Instant::now() + SUBMIT_TIMEOUT).await;
         let read = read.map_err(|error| format!("cannot read the record: {error}"))?;
         let Some(Record::Live(generation)) = &read.record else { return Ok(()) };
-        let age = read.basis.time.since(generation.first_granted_at);
-        if !progress.may_look_up(generation, read.basis.time) || age > settings.max_age {
+        let is_young = |at: Timestamp| at.since(generation.first_granted_at) <= settings.max_age;
+        if !progress.may_look_up(generation, read.basis.time) || !is_young(read.basis.time) {
             return Ok(());
         }
-        let (label, finding, result) = match self.look_up(name, generation).await {
-            Ok(found @ Finding::Found(_)) => ("found", found, Ok(())),
-            Ok(Finding::NotFound) => ("not_found", Finding::NotFound, Ok(())),
-            Ok(Finding::Inconclusive) => {
-                let error = "the response must match exactly one of found and not_found";
-                ("inconclusive", Finding::Inconclusive, Err(error.to_owned()))
+        let values = Values::of(self.target, name, generation);
+        let values = values.and_then(|values| values.require_all(self.target));
+        let release = match (progress.spans_restore(read.basis.epoch), &values) {
+            (false, _) => settings.release,
+            (true, Ok(values)) if values.spans_generations => {
+                let load = || Precedents::load(self.backend.client(), self.policy);
+                let precedents = self.precedents.get_or_try_init(load).await?;
+                precedents.release((self.policy, self.target), &Details::of(name, generation))
             }
-            Err(_) if cluster::failpoint::is_armed(INJECTED_BUG) => {
-                ("error", Finding::NotFound, Ok(()))
-            }
-            Err(error) => ("error", Finding::Inconclusive, Err(error)),
+            (true, _) => None,
         };
-        counter!(LOOKUPS, "result" => label).increment(1);
-        match progress.observe(read.basis, finding, settings.release) {
-            Some(verdict) => self.resolve(name, progress.fence(), verdict).await,
-            None => result,
+        let Report { finding, mut result, status, error } = self.look_up(values).await;
+        if let Some(verdict) = progress.observe_any_generation(read.basis, finding, release) {
+            return self.resolve(name, generation, verdict).await;
         }
+        if result == LookupResult::NotFound && release.is_none() {
+            result = LookupResult::Unproven;
+        }
+        // Every new request is held, so hopeless ones must not use up the rate.
+        let gives_up = generation.is_held() && result.needs_operator();
+        let next_at = Some(progress.due_at()).filter(|at| is_young(*at) && !gives_up);
+        let lookup = annex::Lookup::new(read.basis.time, result, status, next_at);
+        self.note(name, Qualifier::LookedUp { fence: progress.fence(), lookup }).await;
+        error.map_or(Ok(()), Err)
     }
 
-    async fn look_up(&self, name: &RecordName, generation: &Generation) -> Result<Finding, String> {
-        let values = Values::of(self.target, name, generation)?;
-        let lookup = Lookup { target: self.target.clone(), values };
-        let response = self.client.send(lookup.clone()).await?;
-        offload::run(response.body().len(), move || lookup.interpret(&response)).await
+    async fn look_up(&self, values: Result<Values, String>) -> Report {
+        let lookup = match values {
+            Ok(values) => Lookup { target: self.target.clone(), values },
+            Err(why) => {
+                return Report { result: LookupResult::Skipped, ..Report::new(Err(why), None) };
+            }
+        };
+        let response = match self.client.send(lookup.clone()).await {
+            Ok(response) => response,
+            Err(error) => return Report::new(Err(error), None),
+        };
+        let status = Some(response.status().as_u16());
+        let finding = offload::run(response.body().len(), move || lookup.interpret(&response));
+        Report::new(finding.await, status)
+    }
+
+    /// Adds a lookup to the record. If that is lost, the next one is added.
+    async fn note(&self, name: &RecordName, qualifier: Qualifier) {
+        let Some(backend) = self.backend.qualified(qualifier) else { return };
+        let command = Command::Expire { name: name.clone() };
+        if let Err(error) = backend.submit(command, Instant::now() + SUBMIT_TIMEOUT).await {
+            tracing::debug!(%error, "cannot add a lookup to its record");
+        }
     }
 
     /// Submits the verdict once. If it is lost, the next attempt reads the record again.
     async fn resolve(
         &self,
         name: &RecordName,
-        fence: Fence,
+        generation: &Generation,
         verdict: Verdict,
     ) -> Result<(), String> {
+        let fence = generation.fence;
         let (word, reason) = match (&verdict, self.target.settings.release) {
+            (Verdict::Released, _) if generation.is_held() => {
+                ("released", "not found by a lookup after the restore".to_owned())
+            }
             (Verdict::Released, Some(release)) => {
                 ("released", format!("not found in {} consecutive lookups", release.confirmations))
             }

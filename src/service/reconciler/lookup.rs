@@ -19,6 +19,10 @@ use crate::service::raw_json;
 const JSON: &str = "application/json";
 const HEADER_BYTES_MAX: usize = 8 << 10;
 
+/// The error for a miss that proves nothing.
+pub(super) const OTHER_VALUES: &str =
+    "not found, but the API may have received other values; use {upstream_key}";
+
 /// Everything except the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -86,8 +90,7 @@ impl Lookup {
 
     fn miss(&self) -> Result<Finding, String> {
         if self.values.may_differ {
-            let error = "not found, but the API may have received other values; use {upstream_key}";
-            return Err(error.to_owned());
+            return Err(OTHER_VALUES.to_owned());
         }
         Ok(Finding::NotFound)
     }

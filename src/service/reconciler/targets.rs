@@ -27,8 +27,8 @@ pub(super) struct Targets {
     pub(super) all: Vec<Target>,
     /// Positions in `all`, by operation name.
     positions: HashMap<String, usize>,
-    /// The active policy, if it has former namings.
-    policy: Option<Arc<Policy>>,
+    /// The active policy, if there are targets.
+    pub(super) policy: Option<Arc<Policy>>,
 }
 
 impl PartialEq for Targets {
@@ -62,7 +62,7 @@ impl Targets {
         }
         let all: Vec<_> = policy.listed().filter_map(|it| Target::new(policy, it)).collect();
         let positions = all.iter().map(|it| it.operation.clone()).zip(0..).collect();
-        let policy = (!policy.former.policies().is_empty()).then(|| Arc::clone(policy));
+        let policy = (!all.is_empty()).then(|| Arc::clone(policy));
         Self { all, positions, policy }
     }
 
@@ -70,7 +70,10 @@ impl Targets {
     /// relates a record to a policy.
     pub(super) fn of_record(&self, name: &RecordName, generation: &Generation) -> Option<usize> {
         let operation = generation.operation.clone().or_else(|| name.parts()?.0.operation)?;
-        let Some(policy) = &self.policy else { return self.positions.get(&operation).copied() };
+        let Some(policy) = self.policy.as_ref().filter(|it| !it.former.policies().is_empty())
+        else {
+            return self.positions.get(&operation).copied();
+        };
         let former = policy.origin_of(&operation, generation.id).of_record(&operation);
         // Another service does not know the request.
         let active = policy.successor(&former).filter(|it| it.service == former.service)?;

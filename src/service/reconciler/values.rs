@@ -23,6 +23,8 @@ pub(super) struct Values {
     /// Whether the API may know the request by other values than the lookup's. A miss then proves
     /// nothing.
     pub(super) may_differ: bool,
+    /// Whether a miss also holds for the generations that a backup lacks.
+    pub(super) spans_generations: bool,
 }
 
 impl Values {
@@ -45,25 +47,42 @@ impl Values {
 
         let is_respelled = details.upstream_key.is_some() && details.upstream_key != key;
         // A takeover forwards the retry, which may differ wherever the fingerprint does not look.
-        let was_taken_over = generation.attempts > 1;
-        let may_differ = |placeholder: &Placeholder| match target.settings.field(placeholder) {
-            Some(Field::Header(_)) => was_taken_over,
-            Some(_) => was_taken_over && !generation.print.rules().are_default(),
-            None => *placeholder == Placeholder::Key && is_respelled && !target.quoted_keys,
+        // So may a lost cluster's request, for which a held one stands.
+        let was_taken_over = generation.attempts > 1 || generation.is_held();
+        let may_differ = |was_retried: bool| {
+            target.settings.request.placeholders().any(|it| match target.settings.field(it) {
+                Some(Field::Header(_)) => was_retried,
+                Some(_) => was_retried && !generation.print.rules().are_default(),
+                None => *it == Placeholder::Key && is_respelled && !target.quoted_keys,
+            })
         };
+        let is_derived = kind.is_none_or(|kind| kind == KeyKind::Derived);
         // Only the gateway and middleware send the ID upstream, and a takeover sends another one.
         let id_was_sent = details.upstream_key.is_some() && !was_taken_over;
         let references = details.references.into_iter();
         Ok(Self {
-            may_differ: target.settings.request.placeholders().any(may_differ),
+            may_differ: may_differ(was_taken_over),
+            spans_generations: !may_differ(true)
+                && target.settings.spans_generations(kind.unwrap_or(KeyKind::Derived)),
             key,
-            upstream_key: details.upstream_key,
+            // No API has seen the key that is derived from a held generation.
+            upstream_key: details.upstream_key.filter(|_| !(is_derived && generation.is_held())),
             tenant: Some(scope.tenant),
             request_id: details.request_id.filter(|_| id_was_sent).map(str::to_owned),
             // Positions refer to the route, which matches the normalized path.
             path: details.path.filter(|path| is_exact(path)).map(normalize_path),
             references: references.map(|(name, value)| (name.into(), value.into())).collect(),
         })
+    }
+
+    /// Fails unless the record has every value that the target's lookup sends.
+    pub(super) fn require_all(self, target: &Target) -> Result<Self, String> {
+        let mut sent = target.settings.request.placeholders();
+        sent.try_for_each(|it| match it {
+            Placeholder::Secret(_) => Ok(()),
+            _ => self.get(it).map(drop),
+        })?;
+        Ok(self)
     }
 
     /// Fails for a missing or truncated value, which would look up a different request.

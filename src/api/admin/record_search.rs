@@ -1,0 +1,208 @@
+//! Finds records in any state by reference, key, request ID or trace ID.
+//!
+//! A search has three stages, and each record belongs to one of them. The index has the records of
+//! operations that list references. The indeterminate queue is read next, because it is short and
+//! its derived keys are not indexed. The remaining records can only be scanned.
+
+use std::time::{Duration, Instant};
+
+use aes_gcm_siv::aead::Aead;
+use aes_gcm_siv::{Aes256GcmSiv, KeyInit, Nonce};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster::SearchPage;
+use protocol::{IdempotencyKey, Record, RecordName, Timestamp};
+use sha2::{Digest, Sha256};
+
+use super::record_filter::{LIST_MAX, ListQuery};
+use crate::api::claims::SUBMIT_TIMEOUT;
+use crate::problem::Problem;
+use crate::service::backend::Backend;
+use crate::service::details::{Details, Kind, term};
+
+/// How long one call searches before it returns a partial page: with records to show, and without.
+const TIME_WITH_RESULTS: Duration = Duration::from_millis(200);
+const TIME_MAX: Duration = Duration::from_millis(800);
+
+/// A store up to this size is also scanned for references, which finds the records from before the
+/// index. A larger one is scanned for them only on request.
+const SMALL_STORE_BYTES: u64 = 16 << 20;
+
+/// The numbers are part of cursors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Index = 0,
+    Queue = 1,
+    Scan = 2,
+}
+
+/// The last record that a stage has examined. The time counts only in the queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Cursor {
+    stage: Stage,
+    after: Option<(Timestamp, RecordName)>,
+}
+
+/// A value that a record must have, as one of these kinds.
+type Needle<'a> = (&'static [Kind], &'a str);
+
+/// The records of one step, and the position after it unless its stage has ended.
+type Step = (Vec<(RecordName, Record)>, Option<(Timestamp, RecordName)>);
+
+pub(super) struct Search<'a, B> {
+    backend: &'a B,
+    query: &'a ListQuery,
+    needles: Vec<Needle<'a>>,
+}
+
+impl<'a, B: Backend> Search<'a, B> {
+    /// `None` if the query only lists the indeterminate queue.
+    pub(super) fn of(backend: &'a B, query: &'a ListQuery) -> Option<Self> {
+        let needles = needles(query);
+        (!needles.is_empty() && !query.is_limited_to_queue() && backend.stores_annex())
+            .then_some(Self { backend, query, needles })
+    }
+
+    /// Returns up to `limit` matching records that `accepts` also accepts, and the next cursor.
+    pub(super) async fn run(
+        &self,
+        limit: usize,
+        accepts: impl Fn(&RecordName, &Record) -> bool,
+    ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
+        let first = Cursor { stage: Stage::Index, after: None };
+        let mut cursor = self.query.after.as_deref().map_or(Ok(first), |it| self.open(it))?;
+        let (started, mut found) = (Instant::now(), Vec::new());
+        loop {
+            let (records, next) = self.step(&cursor).await?;
+            for (name, record) in records {
+                if self.stage_of(&name, &record) == Some(cursor.stage) && accepts(&name, &record) {
+                    let since = record.indeterminate_since().unwrap_or_default();
+                    cursor.after = Some((since, name.clone()));
+                    found.push((name, record));
+                    if found.len() == limit {
+                        return Ok((found, Some(self.seal(&cursor))));
+                    }
+                }
+            }
+            cursor = match (next, cursor.stage) {
+                (Some(after), stage) => Cursor { stage, after: Some(after) },
+                (None, Stage::Index) => Cursor { stage: Stage::Queue, after: None },
+                (None, Stage::Queue) => Cursor { stage: Stage::Scan, after: None },
+                (None, Stage::Scan) => return Ok((found, None)),
+            };
+            let time = if found.is_empty() { TIME_MAX } else { TIME_WITH_RESULTS };
+            if cursor.after.is_some() && started.elapsed() >= time {
+                return Ok((found, Some(self.seal(&cursor))));
+            }
+        }
+    }
+
+    async fn step(&self, cursor: &Cursor) -> Result<Step, Problem> {
+        let deadline = Instant::now() + SUBMIT_TIMEOUT;
+        let name = cursor.after.as_ref().map(|(_, name)| name.clone());
+        let step = |page: SearchPage| (page.records, page.next.map(|it| (Timestamp::ZERO, it)));
+        let (kinds, value) = self.needles[0];
+        Ok(match cursor.stage {
+            Stage::Index => {
+                let terms = Vec::from_iter(kinds.iter().map(|kind| term(&kind.stored(value))));
+                step(self.backend.search(Some(terms), name, deadline).await?)
+            }
+            Stage::Queue => {
+                let page = self.backend.unsettled(cursor.after.clone(), LIST_MAX, deadline).await?;
+                let next = page.get(LIST_MAX - 1).map(|last| (last.since, last.name.clone()));
+                (page.into_iter().map(|it| (it.name, it.record)).collect(), next)
+            }
+            Stage::Scan => {
+                let is_optional = self.query.reference.is_some() && !self.query.scan;
+                // A search without terms only reports the size.
+                let size = || self.backend.search(Some(Vec::new()), None, deadline);
+                if is_optional && name.is_none() && size().await?.total_bytes > SMALL_STORE_BYTES {
+                    return Ok((Vec::new(), None));
+                }
+                step(self.backend.search(None, name, deadline).await?)
+            }
+        })
+    }
+
+    /// The stage that returns a record; `None` if it does not match.
+    fn stage_of(&self, name: &RecordName, record: &Record) -> Option<Stage> {
+        let kind = first_match(self.backend, &self.needles, name, record)?;
+        Some(match record.indeterminate_since() {
+            _ if kind != Kind::DerivedKey && !record.search_terms().is_empty() => Stage::Index,
+            Some(_) => Stage::Queue,
+            None => Stage::Scan,
+        })
+    }
+
+    /// A cursor names a record that the admin may not be allowed to see, so it is encrypted.
+    fn cipher(&self) -> Aes256GcmSiv {
+        let digest = Sha256::new().chain_update(b"oncegate search cursors 1\0");
+        let key: [u8; 32] = digest.chain_update(self.backend.outline_secret()).finalize().into();
+        Aes256GcmSiv::new(&key.into())
+    }
+
+    fn seal(&self, cursor: &Cursor) -> String {
+        let mut plain = vec![cursor.stage as u8];
+        if let Some((since, name)) = &cursor.after {
+            plain.extend(since.as_millis().to_be_bytes().iter().chain(name.as_bytes()));
+        }
+        let sealed = self.cipher().encrypt(&Nonce::default(), &plain[..]);
+        URL_SAFE_NO_PAD.encode(sealed.expect("a cursor is far below 64 GiB"))
+    }
+
+    fn open(&self, text: &str) -> Result<Cursor, Problem> {
+        let cursor = || {
+            let sealed = URL_SAFE_NO_PAD.decode(text).ok()?;
+            let plain = self.cipher().decrypt(&Nonce::default(), &sealed[..]).ok()?;
+            let (stage, rest) = plain.split_first()?;
+            let stage = *[Stage::Index, Stage::Queue, Stage::Scan].get(usize::from(*stage))?;
+            let after = rest.split_first_chunk().map(|(since, name)| {
+                let since = Timestamp::from_millis(u64::from_be_bytes(*since));
+                (since, RecordName::from_bytes(name.to_vec()))
+            });
+            Some(Cursor { stage, after })
+        };
+        cursor().ok_or_else(|| Problem::invalid("\"after\" must be this search's \"next\" cursor"))
+    }
+}
+
+/// The values that a query searches for. The first is looked up in the index.
+pub(super) fn needles(query: &ListQuery) -> Vec<Needle<'_>> {
+    use Kind::{DerivedKey, Key, Reference, RequestId, TraceId};
+
+    let given: [(&'static [Kind], _); 5] = [
+        (&[RequestId], &query.request_id),
+        (&[TraceId], &query.trace_id),
+        (&[Reference], &query.reference),
+        (&[Key, DerivedKey], &query.key),
+        (&[Reference, Key, RequestId, TraceId, DerivedKey], &query.q),
+    ];
+    given.into_iter().filter_map(|(kinds, value)| Some((kinds, value.as_deref()?))).collect()
+}
+
+/// The kind of value that matches the first needle, provided that the record matches them all.
+pub(super) fn first_match(
+    backend: &impl Backend,
+    needles: &[Needle<'_>],
+    name: &RecordName,
+    record: &Record,
+) -> Option<Kind> {
+    let details = match record {
+        Record::Live(generation) => Details::of(name, generation),
+        Record::Tombstone(_) => Details::default(),
+    };
+    // An imported or erased record has its key only in its name, possibly as a digest.
+    let is_named = |key: &str| {
+        let Some((scope, own)) = name.parts() else { return false };
+        let sent = IdempotencyKey::from_text(key, key.len()).ok().filter(|_| backend.hides_keys());
+        let stored = sent.and_then(|key| backend.stored_name(&RecordName::new(&scope, &key)).ok());
+        own == key || stored.as_ref() == Some(name)
+    };
+    let matches = |(kinds, value): &Needle<'_>| {
+        let has = |kind: &&Kind| details.searchable().any(|it| it == (**kind, kind.stored(value)));
+        let by_name = || kinds.contains(&Kind::Key) && details.key.is_none() && is_named(value);
+        kinds.iter().find(has).copied().or_else(|| by_name().then_some(Kind::Key))
+    };
+    let (first, others) = needles.split_first()?;
+    matches(first).filter(|_| others.iter().all(|needle| matches(needle).is_some()))
+}
