@@ -36,10 +36,11 @@ pub use self::fill::Fill;
 pub(crate) use self::manifest::{ExtendedManifest, Manifest, ManifestAnnex, ManifestWithSets};
 #[cfg(feature = "testing")]
 pub(crate) use self::objects::Index;
-pub use self::objects::{BackupStatus, ObjectStore, download, run_continuously, upload};
+pub use self::objects::{ObjectStore, download, run_continuously, upload};
 pub use self::recover::recover;
 pub use self::restore::{Restoration, begin_restore};
 pub use self::take::take;
+pub use crate::control::report::BackupStatus;
 
 use crate::error::{StartError, SubmitError};
 use crate::raft::ApplyError;

@@ -128,7 +128,13 @@ impl Machine {
         Fence::new(self.epoch, self.grants)
     }
 
-    fn context(&self, extension: &ShardExtension, index: u64) -> Context {
+    fn context(
+        &self,
+        extension: &ShardExtension,
+        index: u64,
+        qualifier: Option<Qualifier>,
+    ) -> Context {
+        let has_ended = qualifier == Some(Qualifier::QuarantineEnded { epoch: self.epoch });
         let known_until = |quarantine: Quarantine| {
             let is_unknown = extension.clock.may_understate_quarantine(self.epoch);
             if is_unknown { Timestamp::ZERO } else { quarantine.known_until }
@@ -138,7 +144,7 @@ impl Machine {
             index,
             epoch: self.epoch,
             next_fence: Fence::new(self.epoch, self.grants + 1),
-            quarantine: self.quarantine.map(known_until),
+            quarantine: self.quarantine.filter(|_| !has_ended).map(known_until),
             claimable_from: self.claimable_from,
         }
     }
@@ -189,11 +195,7 @@ impl Machine {
                 before = Some(updated);
             }
         }
-        let mut context = self.context(extension, index);
-        if qualifier == Some(Qualifier::QuarantineEnded { epoch: self.epoch }) {
-            context.quarantine = None;
-        }
-        let decision = decide(&context, before.as_ref(), command);
+        let decision = decide(&self.context(extension, index, qualifier), before.as_ref(), command);
         match &decision.next {
             Next::Keep => {}
             Next::Put(after) => records.replace(name, before.as_ref(), Some(after))?,
@@ -206,7 +208,5 @@ impl Machine {
     }
 }
 
-#[cfg(test)]
-mod annex_tests;
 #[cfg(test)]
 mod tests;

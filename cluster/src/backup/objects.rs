@@ -25,7 +25,7 @@ use std::io;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-pub use self::continuous::{BackupStatus, run_continuously};
+pub use self::continuous::run_continuously;
 pub use self::download::download;
 pub(super) use self::download::note_restore;
 #[cfg(feature = "testing")]

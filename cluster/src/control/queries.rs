@@ -9,8 +9,8 @@ use protocol::RecordName;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
+use super::report::BackupStatus;
 use super::scan_limiter::ScanLimiter;
-use crate::backup::BackupStatus;
 use crate::clock;
 use crate::codec;
 use crate::error::SubmitError;

@@ -1,9 +1,38 @@
 //! Process and cluster status, for operators.
 
+use std::time::Duration;
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
 use crate::config::Peer;
 use crate::meta::{MemberState, Placement};
 use crate::raft::ReplicaStatus;
 use crate::types::{NodeId, ShardId};
+
+/// The state of the continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// Where it is stored.
+    pub location: String,
+    /// It has every write that was acknowledged before this cluster time. `None` until a node has
+    /// seen a complete backup.
+    pub complete_until: Option<Timestamp>,
+    /// When the reporting node began to back up.
+    pub started_at: Timestamp,
+    /// Its size.
+    pub bytes: u64,
+    /// Why the last round failed, if it did.
+    pub error: Option<String>,
+}
+
+impl BackupStatus {
+    /// How far the backup is behind at cluster time `now`; at least that if there is none yet.
+    pub fn lag(&self, now: Timestamp) -> Duration {
+        now.since(self.complete_until.unwrap_or(self.started_at)).to_std()
+    }
+}
 
 /// Whether this process can serve claims.
 #[derive(Clone, Debug, PartialEq, Eq)]

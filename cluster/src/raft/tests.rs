@@ -1,5 +1,7 @@
 //! openraft's storage suite, and tests of the Raft formats.
 
+mod fill;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -85,13 +85,10 @@ pub fn formats() -> Vec<Format> {
         "backup with sets",
     ));
     all.push(Format::of::<storage::identity::ClusterId, { codec::CLUSTER_ID }>("cluster ID"));
-    all.extend([
-        Format::of::<(backup::ManifestWithSets, backup::ManifestAnnex), { codec::BACKUP_WITH_ANNEX }>(
-            "backup with annex",
-        ),
-        Format::of::<backup::Index, { codec::BACKUP_INDEX }>("backup index"),
-        Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"),
-    ]);
+    type WithAnnex = (backup::ManifestWithSets, backup::ManifestAnnex);
+    all.push(Format::of::<WithAnnex, { codec::BACKUP_WITH_ANNEX }>("backup with annex"));
+    all.push(Format::of::<backup::Index, { codec::BACKUP_INDEX }>("backup index"));
+    all.push(Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"));
     all
 }
 

@@ -136,6 +136,7 @@ async fn the_backup_equals_the_records_after_any_writes_failures_and_leader_chan
             // The balancer may refuse or undo it.
             3 | 9 => drop(node.transfer(ShardId(0), NodeId(rng.random_range(1..=3))).await),
             17 => {
+                drop(node);
                 for index in 0..3 {
                     cluster.stop(index).await;
                 }

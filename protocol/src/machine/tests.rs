@@ -1,5 +1,7 @@
 //! Tests of command ordering, shard time, fence allocation and store errors.
 
+mod annex;
+
 use crate::Fingerprint;
 use crate::command::{Claim, Grant, ShardCommand};
 use crate::lease::{HolderId, Token};

@@ -3,15 +3,13 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use protocol::Timestamp;
-use serde::{Deserialize, Serialize};
-
 use super::ObjectStore;
 use super::writer::Writer;
 use crate::backup::BackupError;
 use crate::client::Client;
 use crate::clock;
 use crate::control::queries::{Answer, Query};
+use crate::control::report::BackupStatus;
 use crate::features::LEADER_QUERIES;
 use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG};
 use crate::types::ShardId;
@@ -22,30 +20,6 @@ const ROUND: Duration = Duration::from_secs(2);
 const SWEEP_BYTES: u64 = 64 << 20;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The state of the continuous backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct BackupStatus {
-    /// Where it is stored.
-    pub location: String,
-    /// It has every write that was acknowledged before this cluster time. `None` until a node has
-    /// seen a complete backup.
-    pub complete_until: Option<Timestamp>,
-    /// When the reporting node began to back up.
-    pub started_at: Timestamp,
-    /// Its size.
-    pub bytes: u64,
-    /// Why the last round failed, if it did.
-    pub error: Option<String>,
-}
-
-impl BackupStatus {
-    /// How far the backup is behind at cluster time `now`; at least that if there is none yet.
-    pub fn lag(&self, now: Timestamp) -> Duration {
-        now.since(self.complete_until.unwrap_or(self.started_at)).to_std()
-    }
-}
 
 impl Client {
     /// The state of the continuous backup, from the metadata leader or else as this node last knew

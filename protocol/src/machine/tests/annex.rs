@@ -11,7 +11,7 @@ use crate::record::{Generation, OnUnknown, RecordPolicy, Retention};
 use crate::response::{StoredBody, StoredResponse};
 use crate::{Fingerprint, Millis};
 
-use super::*;
+use super::super::*;
 
 const NOW: Timestamp = Timestamp::from_millis(100_000);
 const TERMS: RecordPolicy = RecordPolicy {
