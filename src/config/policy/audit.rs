@@ -12,7 +12,7 @@ const DEFAULT: Millis = DAY.times(400);
 
 /// Whoever shortens the retention must not be able to hide a recent action.
 const MIN: Millis = DAY.times(30);
-const MAX: Millis = DAY.times(36_500);
+const MAX: Millis = DAY.times(36_525);
 
 /// How long entries of the audit log are kept.
 pub(super) fn retention(root: &Section<'_>) -> Option<Retention> {
