@@ -138,7 +138,7 @@ struct ForgetArgs {
     /// The record's current fence
     #[arg(long)]
     fence: u64,
-    /// Reason, logged with the admin's name
+    /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
 }
@@ -150,7 +150,7 @@ struct RejectArgs {
     /// Record ID from `oncegate records list`
     #[arg(long, value_name = "ID")]
     record: String,
-    /// Reason, logged with the admin's name
+    /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
 }

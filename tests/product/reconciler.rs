@@ -13,9 +13,11 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
+use crate::audit::await_entry;
 use crate::encryption::{ENCRYPTION, KEY_ID, reload_keys, write_keys};
 use crate::record_details::records;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::console::Admin;
 use crate::support::http::Order;
 use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
@@ -173,6 +175,9 @@ fn lookups_use_the_forwarded_key_when_names_hold_digests() {
         let record: Value = record.unwrap().parse().unwrap();
         let log_id = record["log_id"].as_str().unwrap();
         until("the log names the record", || async { cluster.log(0).contains(log_id) }).await;
+        let query = format!("by=oncegate:reconciler&record={}", record["record"].as_str().unwrap());
+        let entry = await_entry(Admin("ops", cluster.api(0)), &query, "succeeded").await;
+        assert_eq!(entry["details"]["verdict"], "completed");
     });
 }
 

@@ -141,10 +141,9 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
         return Err(Problem::invalid(rule));
     }
     let entry = call.entry("cluster.end-quarantine", Some(reason))?;
-    let scope = [("tenant", &body.tenant), ("operation", &body.operation)];
-    let scope = scope.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
-    let entry = scope.fold(entry, |entry, (name, value)| entry.detail(name, value));
-    call.audit(entry.detail("force", body.force)).await?;
+    let entry = body.tenant.iter().fold(entry, |entry, tenant| entry.tenant(tenant));
+    call.audit(entry.detail("operation", body.operation.as_deref()).detail("force", body.force))
+        .await?;
     let known_until = known_until(&api.backend).await;
     if body.tenant.is_some() || body.operation.is_some() {
         end_scope(&api.backend, &call, &body, reason).await?;

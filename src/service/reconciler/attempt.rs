@@ -18,11 +18,12 @@ use super::targets::Target;
 use super::values::Values;
 use crate::config::Policy;
 use crate::net::offload;
+use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Backend;
 use crate::service::details::Details;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
-/// The author of the reconciler's entries in a record's history.
+/// The author of the reconciler's entries in a record's history and the audit log.
 const AUTHOR: &str = "oncegate:reconciler";
 
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,6 +155,11 @@ impl<B: Backend> Worker<'_, B> {
             }
             _ => ("completed", "found by a lookup".to_owned()),
         };
+        let client = self.backend.client();
+        let entry = Entry::new("record.resolve", AUTHOR, Some(&reason));
+        let entry = entry.record(client, name, &self.target.operation).detail("verdict", word);
+        let entry = entry.detail("fence", fence.as_number()).begin(client).await;
+        let entry = entry.map_err(|error| error.to_string())?;
         let command = Command::Resolve {
             name: name.clone(),
             fence,
@@ -163,6 +169,11 @@ impl<B: Backend> Worker<'_, B> {
             force: false,
         };
         let output = self.backend.submit(command, Instant::now() + SUBMIT_TIMEOUT).await;
+        entry.finish_later(match output.as_ref().map(|output| &output.outcome) {
+            Ok(Outcome::Resolved { .. }) => Ending::SUCCEEDED,
+            Ok(_) => Ending::failed("the record has changed"),
+            Err(error) => Ending::of_error(error),
+        });
         let output = output.map_err(|error| format!("verdict {word} is unconfirmed: {error}"))?;
         // Any other outcome means that the holder or an operator decided first.
         if let Outcome::Resolved { .. } = output.outcome {
