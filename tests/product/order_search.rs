@@ -81,7 +81,7 @@ fn an_order_is_found_and_resolved_and_the_decision_outlives_its_node() {
             lost.deliver(gateway).await.code().starts_with("outcome-")
         })
         .await;
-        for paid in [order("<img src=x>key", "4711"), order("other", "9000").tenant("b")] {
+        for paid in [order("<img/src=x>key", "4711"), order("other", "9000").tenant("b")] {
             assert_eq!(paid.deliver(gateway).await.status, 201);
         }
         until("the API reports the payment as pending", || async {

@@ -51,7 +51,7 @@ run(async (signIn, [provider, address]) => {
   await page.reload();
   await check(page, "The search is finished");
   const row = await page.getByRole("row", { name: "4711" }).innerText();
-  for (const text of ["/order_id", "completed", "Responded 201", "orders", "<img src=x>key"])
+  for (const text of ["/order_id", "completed", "Responded 201", "orders", "<img/src=x>key"])
     assert.ok(row.includes(text), row);
   await capture(page, "search");
 

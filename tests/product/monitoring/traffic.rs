@@ -39,7 +39,7 @@ async fn send_traffic(gateway: SocketAddr, api: SocketAddr) {
     }
     for (attempt, body) in [("1", "MQ=="), ("2", "MQ=="), ("3", "Mg==")] {
         let request = json!({
-            "attempt": attempt, "method": "POST", "target": "/embedded",
+            "attempt": attempt, "caller": "ann", "method": "POST", "target": "/embedded",
             "headers": [["idempotency-key", "k"]], "body_base64": body,
         });
         if let Some(handle) = call(api, "/http", request).await.get("handle") {
