@@ -110,14 +110,21 @@ function filters(params) {
   return h(
     "form.filters",
     { "aria-label": "Filters", onsubmit },
-    text("Action", "action", { placeholder: "record.resolve", "aria-keyshortcuts": "f" }),
+    text("Action", "action", {
+      title: "Such as record.resolve, or record",
+      "aria-keyshortcuts": "f",
+    }),
     text("By", "by"),
     text("Tenant", "tenant"),
     params.record && text("Record ID", "record"),
     time("From (UTC)", "since"),
     time("Until (UTC)", "until"),
-    h("button", {}, "Filter"),
-    Object.keys(params).length > 0 && h("a.button", { href: AUDIT_PATH }, "Clear"),
+    h(
+      "div.row",
+      {},
+      h("button", {}, "Filter"),
+      Object.keys(params).length > 0 && h("a.button", { href: AUDIT_PATH }, "Clear"),
+    ),
   );
 }
 

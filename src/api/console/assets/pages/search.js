@@ -76,7 +76,7 @@ export function searchBox(text = "") {
  * A search may scan many records, so it does not repeat when the page refreshes.
  * @type {(context: PageContext) => PageLoader}
  */
-export function searchPage({ params, redraw, isOpen }) {
+export function searchPage({ admin, params, redraw, isOpen }) {
   const at = new Date(api.now()).toISOString();
   /** @type {Search} */
   const search = { records: [], next: params.after, status: "running", problem: "", at };
@@ -109,7 +109,11 @@ export function searchPage({ params, redraw, isOpen }) {
   return async () => () => [
     pageHeader(
       ["Results for ", code(params.q)],
-      ["Records with exactly this reference, key, request ID or trace ID, as of ", utc(at, "s")],
+      [
+        admin.tenants ? "Your tenants' records" : "Records",
+        " with exactly this reference, key, request ID or trace ID, as of ",
+        utc(at, "s"),
+      ],
       h("button", { onclick: () => openResults(params) }, "Search again"),
     ),
     filters(params),
