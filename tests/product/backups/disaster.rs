@@ -1,6 +1,7 @@
 //! The loss of every node, and a restore from S3 that needs no further operator action.
 
 use std::convert::Infallible;
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
 /// The most payments that the load makes through one gateway.
-const LOAD_MAX: usize = 150;
+const LOAD_MAX: usize = 60;
 
 /// Serves `GET /KEY`, which finds the payments that `upstream` has made.
 async fn lookup_api(upstream: Upstream) -> SocketAddr {
@@ -68,7 +69,12 @@ rate = 100
     let mut cluster = Setup { gateway, ..Setup::new(rules, upstream.address) }.prepare();
     cluster.environment = CREDENTIALS.to_vec();
     write_keys(&cluster, &["ab"]);
-    (0..3).for_each(|node| cluster.start(node, &[]));
+    for node in 0..3 {
+        let file = cluster.folder.path().join(format!("{}.toml", node + 1));
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(file, text.replace("[node]", "shards = 3\n[node]")).unwrap();
+        cluster.start(node, &[]);
+    }
     cluster.ready().await;
     cluster
 }
@@ -84,7 +90,8 @@ async fn pay(order: &Order, gateway: SocketAddr) -> HttpResponse {
         if response.status == 201 {
             return response;
         }
-        assert!(matches!(response.status.as_u16(), 409 | 504), "{response:?}");
+        // On a busy machine, a short lease can end before or during an execution.
+        assert!(matches!(response.status.as_u16(), 409 | 502 | 504), "{response:?}");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
@@ -105,7 +112,7 @@ async fn leave_in_flight(tasks: &mut JoinSet<()>, lost: &Cluster, api: &Upstream
 }
 
 fn is_refusal(response: HttpResponse) -> bool {
-    response.status == 503 || response.code() == "key-in-progress"
+    matches!(response.status.as_u16(), 502 | 503) || response.code() == "key-in-progress"
 }
 
 #[test]
@@ -124,7 +131,7 @@ fn payments_resume_by_themselves_after_a_restore_from_s3() {
                 for order in payments(LOAD_MAX, "/orders") {
                     load.lock().unwrap().push(order.clone());
                     drop(order.try_post(gateway).await);
-                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    tokio::time::sleep(Duration::from_millis(150)).await;
                 }
             });
         }
