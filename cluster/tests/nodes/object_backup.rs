@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use bytes::Bytes;
-use cluster::backup::{BackupError, ObjectStore, begin_restore, download, upload};
+use cluster::backup::{
+    BackupError, ObjectStore, begin_restore, download, run_continuously, upload,
+};
 use cluster::meta::AuditId;
 use cluster::{Client, NodeId, ShardId};
 use futures_util::future::BoxFuture;
@@ -15,6 +17,7 @@ use protocol::response::StoredBody;
 use protocol::{Command, Record, RecordName};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::time::{sleep, timeout};
 
 use super::{Cluster, TIMEOUT, body_of, complete, name, submit};
 
@@ -216,6 +219,54 @@ async fn only_a_cluster_that_was_restored_from_the_backup_may_replace_it() {
             ));
         }
     }
+    assert_eq!(bodies(&store).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_running_backup_replaces_lost_objects_and_keeps_its_location_from_a_drill() {
+    let (cluster, store) = (Cluster::started(1, 2).await, Arc::<MemoryStore>::default());
+    let (drill, folder) = (Cluster::started(1, 1).await, tempfile::tempdir().unwrap());
+    complete(cluster.node(0), "paid", b"receipt".to_vec()).await;
+    let is_restorable = async || {
+        let folder = tempfile::tempdir().unwrap();
+        download(store.clone(), folder.path()).await.is_ok_and(|backup| backup.records() == 1)
+    };
+    let checks = async {
+        for lost in ["", "index"] {
+            while !is_restorable().await {
+                sleep(Duration::from_millis(50)).await;
+            }
+            store.0.lock().unwrap().objects.retain(|name, _| !name.starts_with(lost));
+        }
+        while !is_restorable().await {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let mut backup = download(store.clone(), folder.path()).await.unwrap();
+        begin_restore(drill.node(0), &mut backup).await.unwrap().finish().await.unwrap();
+        loop {
+            let folder = tempfile::tempdir().unwrap();
+            if download(store.clone(), folder.path()).await.unwrap().at() > backup.at() {
+                break;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        assert!(matches!(back_up(drill.node(0), &store).await, Err(BackupError::Unusable { .. })));
+    };
+    tokio::select! {
+        never = run_continuously(cluster.node(0), "test", &*store) => match never {},
+        // Shorter than the interval at which an idle backup is rewritten anyway.
+        result = timeout(Duration::from_secs(55), checks) => result.unwrap(),
+    }
+}
+
+#[tokio::test]
+async fn a_backup_notices_lost_parts() {
+    let (cluster, store) = (Cluster::started(1, 2).await, Arc::<MemoryStore>::default());
+    complete(cluster.node(0), "paid", b"receipt".to_vec()).await;
+    back_up(cluster.node(0), &store).await.unwrap();
+    let has_record = |bytes: &Bytes| bytes.windows(7).any(|it| it == b"receipt");
+    store.0.lock().unwrap().objects.retain(|_, bytes| !has_record(bytes));
+    back_up(cluster.node(0), &store).await.unwrap();
     assert_eq!(bodies(&store).await.len(), 1);
 }
 

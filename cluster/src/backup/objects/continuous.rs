@@ -19,6 +19,10 @@ const ROUND: Duration = Duration::from_secs(2);
 /// What all sweeps together may read in a round.
 const SWEEP_BYTES: u64 = 64 << 20;
 
+/// How long a restored cluster leaves the store alone. If the cluster that was backed up still
+/// runs, it notices the restore within a round and commits again, and so keeps its location.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(6);
+
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -96,9 +100,15 @@ async fn lead<'a>(
     writer: &mut Option<Writer<'a>>,
     status: &mut BackupStatus,
 ) -> Result<(), BackupError> {
+    let age = |since| client.time().since(since).to_std();
+    let restored =
+        client.with_quarantine(|it, _| (it.since <= client.time()).then(|| age(it.since)));
+    if restored.flatten().is_some_and(|age| age < TAKEOVER_DELAY) {
+        return Ok(());
+    }
     // This also keeps the shards from being read while the store is unreachable.
-    if let Some(failed) = writer.as_ref().filter(|_| status.error.is_some())
-        && !failed.is_current().await?
+    if let Some(open) = writer.as_ref()
+        && !open.is_current().await?
     {
         *writer = None;
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, stream};
 use protocol::Timestamp;
 
-use super::index::{Index, PARTS, Part};
+use super::index::{Index, PARTS, Part, ShardLog};
 use super::shard_copy::{Round, ShardCopy};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::{FILE, Manifest};
@@ -22,7 +22,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the index of an idle cluster is rewritten, so that it shows how recent it is.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How often the store is searched for the parts of failed rounds.
+/// How often the store is searched for lost parts, and for those of failed rounds.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(3600);
 
 const CONCURRENT_SHARDS: usize = 8;
@@ -281,7 +281,7 @@ impl<'a> Writer<'a> {
             self.store_index(metadata).await?;
         }
         self.note_stored();
-        self.prune().await.map(|()| true)
+        self.prune().await
     }
 
     async fn store_index(&mut self, metadata: Manifest) -> Result<(), BackupError> {
@@ -293,6 +293,10 @@ impl<'a> Writer<'a> {
         (self.index.at, self.has_changed) = (self.client.cluster_time().earliest(), true);
         let older = self.index.commit(self.store, self.number + 1).await?;
         let older = older.ok_or_else(|| store_unusable(self.store, "in use by another process"))?;
+        if !older.contains(&self.number) {
+            // The store may have been emptied during this round.
+            self.searched_at = None;
+        }
         self.known.extend(older.into_iter().map(Index::name));
         self.number += 1;
         (self.has_changed, self.committed_at) = (false, Some(clock::now()));
@@ -305,16 +309,32 @@ impl<'a> Writer<'a> {
         self.bytes = logs().flat_map(|log| &log.parts).map(|part| part.bytes).sum();
     }
 
-    /// Deletes objects that the stored index does not list.
-    async fn prune(&mut self) -> Result<(), BackupError> {
+    /// Starts again whatever has a part that is not among `stored`. Returns whether nothing has.
+    fn forget_lost_parts(&mut self, stored: &BTreeSet<String>) -> bool {
+        if self.index.part_names().is_subset(stored) {
+            return true;
+        }
+        let has_all = |log: &ShardLog| log.parts.iter().all(|part| stored.contains(&part.name()));
+        self.index.shards.retain(|_, log| has_all(log));
+        (self.stored_metadata, self.next_metadata, self.complete_until) = (None, None, None);
+        false
+    }
+
+    /// Deletes objects that the stored index does not list. Returns `false` if it lists lost ones.
+    async fn prune(&mut self) -> Result<bool, BackupError> {
         let store = self.store;
         if self.searched_at.is_none_or(|at| at + ORPHAN_INTERVAL < clock::now()) {
             // A writer that started from an older index can no longer commit.
             let is_old = |name: &String| Part::base_of(name).is_some_and(|it| it < self.number);
             let names = store.list(PARTS).await.map_err(store_failed("list", store))?;
-            let names = Vec::from_iter(names.into_iter().filter(is_old));
-            self.known.extend(names);
+            let names = BTreeSet::from_iter(names.into_iter().filter(is_old));
             self.searched_at = Some(clock::now());
+            let is_intact = self.forget_lost_parts(&names);
+            self.known.extend(names);
+            if !is_intact {
+                tracing::warn!(location = %store, "backup objects are missing; copying them again");
+                return Ok(false);
+            }
         }
         let listed = self.index.part_names();
         let unlisted =
@@ -328,6 +348,6 @@ impl<'a> Writer<'a> {
         while let Some(deleted) = deletes.next().await {
             self.known.remove(&deleted.map_err(store_failed("delete from", store))?);
         }
-        Ok(())
+        Ok(true)
     }
 }
