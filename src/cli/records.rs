@@ -117,7 +117,7 @@ struct ResolveArgs {
     /// Reason, stored in the record with the admin's name
     #[arg(long, required_unless_present = "file")]
     reason: Option<String>,
-    /// Release even if the request may still be executing
+    /// Release even if the request may still be executing, or be pending at the API
     #[arg(long, requires = "released")]
     force: bool,
     /// Resolve the records in FILE: an export (NDJSON or CSV) with "verdict", "response" and

@@ -141,6 +141,12 @@ fn the_reconciler_decides_unknown_keys_only_if_its_lookup_spans_the_restore() {
         assert_eq!(record("derived").await["records"][0]["references"]["/item"], "book");
         assert_eq!(held_keys(&cluster).await, ["derived", "pending"]);
 
+        let pending = &record("pending").await["records"][0];
+        let (id, fence) = (pending["record"].as_str().unwrap(), &pending["fence"]);
+        let release = format!("resolve --record {id} --fence {fence} --released --reason none");
+        let refusal = crate::record_details::records(&cluster, &release).await.unwrap_err();
+        assert!(refusal.contains("may be pending"), "{refusal}");
+
         // The API knows of the pending request, so it is not freed with the others.
         let end = format!("cluster end-quarantine --reason checked --api {}", cluster.api(0));
         cluster.cli(&end).await.unwrap();

@@ -122,6 +122,9 @@ pub(in crate::api) async fn resolve<B: Backend>(
     };
     let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
     if matches!(verdict, Verdict::Released) {
+        if !force {
+            refuse_pending(&api.backend, &call, &target).await?;
+        }
         let action = ApprovalAction::Release;
         let proposal = Proposal { action, fence, reason: &reason, force, dry_run };
         match proposal.review(&api, &call, &target).await? {
@@ -203,6 +206,27 @@ pub(in crate::api) async fn forget<B: Backend>(
     );
     let free_in_ms = until.since(decided.basis.time).get();
     Ok(rendered(&ForgetResponse { state: "forgotten", free_in_ms }))
+}
+
+/// Refuses to release a request that the API has reported as neither executed nor unknown.
+async fn refuse_pending<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    target: &Target<'_>,
+) -> Result<(), Problem> {
+    if !backend.stores_annex() {
+        return Ok(());
+    }
+    let record = backend.read(&target.name, call.deadline).await?.record;
+    let record = record.filter(|record| record.indeterminate_since().is_some());
+    let trail = record.as_ref().and_then(|record| record.generation()?.trail());
+    if trail.is_some_and(|trail| trail.may_be_pending) {
+        let detail = "the reconciler's last lookup was inconclusive, so the request may be pending \
+                      at the API and a release may execute it twice; check there, then set \
+                      \"force\" (--force)";
+        return Err(Problem::new(Code::StateConflict, detail));
+    }
+    Ok(())
 }
 
 /// An admin's resolution of a record.

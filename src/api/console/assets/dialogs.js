@@ -122,9 +122,10 @@ function release(records) {
           ),
         ),
     ],
-    change: ({ fence }, form) => [
+    // A record that may be pending has been acknowledged by now.
+    change: (record, form) => [
       "resolve",
-      { fence, verdict: "released", force: "force" in form },
+      { fence: record.fence, verdict: "released", force: "force" in form || mayBePending(record) },
     ],
     verify: refuseIfNewlyPending,
   };
