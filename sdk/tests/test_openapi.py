@@ -152,7 +152,7 @@ def console(api):
     api.post("admin/records/resolve", 202, **decision, fence=record["fence"], verdict="released")
     api.get("admin/record", record=record["record"])
     api.post("admin/records/reject", **decision)
-    for path in ("whoami", "operations", "cluster/replicas"):
+    for path in ("whoami", "operations", "cluster/replicas", "audit"):
         api.get(f"admin/{path}")
     wait_for(lambda: api.get("admin/stats")["samples"])
 
