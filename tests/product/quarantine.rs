@@ -123,8 +123,8 @@ fn the_reconciler_decides_unknown_keys_only_if_its_lookup_spans_the_restore() {
 
         let claim = json!({ "operation": "orders", "key": "job", "attempt": "1", "payload": {} });
         let claim = async || claims(cluster.api(0), "a", "/v1/claims", &claim).await.unwrap();
-        assert_eq!(claim().await.code(), "key-in-progress");
         assert_eq!(Order::new("pending").deliver(gateway).await.code(), "key-in-progress");
+        assert_eq!(claim().await.code(), "key-in-progress");
         assert_eq!(derived.deliver(gateway).await.code(), "outcome-indeterminate");
         let (replay, new) = (settled(&cluster, &paid).await, Order::new("new"));
         assert!(replay.is_replay() && replay.json() == json!({ "state": "paid" }), "{replay:?}");

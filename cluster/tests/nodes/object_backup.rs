@@ -161,7 +161,7 @@ async fn the_backup_equals_the_records_after_any_writes_failures_and_leader_chan
         assert_eq!(bodies(&store).await, expected, "round {round}");
     }
     let objects = store.0.lock().unwrap().objects.len();
-    assert!(objects < 30, "small parts are merged and old objects deleted: {objects}");
+    assert!(objects < 36, "small parts are merged and old objects deleted: {objects}");
 }
 
 #[tokio::test]

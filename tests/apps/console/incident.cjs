@@ -61,7 +61,7 @@ run(async (signIn, [second, third]) => {
   await follow(bob, "Indeterminate");
   await bob.getByLabel("Select all").check();
   await click(bob, "Approve…");
-  await see(bob, "ann requests approval to release: not on the statement");
+  await see(bob, "ann requests approval to force-release: not on the statement");
   await bob.getByLabel("may pay twice").check();
   await confirm(bob, "Approve 10 records", "confirmed by the bank");
   await see(bob.getByRole("main"), "Nothing to resolve");
