@@ -50,7 +50,7 @@ pub struct Trail {
     /// How many such lookups there were.
     pub lookups: u32,
     /// Whether the API's latest answer was [inconclusive](LookupResult::Inconclusive), whatever
-    /// errors followed. The request may then be under way there.
+    /// errors followed. The request may still be running there.
     pub may_be_pending: bool,
     pub(crate) release: Option<Release>,
 }

@@ -55,7 +55,7 @@ impl From<AuditError> for Problem {
     }
 }
 
-/// The entry of an action that is under way. Dropping it leaves the outcome `unknown`.
+/// The entry of an action in progress. Dropping it leaves the outcome `unknown`.
 #[derive(Clone)]
 #[must_use]
 pub(crate) struct OpenEntry {

@@ -11,7 +11,7 @@ use crate::time::{Millis, Timestamp};
 
 use super::{Context, Decision};
 
-/// The shortest wait that a claim is told of.
+/// The minimum retry delay returned to a claim.
 const RETRY_MIN: Millis = Millis::from_secs(1);
 
 /// The time up to which the shard knows every key, if the quarantine applies to `claim`.
