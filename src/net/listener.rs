@@ -209,9 +209,19 @@ async fn accept(
 ) -> io::Result<(TcpStream, SocketAddr, Slot)> {
     slots.available().await;
     let (stream, addr) = listener.accept().await?;
+    let stream = register(stream.into_std()?)?;
+    Ok((stream, addr, slots.take().expect("a slot was available")))
+}
+
+/// Registers a socket so that its first read waits for the reactor, whose event also reports a FIN.
+///
+/// Tokio reads an accepted socket at once. A busy process could then serve a request from its
+/// backlog, and send a grant, without noticing that the client has left.
+fn register(stream: std::net::TcpStream) -> io::Result<TcpStream> {
+    stream.set_nonblocking(true)?;
     // Claim responses are small and must not be delayed by Nagle's algorithm.
     stream.set_nodelay(true)?;
-    Ok((stream, addr, slots.take().expect("a slot was available")))
+    TcpStream::from_std(stream)
 }
 
 /// Closes the listener and returns the connections in its backlog, which would otherwise be reset
@@ -219,11 +229,7 @@ async fn accept(
 fn backlog(listener: TcpListener) -> impl Iterator<Item = (TcpStream, SocketAddr)> {
     let listener = listener.into_std().ok();
     let taken = std::iter::from_fn(move || listener.as_ref()?.accept().ok()).take(CONNECTIONS_MAX);
-    let ready = |(stream, addr): (std::net::TcpStream, SocketAddr)| {
-        stream.set_nonblocking(true).and_then(|()| stream.set_nodelay(true)).ok()?;
-        Some((TcpStream::from_std(stream).ok()?, addr))
-    };
-    taken.filter_map(ready)
+    taken.filter_map(|(stream, addr)| Some((register(stream).ok()?, addr)))
 }
 
 /// Resolves [`SHUTDOWN_GRACE`] after shutdown is requested.

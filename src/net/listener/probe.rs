@@ -110,12 +110,12 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::super::{Client, Rules, http1};
+    use super::super::{Client, Rules, Slots, accept, http1};
     use super::*;
     use crate::net::shutdown::channel;
 
-    /// Serves a request after `finish` has ended its connection. Returns whether the handler got
-    /// past its check, and what `finish` returned.
+    /// Accepts a connection after `finish` has ended it, and serves its request. Returns whether
+    /// the handler got past its check, and what `finish` returned.
     async fn serve<T>(finish: impl AsyncFnOnce(TcpStream) -> T) -> (bool, T) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -124,14 +124,11 @@ mod tests {
         let passed = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&passed);
         let handler = |Extension(connection): Extension<Connection>| async move {
-            while !connection.0.is_in_doubt.load(Ordering::Relaxed) {
-                yield_now().await;
-            }
             connection.ensure_open().await;
             seen.store(true, Ordering::Relaxed);
             "grant"
         };
-        let (stream, address) = listener.accept().await.unwrap();
+        let (stream, address, _slot) = accept(&listener, &mut Slots::new(1)).await.unwrap();
         let known = Client { address, secure: false, names: Arc::default() };
         let (router, (_stopper, stop)) = (Router::new().route("/", get(handler)), channel());
         http1::serve(stream, known, router.into(), stop, Rules::default()).await;
