@@ -1,5 +1,6 @@
 //! `oncegate policy show`, `history`, `diff` and `rollback`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -140,7 +141,7 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
 /// The settings of `earlier` that hold the digest of a secret which `active` does not mention, or
 /// that may give admins more access.
 pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String> {
-    let digests = |text: &str| -> std::collections::HashSet<String> {
+    let digests = |text: &str| -> BTreeSet<String> {
         let words = text.split(|it: char| !it.is_ascii_hexdigit()).filter(|word| word.len() == 64);
         words.map(str::to_ascii_lowercase).collect()
     };
@@ -152,7 +153,8 @@ pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String
     };
     let changes = difference(active, earlier);
     let access = widened_access(&changes).into_iter().map(str::to_owned);
-    difference("", earlier).iter().filter_map(revives).chain(access).collect()
+    let revived = difference("", earlier);
+    BTreeSet::from_iter(revived.iter().filter_map(revives).chain(access)).into_iter().collect()
 }
 
 #[cfg(test)]
@@ -160,11 +162,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn withdrawn_access_of_groups_counts_as_revived() {
+    fn withdrawn_access_counts_as_revived() {
         let sso = "[sso]\nissuer = 'https://id.test'\n";
         let group = format!("{sso}[[admin]]\nname = 'x'\ngroup = 'g'\nrole = 'viewer'\n");
         let limited = format!("{group}tenants = ['a']\n");
+        let token = format!("[[admin]]\nname = 'x'\nrole = 'viewer'\ntoken_sha256 = '{:064}'\n", 1);
+        let renamed = token.replace("'x'", "'y'") + "tenants = ['a']\n";
         for (active, earlier, expected) in [
+            (&*renamed, &*token, r#"admin["x"].token_sha256"#),
+            (sso, &token, r#"admin["x"].token_sha256"#),
             (sso, limited.as_str(), r#"admin["x"].group"#),
             (&limited, &group, r#"admin["x"].tenants"#),
             (&limited, &limited.replace("'a'", "'b'"), r#"admin["x"].tenants"#),

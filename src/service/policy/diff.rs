@@ -30,8 +30,7 @@ pub(crate) fn difference(before: &str, after: &str) -> Vec<String> {
     lines.into_values().take(LINES_MAX).chain(note).collect()
 }
 
-/// The settings in a [`difference`] that may give an admin or a group access that it lacked. New
-/// tokens are not included.
+/// The settings in a [`difference`] that may give an admin or a group access that it lacked.
 pub(crate) fn widened_access(changes: &[String]) -> Vec<&str> {
     fn setting(line: &str) -> Option<(&str, &str)> {
         let (sign, rest) = line.split_once(' ')?;
@@ -45,7 +44,8 @@ pub(crate) fn widened_access(changes: &[String]) -> Vec<&str> {
         Some((admin, name)) if admin.starts_with("admin[") => match (sign, name) {
             // Without its limit, an admin that stays has access to all tenants.
             ("-", "tenants") => !settings.contains(&("-", &format!("{admin}.role"))),
-            ("+" | "~", "group") | ("~", "tenants" | "role") => true,
+            // A token that moves to another admin gets that one's role.
+            ("+" | "~", "group" | "token_sha256") | ("~", "tenants" | "role") => true,
             _ => false,
         },
         _ => false,
