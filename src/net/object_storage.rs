@@ -128,20 +128,24 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let root = parent.path().join("a b/é");
         let store = ObjectStorage::new(Location::Directory(root.clone()));
-        assert!(store.list("parts").await.unwrap().is_empty());
         let put = |text| store.put("parts/1".to_owned(), Bytes::from(text), true);
+        assert!(put("unmounted").await.is_err() && store.list("parts").await.is_err());
+        assert!(!root.exists());
+        fs::create_dir_all(&root).unwrap();
+        assert!(store.list("parts").await.unwrap().is_empty());
         put("first").await.unwrap();
         assert_eq!(put("second").await.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(store.get("parts/1".to_owned()).await.unwrap(), "first");
-        for folder in [root.clone(), root.join("parts")] {
-            assert_eq!(fs::metadata(folder).unwrap().permissions().mode() & 0o777, 0o700);
-        }
+        assert_eq!(fs::metadata(root.join("parts")).unwrap().permissions().mode() & 0o777, 0o700);
 
-        let [abandoned, unfinished] = ["parts/2#1", "parts/3#1"].map(|name| root.join(name));
-        File::create(&abandoned).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        let [abandoned, unfinished] = [2, 3].map(|n| root.join(format!("parts/{n:020}#1")));
+        let foreign = root.join("parts/invoice#1");
+        for old in [&abandoned, &foreign] {
+            File::create(old).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        }
         File::create(&unfinished).unwrap();
         assert_eq!(store.list("parts").await.unwrap(), ["parts/1"]);
-        assert!(!abandoned.exists() && unfinished.exists());
+        assert!(!abandoned.exists() && unfinished.exists() && foreign.exists());
 
         for _ in 0..2 {
             store.delete("parts/1".to_owned()).await.unwrap();

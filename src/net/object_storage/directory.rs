@@ -1,4 +1,4 @@
-//! A directory as an object store that only its owner can read.
+//! A directory as an object store whose objects only their owner can read.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -30,7 +30,10 @@ pub(super) async fn open(
 ) -> io::Result<Arc<dyn ObjectStore>> {
     let (root, target) = (std::path::absolute(root)?, name.to_owned());
     let open = move || -> io::Result<Arc<dyn ObjectStore>> {
-        create_private(&root)?;
+        // Creating it would put the backup on the local disk whenever its mount is missing.
+        if !root.try_exists()? {
+            return Err(io::Error::other("the directory does not exist; create or mount it"));
+        }
         match (access, target.split_once('/')) {
             // The root may be a mount that others can read.
             (Access::Write, Some((folder, _))) => create_private(&root.join(folder))?,
@@ -43,10 +46,9 @@ pub(super) async fn open(
     tokio::task::spawn_blocking(open).await?
 }
 
-/// Durably creates a directory and its missing parents.
+/// Durably creates a directory.
 fn create_private(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };
-    create_private(parent)?;
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         Err(_) if !directory.is_dir() => Err(io::ErrorKind::NotADirectory.into()),
@@ -59,8 +61,14 @@ fn create_private(directory: &Path) -> io::Result<()> {
 fn remove_abandoned(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
-        if entry.file_name().as_encoded_bytes().contains(&b'#') && age() > Some(ABANDONED_AFTER) {
+        if entry.file_name().to_str().is_some_and(is_unfinished) && age() > Some(ABANDONED_AFTER) {
             drop(fs::remove_file(entry.path()));
         }
     }
+}
+
+/// Whether `name` is that of an object, which starts with 20 digits, followed by `#N`.
+fn is_unfinished(name: &str) -> bool {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    name.get(..20).is_some_and(is_number) && name.rsplit_once('#').is_some_and(|it| is_number(it.1))
 }

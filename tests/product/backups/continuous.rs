@@ -60,7 +60,9 @@ fn holds(files: &[Vec<u8>], bytes: &[u8]) -> bool {
 
 fn prepare(policy: String, upstream: &Upstream, url: &str, more: &str) -> Cluster {
     let gateway = format!("[backup]\nurl = '{url}'\n{more}");
-    Setup { gateway, ..Setup::single(policy, upstream.address) }.prepare()
+    let cluster = Setup { gateway, ..Setup::single(policy, upstream.address) }.prepare();
+    fs::create_dir(cluster.folder.path().join("backup")).unwrap();
+    cluster
 }
 
 async fn restart(cluster: &mut Cluster) {
@@ -79,9 +81,9 @@ fn backup_outlasts_an_unusable_target_and_drops_erased_responses() {
         let rules = policy(&["a"], &admin("ops", "operator"));
         let mut cluster = prepare(rules, &upstream, "mount/backup", "");
         let mount = cluster.folder.path().join("mount");
-        fs::write(&mount, "not a directory").unwrap();
+        fs::create_dir(&mount).unwrap();
         restart(&mut cluster).await;
-        fails_with(&cluster, "not a directory").await;
+        fails_with(&cluster, "does not exist; create or mount it").await;
         assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 200);
         let failing = status(&cluster).await;
         assert!(failing["complete_until"].is_null(), "{failing}");
@@ -90,7 +92,7 @@ fn backup_outlasts_an_unusable_target_and_drops_erased_responses() {
         })
         .await;
 
-        fs::remove_file(&mount).unwrap();
+        fs::create_dir(mount.join("backup")).unwrap();
         until("the response is backed up", || async { holds(&contents(&mount), b"personal data") })
             .await;
         let erase = format!("records erase --tenant a --reason asked --api {}", cluster.api(0));
@@ -176,6 +178,8 @@ fn digest_key_is_sealed_and_survives_rotation_and_restore() {
         assert!(!holds(&sealed, key), "the key was stored in plaintext");
         let is_backed_up = || holds(&contents(&folder.join("backup")), key);
         until("the plain key is backed up", || async { is_backed_up() }).await;
+        // A file that the kill leaves unfinished would stay for minutes.
+        backed_up(&cluster).await;
         fs::write(folder.join("1.toml"), config).unwrap();
         restart(&mut cluster).await;
         until("the plain key leaves the backup", || async { !is_backed_up() }).await;

@@ -99,6 +99,7 @@ fn rules_dashboard_and_reference_match_the_exported_metrics() {
         let setup = Setup { gateway, ..Setup::new(policy(&["a"], OPERATIONS), upstream.address) };
         let mut cluster = setup.prepare();
         certificates::issue(&cluster, "ca", 4000);
+        std::fs::create_dir(cluster.folder.path().join("backup")).unwrap();
         (0..3).for_each(|node| cluster.start(node, &[]));
         cluster.ready().await;
         let (api, documented) = (cluster.api(0), documented());
