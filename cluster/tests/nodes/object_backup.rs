@@ -1,16 +1,16 @@
 //! Backups in an object store: what they hold, what they cost, and who may write them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use bytes::Bytes;
 use cluster::backup::{
-    BackupError, ObjectStore, begin_restore, download, run_continuously, upload,
+    Backup, BackupError, ObjectStore, begin_restore, download, recover, run_continuously, upload,
 };
-use cluster::meta::AuditId;
-use cluster::{Client, NodeId, ShardId};
+use cluster::meta::{AuditId, Change};
+use cluster::{Client, Clock, NodeId, ShardId, SystemClock};
 use futures_util::future::BoxFuture;
 use protocol::record::State;
 use protocol::response::StoredBody;
@@ -30,6 +30,8 @@ struct Contents {
     written: usize,
     /// The number of calls after which one takes effect but reports a failure.
     fails_in: Option<u32>,
+    /// Objects whose next read fails, as if a writer had merged them and committed again.
+    replaced: BTreeSet<String>,
 }
 
 impl MemoryStore {
@@ -72,7 +74,15 @@ impl ObjectStore for MemoryStore {
     }
 
     fn get(&self, name: String) -> BoxFuture<'_, io::Result<Bytes>> {
-        self.call(|it| it.objects.get(&name).cloned().ok_or(io::ErrorKind::NotFound.into()))
+        self.call(|it| {
+            if it.replaced.remove(&name) {
+                let (index, bytes) = it.objects.pop_first().unwrap();
+                let number: u64 = index.strip_prefix("index/").unwrap().parse().unwrap();
+                it.objects.insert(format!("index/{:020}", number + 1), bytes);
+                return Err(io::ErrorKind::NotFound.into());
+            }
+            it.objects.get(&name).cloned().ok_or(io::ErrorKind::NotFound.into())
+        })
     }
 
     fn list(&self, folder: &'static str) -> BoxFuture<'_, io::Result<Vec<String>>> {
@@ -180,11 +190,8 @@ async fn an_update_costs_what_changed_and_drops_erased_responses() {
 
     assert!(store.holds("card 4242"));
     erase(node, "card").await;
-    let deadline = Instant::now() + TIMEOUT;
-    while store.holds("card 4242") {
-        assert!(Instant::now() < deadline, "the erased response stays in the backup");
-        back_up(node, &store).await.unwrap();
-    }
+    upload(node, "test", &*store, 2_000_000).await.unwrap();
+    assert!(!store.holds("card 4242"), "the erased response stays in the backup");
     assert_eq!(bodies(&store).await.len(), 31);
 }
 
@@ -220,6 +227,89 @@ async fn only_a_cluster_that_was_restored_from_the_backup_may_replace_it() {
         }
     }
     assert_eq!(bodies(&store).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_restore_of_older_records_keeps_the_backup_until_its_quarantine_ends() {
+    let (mut lost, store) = (Cluster::started(3, 1).await, Arc::<MemoryStore>::default());
+    complete(lost.node(2), "early", b"one".to_vec()).await;
+    lost.stop(2).await;
+    complete(lost.node(0), "late", b"two".to_vec()).await;
+    back_up(lost.node(0), &store).await.unwrap();
+
+    let (cluster, folder) = (Cluster::started(1, 1).await, tempfile::tempdir().unwrap());
+    let mut recovered = Backup::create(folder.path(), "test", 1).unwrap();
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    // A stopped node's background threads release its files shortly afterwards.
+    while let Err(error) = recover(&lost.config(2), &clock, &mut recovered) {
+        assert!(error.to_string().contains("in use"), "{error}");
+        sleep(Duration::from_millis(10)).await;
+    }
+    begin_restore(cluster.node(0), &mut recovered).await.unwrap().finish().await.unwrap();
+    let refusal = back_up(cluster.node(0), &store).await.unwrap_err().to_string();
+    assert!(refusal.contains("until the quarantine ends"), "{refusal}");
+    assert_eq!(bodies(&store).await.len(), 2);
+
+    let end = Change::EndQuarantine { epoch: 1, by: "ops".into(), reason: "reconciled".into() };
+    let (node, soon) = (cluster.node(0), Instant::now() + TIMEOUT);
+    let base = node.meta().borrow().version;
+    node.change(base, end, soon).await.unwrap().unwrap();
+    back_up(node, &store).await.unwrap();
+    assert_eq!(bodies(&store).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_restore_into_a_backed_up_cluster_never_leaves_a_partial_backup() {
+    let (lost, source) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    for number in 0..30 {
+        complete(lost.node(0), &number.to_string(), vec![number; 100_000]).await;
+    }
+    back_up(lost.node(0), &source).await.unwrap();
+    let (mut cluster, store) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    back_up(cluster.node(0), &store).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let mut backup = download(source, folder.path()).await.unwrap();
+    begin_restore(cluster.node(0), &mut backup).await.unwrap().finish().await.unwrap();
+    // The node forgets what has changed, so the shard is copied over several rounds.
+    cluster.stop(0).await;
+    cluster.start(0).await.unwrap();
+    cluster.ready().await;
+
+    let observe = async {
+        loop {
+            let records = bodies(&store).await.len();
+            assert!(records == 0 || records == 30, "{records} records");
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        result = upload(cluster.node(0), "test", &*store, 1_000_000) => drop(result.unwrap()),
+        () = observe => {}
+    }
+    assert_eq!(bodies(&store).await.len(), 30);
+}
+
+#[tokio::test]
+async fn a_download_survives_a_conflict_on_every_shard() {
+    let (cluster, store) = (Cluster::started(1, 24).await, Arc::<MemoryStore>::default());
+    for number in 0..150 {
+        complete(cluster.node(0), &number.to_string(), b"one".to_vec()).await;
+    }
+    back_up(cluster.node(0), &store).await.unwrap();
+    {
+        let mut contents = store.0.lock().unwrap();
+        let parts = contents.objects.keys().filter(|name| name.starts_with("parts/"));
+        contents.replaced = parts.cloned().collect();
+    }
+    assert_eq!(bodies(&store).await.len(), 150);
+}
+
+#[tokio::test]
+async fn pruning_spares_other_files() {
+    let (cluster, store) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    store.put("parts/0-01".to_owned(), "inventory".into(), true).await.unwrap();
+    back_up(cluster.node(0), &store).await.unwrap();
+    assert!(store.holds("inventory"));
 }
 
 #[tokio::test]

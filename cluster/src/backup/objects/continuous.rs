@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use super::ObjectStore;
+use super::shard_copy::Mode;
 use super::writer::Writer;
 use crate::backup::BackupError;
 use crate::client::Client;
@@ -114,9 +115,9 @@ async fn lead<'a>(
     }
     let writer = match writer {
         Some(writer) => writer,
-        None => writer.insert(Writer::open(client, cluster, store).await?),
+        None => writer.insert(Writer::open(client, cluster, store, Mode::Continuous).await?),
     };
-    let result = writer.round(SWEEP_BYTES, false).await;
+    let result = writer.round(SWEEP_BYTES).await;
     (status.complete_until, status.bytes) = (writer.complete_until, writer.bytes);
     result.map(drop)
 }

@@ -16,7 +16,7 @@ use crate::types::ShardId;
 
 const CONCURRENT_PARTS: usize = 4;
 
-/// How often a running cluster may replace what is being read or written.
+/// How often in a row a running cluster may replace what is being read or written.
 const CONFLICTS_MAX: usize = 20;
 
 /// Verifies the backup in `store` and writes it to the empty directory `dir`. A restore of the
@@ -33,6 +33,7 @@ pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup,
         let error = match copy(&*store, &backup, ShardId(shard), log).await {
             Ok(file) => {
                 files.insert(shard, file);
+                conflicts = 0;
                 continue;
             }
             Err(error) if is_io(&error, ErrorKind::NotFound) && conflicts < CONFLICTS_MAX => error,

@@ -16,6 +16,7 @@ use crate::codec;
 use crate::codec::sealed::{SealedError, seal, unseal};
 use crate::raft::{ChangeCursor, Entries, ShardState};
 use crate::runtime::random;
+use crate::types::ShardId;
 
 const INDEXES: &str = "index";
 pub(super) const PARTS: &str = "parts";
@@ -85,9 +86,12 @@ impl Part {
         format!("{PARTS}/{:020}-{:016x}", self.base, self.random)
     }
 
-    /// The number of the index that the writer of the object `name` started from.
+    /// The number of the index that the writer of the object `name` started from. `None` unless
+    /// the object is a part.
     pub(super) fn base_of(name: &str) -> Option<u64> {
-        name.strip_prefix(PARTS)?.strip_prefix('/')?.split_once('-')?.0.parse().ok()
+        let (base, random) = name.strip_prefix(PARTS)?.strip_prefix('/')?.split_once('-')?;
+        let (base, random) = (base.parse().ok()?, u64::from_str_radix(random, 16).ok()?);
+        (Self { base, random, ..Self::default() }.name() == name).then_some(base)
     }
 
     /// Stores a part for the index after number `base`.
@@ -177,6 +181,20 @@ impl Index {
         // The number may have been free only because it was already pruned.
         let mut numbers = Self::numbers(store).await?;
         Ok((numbers.pop_last() == Some(number)).then_some(numbers))
+    }
+
+    /// Whether every shard has been copied in full since the restore that began `epoch`.
+    pub(super) fn is_complete(&self, epoch: u8) -> bool {
+        self.shards.iter().all(|(id, log)| {
+            let is_recent = |it: &Checkpoint| it.state.position.epoch >= epoch;
+            log.complete.as_ref().is_some_and(|it| *id == ShardId::META.0 || is_recent(it))
+        })
+    }
+
+    /// The time up to which every shard has every write.
+    pub(super) fn known_until(&self) -> Option<Timestamp> {
+        let shards = self.shards.iter().filter(|(id, _)| **id != ShardId::META.0);
+        shards.map(|(_, log)| Some(log.complete.as_ref()?.state.known_until)).min().flatten()
     }
 
     pub(super) fn part_names(&self) -> BTreeSet<String> {

@@ -34,11 +34,21 @@ const ERASE_SWEEP_PAUSE: u64 = 10;
 /// Overridden records may take this much space, besides the size of the shard.
 const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 
+/// Whether rounds go on indefinitely.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Cleanup is spread over later rounds.
+    Continuous,
+    /// The writer ends once the backup is up to date, so it must also finish the cleanup.
+    Single,
+}
+
 /// What the shards of a round share.
 #[derive(Clone, Copy)]
 pub(super) struct Round<'a> {
     pub(super) client: &'a Client,
     pub(super) store: &'a dyn ObjectStore,
+    pub(super) mode: Mode,
     /// The number of the index that the round starts from.
     pub(super) base: u64,
     /// The restore epoch that shards must have.
@@ -134,7 +144,8 @@ impl<'a> ShardCopy<'a> {
         if !self.log.has_gap {
             (self.log.complete, self.is_current) = (Some(checkpoint.clone()), true);
         }
-        let is_due = self.log.is_sweep_due(checkpoint.at, live_bytes, self.shard);
+        let is_due = self.log.is_sweep_due(checkpoint.at, live_bytes, self.shard)
+            || (self.log.has_erased && self.round.mode == Mode::Single);
         match &mut self.log.sweep {
             Some(sweep) if sweep.has_gap => return Ok(()),
             Some(sweep) => sweep.complete = checkpoint,
@@ -160,7 +171,7 @@ impl<'a> ShardCopy<'a> {
         let Some(mut sweep) = self.log.sweep.take() else { return Ok(()) };
         // A sweep that only frees space is slow, but outpaces the changes.
         let changed = self.pending_bytes + self.stored.iter().map(|part| part.bytes).sum::<u64>();
-        let mut budget = match self.log.has_gap {
+        let mut budget = match self.log.has_gap || self.round.mode == Mode::Single {
             true => self.round.sweep_bytes,
             false => (self.round.sweep_bytes / 8).max(2 * changed),
         };

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use protocol::Timestamp;
 
 use super::index::{Index, PARTS, Part, ShardLog};
-use super::shard_copy::{Round, ShardCopy};
+use super::shard_copy::{Mode, Round, ShardCopy};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::{FILE, Manifest};
 use crate::backup::origin::{Origin, restored_from};
@@ -45,6 +45,7 @@ pub(super) struct Writer<'a> {
     store: &'a dyn ObjectStore,
     origin: Origin,
     cluster: String,
+    mode: Mode,
     /// The number of the newest index, or 0.
     number: u64,
     /// The next index.
@@ -80,11 +81,11 @@ pub async fn upload(
     store: &dyn ObjectStore,
     pace: u64,
 ) -> Result<(Progress, String), BackupError> {
-    let mut writer = Writer::open(client, cluster, store).await?;
+    let mut writer = Writer::open(client, cluster, store, Mode::Single).await?;
     let (mut good_at, bytes) = (clock::now(), (pace as f64 * UPLOAD_ROUND.as_secs_f64()) as u64);
     loop {
         let started = clock::now();
-        match writer.round(bytes, true).await {
+        match writer.round(bytes).await {
             Ok(true) => return Ok((writer.progress, writer.origin.hex())),
             Ok(false) => good_at = clock::now(),
             Err(BackupError::Shard { .. }) if clock::now() < good_at + UPLOAD_FAILING_MAX => {}
@@ -94,12 +95,36 @@ pub async fn upload(
     }
 }
 
+/// Protects another cluster's backup, which may be all that is left of it.
+async fn obstacle_to_takeover(
+    client: &Client,
+    origin: Origin,
+    index: &Index,
+) -> Result<Option<&'static str>, BackupError> {
+    let has_ended = client.with_quarantine(|quarantine, _| quarantine.ended.is_some());
+    match origin.restored_from {
+        Some(at) if at == index.at => Ok(None),
+        Some(at) if at > index.at && has_ended == Some(true) => Ok(None),
+        // A recovered copy is made later, but its survivor may have been stale or lacked shards.
+        Some(at) if at > index.at => {
+            let own = client.known_until(clock::now() + METADATA_TIMEOUT).await;
+            let own = own.map_err(of(client.any_shard()))?;
+            Ok((own < index.known_until()).then_some(
+                "it may have records that this cluster lacks, so it is kept until the quarantine \
+                 ends; use an empty location to back up now",
+            ))
+        }
+        _ => Ok(Some("restore it first, or use an empty location")),
+    }
+}
+
 impl<'a> Writer<'a> {
     /// Reads the store's backup, if it has one.
     pub(super) async fn open(
         client: &'a Client,
         cluster: &str,
         store: &'a dyn ObjectStore,
+        mode: Mode,
     ) -> Result<Self, BackupError> {
         let newest = Index::newest(store).await?;
         let until = clock::now() + METADATA_TIMEOUT;
@@ -117,13 +142,9 @@ impl<'a> Writer<'a> {
         let (known, is_ours) =
             (index.part_names(), metadata.origin.is_some_and(|it| it.cluster == id));
         if number > 0 && !is_ours {
-            // It may be all that is left of a lost cluster.
-            if origin.restored_from.is_none_or(|at| at < index.at) {
-                let why = format!(
-                    "holds a backup of another cluster named {:?}; restore it first, or use an \
-                     empty location",
-                    metadata.cluster
-                );
+            if let Some(remedy) = obstacle_to_takeover(client, origin, &index).await? {
+                let name = &metadata.cluster;
+                let why = format!("holds a backup of another cluster named {name:?}; {remedy}");
                 return Err(store_unusable(store, why));
             }
             index = Index { restored: index.restored, ..Index::default() };
@@ -133,6 +154,7 @@ impl<'a> Writer<'a> {
             store,
             origin,
             cluster: cluster.to_owned(),
+            mode,
             number,
             index,
             stored_metadata: is_ours.then_some(metadata),
@@ -156,21 +178,19 @@ impl<'a> Writer<'a> {
         Ok(Index::numbers(self.store).await?.pop_last().unwrap_or(0) == self.number)
     }
 
-    /// Adds the changes of every shard, and sweeps up to `sweep_bytes`. With `once`, leaves out the
-    /// shards that this writer has already brought up to date. Returns whether the store now has
-    /// everything up to the round in which the metadata was read.
+    /// Adds the changes of every shard, and sweeps up to `sweep_bytes`. Returns whether the store
+    /// now has everything up to the round in which the metadata was read.
     ///
     /// # Errors
     /// The first error of any shard. The other shards are still committed.
-    pub(super) async fn round(
-        &mut self,
-        sweep_bytes: u64,
-        once: bool,
-    ) -> Result<bool, BackupError> {
+    pub(super) async fn round(&mut self, sweep_bytes: u64) -> Result<bool, BackupError> {
         self.round += 1;
         let (since, shards) = self.read_metadata();
+        let once = self.mode == Mode::Single;
         let is_fresh = |writer: &Self, shard: &ShardId| {
+            let is_swept = |log: &ShardLog| log.sweep.is_none() && !log.has_erased;
             writer.freshness.get(shard).is_some_and(|it| it.complete >= since)
+                && (!once || writer.index.shards.get(&shard.0).is_some_and(is_swept))
         };
         let due = Vec::from_iter(shards.iter().filter(|it| !once || !is_fresh(self, it)).copied());
         let copied = self.copy(due, sweep_bytes).await;
@@ -209,6 +229,7 @@ impl<'a> Writer<'a> {
         let round = Round {
             client: self.client,
             store: self.store,
+            mode: self.mode,
             base: self.number,
             epoch: self.client.with_quarantine(|quarantine, _| quarantine.epoch).unwrap_or(0),
             sweep_bytes: sweep_bytes / sweeping.count().max(1) as u64,
@@ -274,8 +295,10 @@ impl<'a> Writer<'a> {
             if let Some((_, _, shards)) = &next {
                 self.index.shards.retain(|id, _| shards.contains(&ShardId(*id)));
             }
-            let is_partial = self.index.shards.values().any(|log| log.complete.is_none());
-            if is_partial || state.renaming.is_some() || state.naming() != metadata.naming() {
+            let epoch = state.quarantine.as_ref().map_or(0, |it| it.epoch);
+            let is_outdated = state.naming() != metadata.naming()
+                || metadata.origin.and_then(|it| it.restored_from) != restored_from(&state);
+            if !self.index.is_complete(epoch) || state.renaming.is_some() || is_outdated {
                 return Ok(false);
             }
             self.store_index(metadata).await?;
@@ -337,8 +360,8 @@ impl<'a> Writer<'a> {
             }
         }
         let listed = self.index.part_names();
-        let unlisted =
-            Vec::from_iter(self.known.difference(&listed).take(DELETES_PER_ROUND).cloned());
+        let limit = if self.mode == Mode::Single { usize::MAX } else { DELETES_PER_ROUND };
+        let unlisted = Vec::from_iter(self.known.difference(&listed).take(limit).cloned());
         let deletes = Vec::from_iter(
             unlisted
                 .into_iter()
