@@ -171,7 +171,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         text,
         folder: folder(config),
         author: BY_SECRET.to_owned(),
-        purpose: Purpose { reason: args.reason.reason.clone(), rollback_to: None },
+        purpose: Purpose { reason: args.reason.reason.clone(), ..Purpose::default() },
         base: args.base,
         abandon_old_names: args.abandon_old_names,
         check: false,

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::entry::{AuditOutcome, Ending, Entry, check_reason};
-pub(crate) use self::imports::Imports;
+pub(crate) use self::imports::{ImportKey, Imports};
 use crate::problem::Problem;
 
 /// How long an action waits for its entry, and then for its outcome, to be committed.

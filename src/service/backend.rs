@@ -163,6 +163,20 @@ pub trait ClaimStore: Clock {
         Ok(name.clone())
     }
 
+    /// Like [`Self::stored_name`], but under a former digest key if the record predates a rotation.
+    fn listed_name(
+        &self,
+        name: &RecordName,
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<RecordName, SubmitError>> + Send {
+        std::future::ready(self.stored_name(name))
+    }
+
+    /// Every name that [`Self::listed_name`] can return.
+    fn possible_names(&self, name: &RecordName) -> Vec<RecordName> {
+        Vec::from_iter(self.stored_name(name))
+    }
+
     /// Whether stored record names hold a digest in place of the key.
     fn hides_keys(&self) -> bool {
         false

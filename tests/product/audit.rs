@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use crate::encryption::{ENCRYPTION, KEY_ID, write_keys};
+use crate::encryption::{ENCRYPTION, KEY_ID, NEXT_KEY_ID, write_keys};
 use crate::standalone_gateways::Gateway;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
@@ -101,6 +101,34 @@ fn a_decision_outlives_the_node_that_took_it_and_names_no_key() {
         let record = second.get(&format!("record?record={id}")).await;
         assert_eq!((&record["state"], &record["log_id"]), (&json!("completed"), &entry["log_id"]));
         assert_eq!(entries(second, &format!("record={id}")).await, before);
+    });
+}
+
+#[test]
+fn entries_name_their_record_across_a_digest_key_rotation() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let digests = |id| audit_policy(&format!("[encryption]\ndigest_key = '{id}'\n"));
+        let setup = Setup::single(digests(KEY_ID), upstream.address);
+        let mut cluster = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
+        write_keys(&cluster, &["ab", "cd"]);
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        let ops = Admin("ops", cluster.api(0));
+        ops.features_active().await;
+        let mut request = release(&cluster, "a", "k", "found").await;
+        let listed = ops.get("records").await["records"][0]["record"].clone();
+        assert_eq!(cluster.apply(0, &digests(NEXT_KEY_ID), false).await.status, 200);
+
+        let by_key = ops.get("record?tenant=a&operation=orders&key=k").await["record"].clone();
+        request["record"] = by_key.clone();
+        request["verdict"] = json!("completed");
+        request["response"] = json!({ "status": 201, "json": 1 });
+        assert_eq!(ops.post("records/resolve", &request).await.status, 200);
+        for id in [&listed, &by_key] {
+            let query = format!("record={}", id.as_str().unwrap());
+            assert_eq!(await_entry(ops, &query, "succeeded").await["record"], listed);
+        }
     });
 }
 

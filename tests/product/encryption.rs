@@ -16,6 +16,9 @@ use crate::support::{fresh_key, run, until};
 /// The ID of the key whose bytes are all `ab`.
 pub(crate) const KEY_ID: &str = "2f8faa878e9b5f3d";
 
+/// The ID of the key whose bytes are all `cd`.
+pub(crate) const NEXT_KEY_ID: &str = "7a1ec204b6fcf381";
+
 pub(crate) const ENCRYPTION: &str = "[encryption]\nkey_file = \"keys\"\n";
 
 fn rules(more: &str) -> String {

@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use serde_json::json;
+
+use crate::audit::await_entry;
 use crate::support::cluster::Setup;
 use crate::support::console::{Admin, Scenario};
 use crate::support::http::Order;
@@ -44,5 +47,32 @@ fn users_sign_in_through_any_node_and_see_only_their_tenants() {
         assert!(refusal.contains("limited to tenants"), "{refusal}");
 
         browser.run(&[provider.address(), cluster.api(0), cluster.api(1), cluster.api(2)]).await;
+    });
+}
+
+#[test]
+fn audit_entries_have_the_providers_user_id() {
+    run(async {
+        let Some(provider) = Provider::start().await else { return };
+        let upstream = Upstream::start().await;
+        let admins = [admin("ops", "operator"), provider.settings(), group("all", "operator", &[])];
+        let text = policy(&["a"], &admins.concat());
+        let cluster = Setup::single(text.clone(), upstream.address).start().await;
+        let ops = Admin("ops", cluster.api(0));
+        ops.features_active().await;
+        let ann = Admin(provider.token("ann", "all").await.leak(), cluster.api(0));
+        let response = json!({ "status": 201 });
+        let import =
+            json!({ "tenant": "a", "operation": "POST /orders", "key": "k", "response": response });
+        for (route, body, action) in [
+            ("records/import", import, "record.import"),
+            ("records/erase", json!({ "tenant": "a", "reason": "asked" }), "record.erase"),
+            ("policy", json!({ "policy": text + "# changed" }), "policy.apply"),
+        ] {
+            let response = ann.post(route, &body).await;
+            assert!(response.status.is_success(), "{response:?}");
+            let query = format!("action={action}&by=sso:ann@example.com");
+            assert_eq!(await_entry(ops, &query, "succeeded").await["details"]["user_id"], "ann");
+        }
     });
 }

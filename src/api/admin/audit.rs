@@ -73,8 +73,8 @@ struct Scan<'a> {
     limit: usize,
     since: Timestamp,
     before: Option<AuditId>,
-    /// The log IDs of `record`, as given and as stored.
-    log_ids: Option<[String; 2]>,
+    /// The log IDs of `record`, as given and under each digest key.
+    log_ids: Option<Vec<String>>,
 }
 
 /// `GET /v1/admin/audit`: who changed what, when and why.
@@ -123,7 +123,9 @@ impl<'a> Scan<'a> {
             limit,
             since: instant("since", &query.since)?.unwrap_or_default(),
             before: until.into_iter().chain(after).min(),
-            log_ids: record.map(|name| [name.log_id(), backend.log_id(&name)]),
+            log_ids: record.map(|name| {
+                backend.possible_names(&name).iter().chain([&name]).map(|it| it.log_id()).collect()
+            }),
         })
     }
 

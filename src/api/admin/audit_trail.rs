@@ -22,19 +22,19 @@ pub(super) struct Trail(Arc<OnceLock<OpenEntry>>);
 impl Call<'_> {
     /// An entry for this admin's action. Fails if the reason is invalid.
     pub(super) fn entry(&self, action: &str, reason: Option<&str>) -> Result<Entry, Problem> {
-        Ok(Entry::new(action, &self.admin.name, reason.map(reason_of).transpose()?))
+        let entry = Entry::new(action, &self.admin.name, reason.map(reason_of).transpose()?);
+        Ok(entry.user_id(self.admin.user_id()))
     }
 
-    /// An entry for an action on a record. `reason` is valid.
-    pub(super) fn record_entry<B: Backend>(
+    /// An entry for an action on a record.
+    pub(super) async fn record_entry<B: Backend>(
         &self,
         backend: &B,
         target: &Target<'_>,
         (action, reason): (&str, &str),
     ) -> Result<Entry, Problem> {
-        let (stored, operation) = (backend.stored_name(&target.name)?, &target.matched.name);
-        let entry = Entry::new(action, &self.admin.name, Some(reason));
-        Ok(entry.record(self.audit_log, &stored, operation))
+        let stored = backend.listed_name(&target.name, self.deadline).await?;
+        Ok(self.entry(action, Some(reason))?.record(self.audit_log, &stored, &target.matched.name))
     }
 
     /// Commits the request's only entry. Nothing may be changed before this has succeeded.

@@ -30,7 +30,7 @@ use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
 use crate::net::body::budget::Reservation;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::audit::AuditOutcome;
+use crate::service::audit::{AuditOutcome, ImportKey};
 use crate::service::backend::Backend;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
@@ -108,8 +108,8 @@ async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Pr
     let until = until.map(|until| until.plus(now.since(clock.earliest())));
     let tenant = body.tenant.clone();
     let (import, store) = build_import(api, &call.admin, body, until, now).await?;
-    let author = (call.admin.name.as_str(), tenant.as_str(), reason.as_deref());
-    let batch = api.imports.join(call.audit_log, author).await?;
+    let (by, user_id) = (call.admin.name.clone(), call.admin.user_id().map(str::to_owned));
+    let batch = api.imports.join(call.audit_log, ImportKey { by, user_id, tenant, reason }).await?;
     let result = commit(&store, import, now, call.deadline).await;
     batch.count(match &result {
         Ok(_) => AuditOutcome::Succeeded,

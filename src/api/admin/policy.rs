@@ -16,6 +16,7 @@ use super::{policy_history, reason_of};
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
+use crate::auth::admin::Principal;
 use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
 use crate::config::{Diagnostic, Role};
 use crate::net::body::budget::BodyMemory;
@@ -53,7 +54,11 @@ impl PolicyBody {
         Ok(body)
     }
 
-    async fn purpose<B: Backend>(&self, backend: &B) -> Result<Purpose, Problem> {
+    async fn purpose<B: Backend>(
+        &self,
+        backend: &B,
+        admin: &Principal,
+    ) -> Result<Purpose, Problem> {
         let rollback_to = self.rollback_to;
         if rollback_to.is_some()
             && policy_history::find(backend, rollback_to).await?.text != self.policy
@@ -61,7 +66,7 @@ impl PolicyBody {
             return Err(Problem::invalid("\"policy\" is not the text of version \"rollback_to\""));
         }
         let reason = self.reason.as_deref().map(reason_of).transpose()?.map(str::to_owned);
-        Ok(Purpose { reason, rollback_to })
+        Ok(Purpose { reason, rollback_to, user_id: admin.user_id().map(str::to_owned) })
     }
 }
 
@@ -159,7 +164,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
     let admin = if body.check { admin } else { admin.acting_as(Role::Operator)?.unrestricted()? };
     let unreadable_secrets = check_secrets(&api, &body.policy).await;
     let update = PolicyUpdate {
-        purpose: body.purpose(&api.backend).await?,
+        purpose: body.purpose(&api.backend, &admin).await?,
         text: body.policy,
         folder,
         author: admin.name.clone(),

@@ -47,6 +47,11 @@ impl Principal {
         (!principal.permissions.is_empty()).then_some(principal)
     }
 
+    /// The identity provider's ID of the user. Unlike the name, it is unique and never changes.
+    pub(crate) fn user_id(&self) -> Option<&str> {
+        self.user.as_ref().map(|user| user.id.as_str())
+    }
+
     /// The highest role that the admin has for any tenant.
     pub(crate) fn role(&self) -> Role {
         self.permissions.iter().map(|it| it.role).max().unwrap_or(Role::Viewer)

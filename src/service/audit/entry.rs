@@ -125,6 +125,11 @@ impl Entry {
         Self { action, by: clip(by), reason, ..Self::default() }
     }
 
+    /// Identifies a user of the identity provider, whose name may be shared or change.
+    pub(crate) fn user_id(self, id: Option<&str>) -> Self {
+        self.detail("user_id", id)
+    }
+
     pub(crate) fn tenant(self, tenant: &str) -> Self {
         Self { tenant: Some(clip(tenant)), ..self }
     }

@@ -13,12 +13,18 @@ use super::{AuditError, AuditOutcome, Ending, Entry, OpenEntry};
 /// How long an entry accepts further requests.
 const WINDOW: Duration = Duration::from_secs(2);
 
-/// The admin, the tenant and the reason.
-type Key = (String, String, Option<String>);
+/// What the requests of one entry have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct ImportKey {
+    pub(crate) by: String,
+    pub(crate) user_id: Option<String>,
+    pub(crate) tenant: String,
+    pub(crate) reason: Option<String>,
+}
 
 /// The entries that accept further requests.
 #[derive(Default)]
-pub(crate) struct Imports(Arc<Mutex<HashMap<Key, Arc<Batch>>>>);
+pub(crate) struct Imports(Arc<Mutex<HashMap<ImportKey, Arc<Batch>>>>);
 
 /// The requests that share an entry. Its outcome is recorded once the last of them has ended.
 #[derive(Default)]
@@ -35,16 +41,19 @@ impl Imports {
     pub(crate) async fn join(
         &self,
         client: Option<&Client>,
-        (by, tenant, reason): (&str, &str, Option<&str>),
+        key: ImportKey,
     ) -> Result<Arc<Batch>, AuditError> {
-        let batch = self.batch((by.to_owned(), tenant.to_owned(), reason.map(str::to_owned)));
-        let begin = || Entry::new("record.import", by, reason).tenant(tenant).begin(client);
+        let batch = self.batch(key.clone());
+        let begin = || {
+            let entry = Entry::new("record.import", &key.by, key.reason.as_deref());
+            entry.user_id(key.user_id.as_deref()).tenant(&key.tenant).begin(client)
+        };
         batch.entry.get_or_init(begin).await.as_ref().map_err(AuditError::clone)?;
         batch.started.fetch_add(1, Ordering::Relaxed);
         Ok(batch)
     }
 
-    fn batch(&self, key: Key) -> Arc<Batch> {
+    fn batch(&self, key: ImportKey) -> Arc<Batch> {
         let mut open = self.0.lock().expect("no holder panics");
         Arc::clone(open.entry(key).or_insert_with_key(|key| {
             let (open, key) = (Arc::clone(&self.0), key.clone());

@@ -147,6 +147,18 @@ impl ClaimStore for ClusterBackend {
         self.encryption.stored_name(name)
     }
 
+    async fn listed_name(
+        &self,
+        name: &RecordName,
+        deadline: Instant,
+    ) -> Result<RecordName, SubmitError> {
+        self.encryption.listed_name(&self.client, name, deadline).await
+    }
+
+    fn possible_names(&self, name: &RecordName) -> Vec<RecordName> {
+        self.encryption.possible_names(name)
+    }
+
     fn hides_keys(&self) -> bool {
         self.encryption.hides_keys()
     }

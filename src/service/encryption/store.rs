@@ -8,6 +8,7 @@ use protocol::record::State;
 use protocol::{Claim, Command, CommandOutput, Outcome, Record, RecordName, ShardPosition};
 
 use super::Encryption;
+use crate::config::keyring::KeyId;
 
 impl Encryption {
     pub(in crate::service) async fn submit(
@@ -90,15 +91,36 @@ impl Encryption {
         name: &RecordName,
         deadline: Instant,
     ) -> Result<RecordLookup, SubmitError> {
-        let name = match self.former {
-            Some(_) => Box::pin(self.holder_of(client, name, deadline)).await?.stored_name(name)?,
-            None => self.stored_name(name)?,
-        };
+        let name = self.listed_name(client, name, deadline).await?;
         let mut found = client.read(&name, deadline).await?;
         if let Some(record) = &mut found.record {
             self.decrypt_record(&name, record)?;
         }
         Ok(found)
+    }
+
+    pub(in crate::service) async fn listed_name(
+        &self,
+        client: &Client,
+        name: &RecordName,
+        deadline: Instant,
+    ) -> Result<RecordName, SubmitError> {
+        match self.former {
+            Some(_) => Box::pin(self.holder_of(client, name, deadline)).await?.stored_name(name),
+            None => self.stored_name(name),
+        }
+    }
+
+    pub(in crate::service) fn possible_names(&self, name: &RecordName) -> Vec<RecordName> {
+        let former = self.former.iter().flat_map(|former| &former.keys).map(|(key, _)| *key);
+        let keys = former.chain([self.policy.digest_key]);
+        keys.filter_map(|key| self.with_digest_key(key).stored_name(name).ok()).collect()
+    }
+
+    fn with_digest_key(&self, digest_key: Option<KeyId>) -> Self {
+        let mut pinned = self.pinned();
+        pinned.policy.digest_key = digest_key;
+        pinned
     }
 
     /// These keys under the digest key that the record of `name` is stored with.
@@ -110,8 +132,7 @@ impl Encryption {
     ) -> Result<Self, SubmitError> {
         let Some(former) = &self.former else { return Ok(self.clone()) };
         for &(digest_key, boundary) in &former.keys {
-            let mut holder = self.pinned();
-            holder.policy.digest_key = digest_key;
+            let holder = self.with_digest_key(digest_key);
             let stored = holder.stored_name(name)?;
             let status = |fresh| client.name_status(&stored, former.naming, fresh, deadline);
             if status(false).await?.generation_before(boundary).is_some()

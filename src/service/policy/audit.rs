@@ -13,18 +13,21 @@ const LINE_BYTES_MAX: usize = 160;
 const PUBLIC_SETTINGS: &str = "group home match mode money name on_unknown protect required \
     retention role second_approval tenants use";
 
-/// Why a policy is applied.
+/// What the entry records beyond the author's name and the change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Purpose {
     pub(crate) reason: Option<String>,
     /// The earlier version that has the same text.
     pub(crate) rollback_to: Option<u64>,
+    /// The author's ID at the identity provider.
+    pub(crate) user_id: Option<String>,
 }
 
 impl Purpose {
     pub(super) fn entry(&self, author: &str) -> Entry {
         let action = if self.rollback_to.is_some() { "policy.rollback" } else { "policy.apply" };
-        Entry::new(action, author, self.reason.as_deref()).detail("rollback_to", self.rollback_to)
+        let entry = Entry::new(action, author, self.reason.as_deref());
+        entry.user_id(self.user_id.as_deref()).detail("rollback_to", self.rollback_to)
     }
 }
 
