@@ -164,6 +164,7 @@ pub trait ClaimStore: Clock {
     }
 
     /// Like [`Self::stored_name`], but under a former digest key if the record predates a rotation.
+    #[doc(hidden)]
     fn listed_name(
         &self,
         name: &RecordName,
@@ -173,6 +174,7 @@ pub trait ClaimStore: Clock {
     }
 
     /// Every name that [`Self::listed_name`] can return.
+    #[doc(hidden)]
     fn possible_names(&self, name: &RecordName) -> Vec<RecordName> {
         Vec::from_iter(self.stored_name(name))
     }
