@@ -259,6 +259,20 @@ async fn a_restore_of_older_records_keeps_the_backup_until_its_quarantine_ends()
 }
 
 #[tokio::test]
+async fn a_restore_of_newer_records_replaces_the_backup_at_once() {
+    let (lost, cluster) = (Cluster::started(1, 1).await, Cluster::started(1, 1).await);
+    let [store, newer] = [(); 2].map(|()| Arc::<MemoryStore>::default());
+    back_up(lost.node(0), &store).await.unwrap();
+    complete(lost.node(0), "late", b"one".to_vec()).await;
+    back_up(lost.node(0), &newer).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let mut backup = download(newer, folder.path()).await.unwrap();
+    begin_restore(cluster.node(0), &mut backup).await.unwrap().finish().await.unwrap();
+    back_up(cluster.node(0), &store).await.unwrap();
+    assert_eq!(bodies(&store).await.len(), 1);
+}
+
+#[tokio::test]
 async fn a_restore_into_a_backed_up_cluster_never_leaves_a_partial_backup() {
     let (lost, source) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
     for number in 0..30 {
