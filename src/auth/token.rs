@@ -4,14 +4,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::Algorithm;
 use protocol::{Millis, Timestamp};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::config::jwks::{VerifyingKey, parse_algorithm};
+use crate::config::jwks::{Algorithm, VerifyingKey};
 
 /// Maximum token length, matching common limits on header lines.
 pub(super) const TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -22,7 +21,7 @@ pub(super) const LEEWAY: Millis = Millis::from_secs(30);
 /// Maximum subject length, as defined by OpenID Connect.
 pub(super) const SUBJECT_BYTES_MAX: usize = 255;
 
-/// The token header. The library's type rejects the algorithm name `Ed25519` (RFC 9864).
+/// The token header.
 #[derive(Deserialize)]
 struct TokenHeader {
     alg: String,
@@ -88,7 +87,7 @@ impl<'a> SignedToken<'a> {
         let TokenHeader { alg, kid, crit: None } = decode(header)? else {
             return Err(TokenError::Malformed);
         };
-        let algorithm = parse_algorithm(&alg).ok_or(TokenError::Malformed)?;
+        let algorithm = Algorithm::parse(&alg).ok_or(TokenError::Malformed)?;
         Ok(Self { kid: kid.ok_or(TokenError::Unnamed)?, algorithm, message, claims, signature })
     }
 

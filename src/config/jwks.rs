@@ -8,11 +8,15 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey, crypto};
+use ring::signature::RsaPublicKeyComponents;
 use serde::Deserialize;
 use thiserror::Error;
 
+pub(crate) use self::signature::Algorithm;
+use self::signature::PublicKey;
 use crate::net::text_file;
+
+mod signature;
 
 /// Maximum file size; enough for a large issuer's keys and certificates.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -33,23 +37,12 @@ pub(crate) struct KeySet {
     keys: HashMap<String, Arc<VerifyingKey>>,
 }
 
-/// The algorithms of an RSA key that names none. All of them sign with the private key, so a token
-/// gains nothing by choosing among them.
-const RSA_ALGORITHMS: [Algorithm; 6] = [
-    Algorithm::RS256,
-    Algorithm::RS384,
-    Algorithm::RS512,
-    Algorithm::PS256,
-    Algorithm::PS384,
-    Algorithm::PS512,
-];
-
 /// What a `kid` stands for.
 #[derive(Clone)]
 pub(crate) struct VerifyingKey {
     /// Public keys and the algorithms that each may be used with. An issuer may publish one `kid`
     /// for several algorithms (RFC 7517, 4.5).
-    keys: Vec<(Vec<Algorithm>, DecodingKey)>,
+    keys: Vec<(Vec<Algorithm>, PublicKey)>,
     /// The issuer that the key is restricted to, in sets that serve several.
     pub(crate) issuer: Option<String>,
 }
@@ -155,9 +148,10 @@ impl KeySet {
 impl VerifyingKey {
     /// Whether a key that may be used with `algorithm` made this Base64 signature.
     pub(crate) fn verifies(&self, algorithm: Algorithm, message: &str, signature: &str) -> bool {
+        let Ok(signature) = URL_SAFE_NO_PAD.decode(signature) else { return false };
         self.keys.iter().any(|(algorithms, key)| {
             algorithms.contains(&algorithm)
-                && crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+                && key.verifies(algorithm, message.as_bytes(), &signature)
         })
     }
 
@@ -179,11 +173,6 @@ impl std::fmt::Debug for VerifyingKey {
     }
 }
 
-/// Parses the `alg` of a key or a token. RFC 9864 gives EdDSA on Ed25519 a name of its own.
-pub(crate) fn parse_algorithm(name: &str) -> Option<Algorithm> {
-    if name == "Ed25519" { Some(Algorithm::EdDSA) } else { name.parse().ok() }
-}
-
 impl Jwk {
     /// Returns the ID and key if it can verify tokens. The key limits the algorithms, to
     /// prevent algorithm confusion.
@@ -192,36 +181,40 @@ impl Jwk {
             && self.key_ops.as_ref().is_none_or(|ops| ops.iter().any(|op| op == "verify"));
         let kid = self.kid.clone().filter(|kid| (1..=KID_BYTES_MAX).contains(&kid.len()))?;
         let (mut algorithms, key) = match (self.kty.as_str(), self.crv.as_deref()) {
-            ("RSA", _) => (RSA_ALGORITHMS.to_vec(), self.rsa()?),
-            ("EC", Some("P-256")) => (vec![Algorithm::ES256], self.ec()?),
-            ("EC", Some("P-384")) => (vec![Algorithm::ES384], self.ec()?),
+            ("RSA", _) => (Algorithm::RSA.to_vec(), self.rsa()?),
+            ("EC", Some("P-256")) => (vec![Algorithm::ES256], PublicKey::P256(self.point()?)),
+            ("EC", Some("P-384")) => (vec![Algorithm::ES384], PublicKey::P384(self.point()?)),
             ("OKP", Some("Ed25519")) => (vec![Algorithm::EdDSA], self.ed()?),
             _ => return None,
         };
         if let Some(name) = &self.alg {
-            algorithms.retain(|it| parse_algorithm(name) == Some(*it));
+            algorithms.retain(|it| Algorithm::parse(name) == Some(*it));
         }
         let issuer = self.issuer.as_ref().and_then(|it| it.as_str()).map(str::to_owned);
         let is_usable = verifies && !algorithms.is_empty();
         is_usable.then(|| (kid, VerifyingKey { keys: vec![(algorithms, key)], issuer }))
     }
 
-    fn rsa(&self) -> Option<DecodingKey> {
-        let (n, e) = (self.n.as_deref()?, self.e.as_deref()?);
-        let modulus = URL_SAFE_NO_PAD.decode(n).ok()?;
-        let length = modulus.len() - modulus.iter().take_while(|byte| **byte == 0).count();
-        RSA_BYTES.contains(&length).then(|| DecodingKey::from_rsa_components(n, e).ok())?
+    fn rsa(&self) -> Option<PublicKey> {
+        // Some issuers encode the numbers with a leading zero, as a sign byte.
+        let number = |member| Some(decode(member)?.into_iter().skip_while(|it| *it == 0).collect());
+        let (n, e): (Vec<u8>, _) = (number(&self.n)?, number(&self.e)?);
+        RSA_BYTES.contains(&n.len()).then_some(PublicKey::Rsa(RsaPublicKeyComponents { n, e }))
     }
 
-    fn ec(&self) -> Option<DecodingKey> {
-        DecodingKey::from_ec_components(self.x.as_deref()?, self.y.as_deref()?).ok()
+    /// The coordinates as an uncompressed point (SEC 1, 2.3.3).
+    fn point(&self) -> Option<Vec<u8>> {
+        Some([vec![4], decode(&self.x)?, decode(&self.y)?].concat())
     }
 
-    fn ed(&self) -> Option<DecodingKey> {
-        // The library panics when it verifies with a shorter key.
-        let is_whole = |x: &&str| URL_SAFE_NO_PAD.decode(x).is_ok_and(|key| key.len() >= 32);
-        DecodingKey::from_ed_components(self.x.as_deref().filter(is_whole)?).ok()
+    fn ed(&self) -> Option<PublicKey> {
+        decode(&self.x)?.first_chunk().copied().map(PublicKey::Ed25519)
     }
+}
+
+/// Decodes a Base64 member of a JWK.
+fn decode(member: &Option<String>) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(member.as_ref()?).ok()
 }
 
 #[cfg(test)]

@@ -3,13 +3,12 @@
 use std::fs;
 
 use http::Method;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::policy;
+use crate::support::signer::Key;
 use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
@@ -35,25 +34,11 @@ secret_sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b982
 /// The trusted proxy's secret header.
 const SECRET: (&str, &str) = ("x-gateway-secret", "hello");
 
-struct Key(Algorithm, EncodingKey);
-
 impl Key {
-    fn rsa() -> Self {
-        let private = EncodingKey::from_rsa_der(include_bytes!("../keys/rsa.der"));
-        Self(Algorithm::RS256, private)
-    }
-
-    fn ed() -> Self {
-        Self(Algorithm::EdDSA, EncodingKey::from_ed_der(include_bytes!("../keys/ed.der")))
-    }
-
     /// Makes this the issuer's only key.
     fn publish(&self, cluster: &Cluster, kid: &str) {
-        let jwk = Jwk::from_encoding_key(&self.1, self.0).unwrap();
-        let mut jwk = serde_json::to_value(jwk).unwrap();
-        jwk["kid"] = json!(kid);
         let new = cluster.folder.path().join("new.json");
-        fs::write(&new, json!({ "keys": [jwk] }).to_string()).unwrap();
+        fs::write(&new, json!({ "keys": [self.jwk(kid)] }).to_string()).unwrap();
         fs::rename(new, cluster.folder.path().join("jwks.json")).unwrap();
     }
 
@@ -62,8 +47,7 @@ impl Key {
             "iss": "https://id.example", "aud": "payments", "sub": "alice", "tid": tenant,
             "exp": expires,
         });
-        let header = Header { kid: Some(kid.to_owned()), ..Header::new(self.0) };
-        format!("Bearer {}", encode(&header, &claims, &self.1).unwrap())
+        format!("Bearer {}", self.sign(Some(kid), &claims))
     }
 }
 

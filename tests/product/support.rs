@@ -8,6 +8,8 @@ pub(crate) mod links;
 pub(crate) mod policy;
 pub(crate) mod proxy;
 pub(crate) mod seaweedfs;
+#[path = "../keys/signer.rs"]
+pub(crate) mod signer;
 pub(crate) mod sso;
 pub(crate) mod tools;
 pub(crate) mod upstream;

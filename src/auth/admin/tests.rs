@@ -6,7 +6,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::AUTHORIZATION;
 use http_body_util::BodyExt;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -101,11 +100,10 @@ async fn only_the_providers_keys_and_algorithms_are_accepted() {
     let claims = provider.claims("ann", &["support"]);
     let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let unsigned = format!("{}.{}.", part(&json!({ "alg": "none", "kid": "ec" })), part(&claims));
-    let header = Header { kid: Some("ec".to_owned()), ..Header::new(Algorithm::HS256) };
-    let secret = EncodingKey::from_secret(Key::ec().jwk("ec").to_string().as_bytes()).unwrap();
+    let secret = Key::secret(Key::ec().jwk("ec").to_string().as_bytes());
     for (token, expected) in [
         (unsigned, "401 the token is malformed"),
-        (encode(&header, &claims, &secret).unwrap(), "401 the token's signature"),
+        (secret.sign(Some("ec"), &claims), "401 the token's signature"),
         (Key::ed().sign(Some("ec"), &claims), "401 the token's signature"),
         ("a.b.c".to_owned(), "401 invalid admin token"),
     ] {

@@ -81,3 +81,36 @@ fn a_file_is_read_up_to_its_bound() {
     std::fs::write(&path, &text).unwrap();
     assert!(matches!(KeySet::read(&path), Err(KeySetError::TooLarge)));
 }
+
+/// OpenSSL made the keys and signatures, so this test does not compare `ring` with itself.
+#[test]
+fn tokens_of_another_implementation_verify_with_their_own_algorithm_only() {
+    let text = include_bytes!("../../../tests/keys/openssl-tokens.json");
+    let set = KeySet::parse(text).unwrap();
+    let file: Value = serde_json::from_slice(text).unwrap();
+    let tokens = file["tokens"].as_array().unwrap();
+    let algorithm_of = |token: &Value| Algorithm::parse(token["alg"].as_str().unwrap()).unwrap();
+    assert_eq!(tokens.len(), 11);
+    for token in tokens {
+        let key = set.get(token["kid"].as_str().unwrap()).unwrap();
+        let (message, signature) = token["token"].as_str().unwrap().rsplit_once('.').unwrap();
+        for algorithm in tokens.iter().map(algorithm_of).chain([Algorithm::Hmac]) {
+            let verifies = key.verifies(algorithm, message, signature);
+            assert_eq!(verifies, algorithm == algorithm_of(token), "{algorithm:?}: {token}");
+            assert!(!key.verifies(algorithm, &message[1..], signature), "{token}");
+        }
+    }
+}
+
+#[test]
+fn rsa_numbers_may_have_leading_zeros() {
+    let mut jwk = Key::rsa().jwk("k");
+    for member in ["n", "e"] {
+        let number = URL_SAFE_NO_PAD.decode(jwk[member].as_str().unwrap()).unwrap();
+        jwk[member] = json!(URL_SAFE_NO_PAD.encode([vec![0], number].concat()));
+    }
+    let token = Key::rsa().sign_message("message");
+    let (message, signature) = token.split_once('.').unwrap();
+    let key = parse(&[jwk]).unwrap().get("k").unwrap();
+    assert!(key.verifies(Algorithm::RS256, message, signature));
+}

@@ -1,6 +1,5 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -61,7 +60,7 @@ async fn a_token_of_every_kind_of_key_proves_its_tenant_and_subject() {
 async fn a_key_is_used_with_its_own_algorithm_only() {
     let bench = Bench::new();
     let wrong = Err(TokenError::Signature);
-    for other in [Algorithm::RS384, Algorithm::RS512, Algorithm::PS256] {
+    for other in ["RS384", "RS512", "PS256"] {
         let token = Key::rsa().sign_as(other, Some("rsa"), &claims());
         assert_eq!(bench.verify(&token).await, wrong, "{other:?}");
     }
@@ -71,9 +70,7 @@ async fn a_key_is_used_with_its_own_algorithm_only() {
     }
     // The public key as the secret of a symmetric algorithm.
     let public = serde_json::to_vec(&Key::rsa().jwk("rsa")).unwrap();
-    let header = Header { kid: Some("rsa".to_owned()), ..Header::new(Algorithm::HS256) };
-    let secret = EncodingKey::from_secret(&public).unwrap();
-    let token = encode(&header, &claims(), &secret).unwrap();
+    let token = Key::secret(&public).sign(Some("rsa"), &claims());
     assert_eq!(bench.verify(&token).await, wrong);
 }
 
@@ -234,7 +231,7 @@ async fn every_rsa_algorithm_and_es384_are_accepted() {
     let bench = Bench::with_keys(&[without(rsa.jwk("any"), "alg"), named, ec.jwk("ec")]);
     for algorithm in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"] {
         for (kid, is_valid) in [("any", true), ("named", algorithm == "PS256")] {
-            let token = rsa.sign_as(algorithm.parse().unwrap(), Some(kid), &claims());
+            let token = rsa.sign_as(algorithm, Some(kid), &claims());
             assert_eq!(bench.verify(&token).await.is_ok(), is_valid, "{algorithm} {kid}");
         }
     }

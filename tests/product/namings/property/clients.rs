@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::{HeaderMap, Method};
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -22,6 +20,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::fresh_key;
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::digest;
+use crate::support::signer::Key;
 use crate::support::upstream::Upstream;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -176,18 +175,15 @@ impl World {
             format!("[[gateway.service]]\nname = '{name}'\nupstream = 'http://{address}'\n")
         });
         let cluster = Setup { gateway: services.concat() + ENCRYPTION, ..setup }.prepare();
-        let key = EncodingKey::from_ed_der(include_bytes!("../../../keys/ed.der"));
-        let mut jwk = json!(Jwk::from_encoding_key(&key, Algorithm::EdDSA).unwrap());
-        jwk["kid"] = json!("1");
-        let jwks = json!({ "keys": [jwk] }).to_string();
+        let key = Key::ed();
+        let jwks = json!({ "keys": [key.jwk("1")] }).to_string();
         fs::write(cluster.folder.path().join("jwks.json"), jwks).unwrap();
         let claims = json!({
             "iss": "https://id.example", "aud": "payments", "sub": "dave", "tid": "d", "org": "e",
             "exp": 4_102_444_800_u64,
         });
-        let header = Header { kid: Some("1".to_owned()), ..Header::new(Algorithm::EdDSA) };
         Self {
-            token: jsonwebtoken::encode(&header, &claims, &key).unwrap(),
+            token: key.sign(Some("1"), &claims),
             cluster: start_prepared(cluster, arguments).await,
             upstream,
             auth_endpoint,
