@@ -47,6 +47,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use protocol::machine::ShardExtension;
@@ -191,7 +192,14 @@ impl Replica {
     ///
     /// # Errors
     /// When the log or the records cannot be read or do not fit together.
-    pub(crate) async fn start(parts: ReplicaParts) -> Result<Self, StartError> {
+    #[inline(never)]
+    pub(crate) fn start(parts: ReplicaParts) -> BoxFuture<'static, Result<Self, StartError>> {
+        // An `async fn` is compiled in the crate that polls it. Behind this box, openraft is
+        // compiled only here, and not again in each crate that starts a node.
+        Box::pin(Self::open(parts))
+    }
+
+    async fn open(parts: ReplicaParts) -> Result<Self, StartError> {
         let ReplicaParts { node, shard, log, records, transport, guard, checkpoints, .. } = parts;
         let gate = Gate::new(parts.integrity, shard);
         let failed =

@@ -37,7 +37,7 @@ impl Engine {
         F: Future<Output: Send> + Send + 'static,
     {
         match &self.0 {
-            Some(handle) => handle.spawn(future),
+            Some(handle) => handle.spawn(task::erased(future)),
             None => task::spawn(future),
         }
     }

@@ -2,7 +2,14 @@
 
 use std::future::Future;
 
+use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
+
+/// Erases a future's type, so that tokio's task machinery is compiled once for each output type
+/// instead of once for each call site.
+pub(crate) fn erased<F: Future + Send + 'static>(task: F) -> BoxFuture<'static, F::Output> {
+    Box::pin(task)
+}
 
 /// Spawns `task`.
 pub(crate) fn spawn<F>(task: F) -> JoinHandle<F::Output>
@@ -10,6 +17,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    let task = erased(task);
     #[cfg(feature = "testing")]
     if let Some(machine) = crate::testing::simulation::Machine::current() {
         return machine.spawn(task);
@@ -19,6 +27,7 @@ where
 
 /// Spawns `task` into `tasks`.
 pub(crate) fn spawn_into(tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
+    let task = erased(task);
     #[cfg(feature = "testing")]
     if let Some(machine) = crate::testing::simulation::Machine::current() {
         let task = machine.hosted(task);
