@@ -1,4 +1,7 @@
-//! Sets `ONCEGATE_COMMIT`, which `oncegate --version` shows.
+//! Sets `ONCEGATE_COMMIT` when the sources belong to one fixed commit.
+//!
+//! This script must not watch a working copy's `HEAD`: Cargo recompiles the library whenever the
+//! script runs. It sets `cfg(working_copy)` instead, and `src/main.rs` then asks Git itself.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,8 +9,13 @@ use std::{env, fs};
 
 fn main() {
     println!("cargo::rerun-if-env-changed=ONCEGATE_COMMIT");
-    let commit = from_environment().or_else(from_package).or_else(from_git);
-    println!("cargo::rustc-env=ONCEGATE_COMMIT={}", commit.as_deref().unwrap_or("unknown commit"));
+    println!("cargo::rustc-check-cfg=cfg(working_copy)");
+    if let Some(commit) = from_environment().or_else(from_package).or_else(from_cargo_checkout) {
+        println!("cargo::rustc-env=ONCEGATE_COMMIT={commit}");
+    } else if Path::new(".git").exists() {
+        // A copy of the sources inside another repository must not report that repository's commit.
+        println!("cargo::rustc-cfg=working_copy");
+    }
 }
 
 fn from_environment() -> Option<String> {
@@ -20,27 +28,15 @@ fn from_package() -> Option<String> {
     abbreviate(info.split_once("\"sha1\"")?.1.split('"').nth(1)?)
 }
 
-fn from_git() -> Option<String> {
-    // A copy of the sources inside another repository must not report that repository's commit.
-    if !Path::new(".git").exists() {
+/// Reads the commit of a checkout that Cargo made for `cargo install --git` or a Git dependency.
+fn from_cargo_checkout() -> Option<String> {
+    if !Path::new(".cargo-ok").exists() || !Path::new(".git").exists() {
         return None;
     }
-    let branch = git(&["rev-parse", "--symbolic-full-name", "HEAD"])?;
-    // The reflog covers a branch that is packed. Watching a missing file would always rebuild.
-    for name in ["HEAD", "logs/HEAD", &branch] {
-        let file = git(&["rev-parse", "--git-path", name])?;
-        if Path::new(&file).exists() {
-            println!("cargo::rerun-if-changed={file}");
-        }
-    }
-    abbreviate(&git(&["rev-parse", "HEAD"])?)
+    let output = Command::new("git").args(["rev-parse", "--verify", "HEAD"]).output().ok()?;
+    abbreviate(&String::from_utf8_lossy(&output.stdout))
 }
 
 fn abbreviate(commit: &str) -> Option<String> {
     commit.get(..12).map(str::to_owned)
-}
-
-fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

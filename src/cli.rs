@@ -18,7 +18,7 @@ use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, Pro
 use crate::net::tls::PeerFiles;
 use crate::server::ServerError;
 use crate::service::policy::document;
-use crate::telemetry::TelemetryError;
+use crate::telemetry::{TelemetryError, build};
 
 #[macro_use]
 mod output;
@@ -60,7 +60,7 @@ const FIRST_AUTHOR: &str = "first start";
 #[derive(Debug, Parser)]
 #[command(
     name = "oncegate",
-    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("ONCEGATE_COMMIT"), ")"),
+    version = build::version(),
     arg_required_else_help = true,
     after_help = "Example:\n  oncegate dev"
 )]
@@ -198,6 +198,12 @@ enum CliError {
     /// The error has already been printed.
     #[error("")]
     Printed,
+}
+
+/// Sets the commit that [`run`] reports. Only the `oncegate` binary calls this.
+#[doc(hidden)]
+pub fn set_commit(commit: &'static str) {
+    build::set_commit(commit);
 }
 
 /// Runs the command that the arguments name.

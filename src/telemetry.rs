@@ -1,5 +1,6 @@
 //! Logs, metrics and traces.
 
+pub(crate) mod build;
 pub(crate) mod logs;
 pub mod metrics;
 pub(crate) mod request_id;

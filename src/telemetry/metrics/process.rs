@@ -30,7 +30,7 @@ pub(super) fn describe() {
     describe_gauge!(FORMER_NAMINGS, "Former namings that are still draining");
     describe_gauge!(FORMER_NAMING_RECORDS, "Records under former namings at the last count");
     describe_counter!(WEBHOOKS, "Webhook delivery attempts, by result");
-    let commit = option_env!("ONCEGATE_COMMIT").unwrap_or("unknown");
+    let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {
         gauge!(name).increment(0);

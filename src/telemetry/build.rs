@@ -1,0 +1,21 @@
+//! The commit that `--version` and the `oncegate_build_info` metric show.
+
+use std::sync::{LazyLock, OnceLock};
+
+static COMMIT: OnceLock<&'static str> = OnceLock::new();
+
+/// Records the commit of a working copy, which only the binary knows. See `build.rs`.
+pub(crate) fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
+pub(crate) fn commit() -> &'static str {
+    COMMIT.get().copied().or(option_env!("ONCEGATE_COMMIT")).unwrap_or("unknown commit")
+}
+
+/// The version and the commit, such as `0.3.0 (e1cb474d9f21)`.
+pub(crate) fn version() -> &'static str {
+    static VERSION: LazyLock<String> =
+        LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), commit()));
+    &VERSION
+}
