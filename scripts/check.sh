@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
-# Every gate that CI runs, cheapest first. Reads the tree, changes nothing in it.
+# Runs the checks of the source and the tests. It changes nothing in the tree.
 #
-# usage: scripts/check.sh
+# usage: scripts/check.sh [static | tests]     (default: both)
+#   static  formatting, linters, clippy, rustdoc and cargo-deny
+#   tests   the README's test command, then the tests that need the programs of .ci/install
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,11 +15,7 @@ step() {
     printf -- '-- %s: %d s\n' "$name" $((SECONDS - begin))
 }
 
-# The README's own test command is what is run, so that the README cannot promise another.
-readme_test=$(grep -o 'cargo test --workspace[^`]*' README.md | head -n 1)
-
-step "format" cargo fmt --all --check
-# It stands on the standard library alone, so that it can speak before anything is compiled; it is among the tests, too.
+# The layering test needs only the standard library, so it can fail before anything is compiled.
 shape() {
     local built
     built=$(mktemp)
@@ -25,27 +23,49 @@ shape() {
     "$built" --quiet
     rm -f "$built"
 }
-step "shape" shape
-step "lint" scripts/lint.sh
-step "clippy" cargo clippy --workspace --all-targets --locked -- -D warnings
-step "clippy, as released" cargo clippy --workspace --locked -- -D warnings
-benchmark() {
+
+benchmark_tools() {
     cargo fmt --manifest-path bench/Cargo.toml --check
-    cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked -- -D warnings
+    cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
     python3 -B -m unittest discover --quiet --start-directory bench/report
 }
-step "benchmark tools" benchmark
-step "docs" env RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --locked --quiet
-if command -v cargo-deny >/dev/null; then
-    step "dependencies" cargo deny --locked check bans licenses sources
+
+dependencies() {
+    command -v cargo-deny >/dev/null ||
+        { echo "cargo-deny is not installed: run 'cargo install --locked cargo-deny'" >&2 && exit 1; }
+    cargo deny --locked check bans licenses sources
     if cargo deny --locked fetch db >/dev/null 2>&1; then
-        step "advisories" cargo deny --locked check advisories
+        cargo deny --locked check advisories
     else
         echo "advisories: skipped, their database cannot be reached"
     fi
-else
-    echo "dependencies: cargo-deny is not installed (cargo install --locked cargo-deny)" >&2
-    exit 1
-fi
-# shellcheck disable=SC2086 # the command is split into its words on purpose
-step "tests" $readme_test
+}
+
+static_checks() {
+    step "format" cargo fmt --all --check
+    step "shape" shape
+    step "lint" scripts/lint.sh
+    step "dependencies" dependencies
+    step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+    # Test targets enable the feature `testing`, so only this run sees the code that is released.
+    step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
+    step "docs" env RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --locked --quiet
+    step "benchmark tools" benchmark_tools
+}
+
+tests() {
+    local command
+    # Running the README's own command keeps the README from promising another.
+    read -ra command < <(grep -o 'cargo test --workspace[^`]*' README.md)
+    # The tests of processes spend about half of their time waiting.
+    export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
+    step "tests" "${command[@]}"
+    step "tests with other programs" cargo test --workspace --test product -- --ignored
+}
+
+case ${1-} in
+'') static_checks; tests ;;
+static) static_checks ;;
+tests) tests ;;
+*) echo "usage: $0 [static | tests]" >&2 && exit 2 ;;
+esac

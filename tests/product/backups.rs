@@ -168,7 +168,7 @@ fn restore_adds_the_homes_of_the_backup() {
     run(async {
         let upstream = Upstream::start().await;
         let without = policy(&["a"], &admin("ops", "operator"));
-        let homes = "homes = [{ name = \"h\", shards = 4, prefer = \"eu-west\" }]\n";
+        let homes = "homes = [{ name = \"h\", shards = 2, prefer = \"eu-west\" }]\n";
         let lost = Setup::single(format!("{homes}{without}"), upstream.address).start().await;
         let backups = tempfile::tempdir().unwrap();
         fine(&cluster("backup", backups.path(), &lost, 0).await);
@@ -180,7 +180,7 @@ fn restore_adds_the_homes_of_the_backup() {
         let api = other.api(0).to_string();
         let status = fine(&oncegate(&["cluster", "status", "--api", &api, "--json"]).await);
         let home = status["shard_sets"].as_array().unwrap().iter().find(|set| set["home"] == "h");
-        assert_eq!(home.unwrap()["shards"].as_array().unwrap().len(), 4, "{status}");
+        assert_eq!(home.unwrap()["shards"].as_array().unwrap().len(), 2, "{status}");
     });
 }
 

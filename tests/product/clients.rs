@@ -22,12 +22,14 @@ fn calls(python: &Path, script: &str, base: &str) -> HashMap<String, Value> {
 }
 
 #[test]
+#[ignore = "needs Stripe's Python library"]
 fn a_payment_library_with_retries_of_its_own_never_charges_twice() {
     never_charges_twice("default", ("APIError", Some(422)));
 }
 
 /// With the Stripe profile, the SDK recognises key reuse as an idempotency error.
 #[test]
+#[ignore = "needs Stripe's Python library"]
 fn a_payment_library_never_charges_twice_in_its_own_profile_either() {
     never_charges_twice("stripe", ("IdempotencyError", Some(400)));
 }
@@ -35,7 +37,7 @@ fn a_payment_library_never_charges_twice_in_its_own_profile_either() {
 /// `edited` is the result expected from the SDK when a key is reused for a different request.
 fn never_charges_twice(profile: &str, edited: (&str, Option<u64>)) {
     run(async {
-        let Some(python) = tools::python("stripe") else { return };
+        let python = tools::python("stripe");
         let upstream = Upstream::start().await;
         let defaults = format!("{SHORT_LEASES}profile = \"{profile}\"\n");
         let cluster = Setup::new(policy(&["a"], &defaults), upstream.address).start().await;

@@ -13,7 +13,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, claims, send};
 use crate::support::policy::{SHORT_LEASES, admin, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run, tools, until};
+use crate::support::{fresh_key, run, until};
 
 /// Twice the default retention.
 const TWO_DAYS: i64 = 2 * 86_400;
@@ -28,18 +28,18 @@ struct Skewed {
 }
 
 impl Skewed {
-    async fn start(nodes: usize, offset: i64) -> Option<Self> {
+    async fn start(nodes: usize, offset: i64) -> Self {
         let directories = ["x86_64-linux-gnu", "aarch64-linux-gnu", "."];
         let paths = directories.map(|it| format!("/usr/lib/{it}/faketime/libfaketimeMT.so.1"));
         let library = paths.into_iter().map(PathBuf::from).find(|path| path.exists());
-        let library = library.or_else(|| tools::skip("libfaketime is not installed"))?;
+        let library = library.expect("libfaketime is not installed");
         let upstream = Upstream::start().await;
         let policy = policy(&["a"], &[SHORT_LEASES, &admin("ops", "operator")].concat());
         let cluster = Setup { nodes, ..Setup::new(policy, upstream.address) }.prepare();
         let mut skewed = Self { cluster, upstream, library, paid: Vec::new() };
         skewed.launch(offset).await;
         skewed.pay().await;
-        Some(skewed)
+        skewed
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -143,9 +143,10 @@ impl Skewed {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn step_on_a_majority_executes_nothing_again_and_heals() {
     run(async {
-        let Some(mut nodes) = Skewed::start(3, 0).await else { return };
+        let mut nodes = Skewed::start(3, 0).await;
         let gateway = Gateway::start(&nodes.cluster, &nodes.upstream, "gateway").await;
         nodes.set_clocks(0..2, TWO_DAYS);
         nodes.expect_step(TWO_DAYS).await;
@@ -176,10 +177,11 @@ fn step_on_a_majority_executes_nothing_again_and_heals() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn restart_with_wrong_clocks_executes_nothing_again() {
     run(async {
         for count in [1, 3] {
-            let Some(mut nodes) = Skewed::start(count, 0).await else { return };
+            let mut nodes = Skewed::start(count, 0).await;
             nodes.kill().await;
             nodes.launch(TWO_DAYS).await;
             nodes.expect_step(TWO_DAYS).await;
@@ -199,9 +201,10 @@ fn restart_with_wrong_clocks_executes_nothing_again() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn directory_with_a_future_shard_time_is_repaired() {
     run(async {
-        let Some(mut nodes) = Skewed::start(1, TWO_DAYS).await else { return };
+        let mut nodes = Skewed::start(1, TWO_DAYS).await;
         let (crashed, claimed) = (nodes.abandon().await, Instant::now());
         nodes.kill().await;
         // Earlier releases have no such file.
@@ -217,9 +220,10 @@ fn directory_with_a_future_shard_time_is_repaired() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn restore_under_a_wrong_clock_keeps_every_outcome() {
     run(async {
-        let Some(mut nodes) = Skewed::start(1, 0).await else { return };
+        let mut nodes = Skewed::start(1, 0).await;
         nodes.expect_true_backup().await;
         nodes.kill().await;
         fs::remove_dir_all(nodes.file("data")).unwrap();

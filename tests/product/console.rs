@@ -31,8 +31,9 @@ fn console_policy() -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
-    let Some(browser) = Scenario::find("pages.cjs") else { return };
+    let browser = Scenario::find("pages.cjs");
     run(async {
         let upstream = Upstream::start().await;
         let cluster = Setup::single(console_policy(), upstream.address).start().await;
@@ -124,7 +125,7 @@ fn every_process_reports_the_traffic_of_nodes_and_standalone_gateways() {
                 let replicas = ops.get("cluster/replicas").await;
                 totals == [4, 4, 4]
                     && samples.iter().any(|sample| sample["claim_p99_ms"].is_number())
-                    && (0..3).all(|node| replicas["nodes"][node]["lag"]["15"] == 0)
+                    && (0..3).all(|node| replicas["nodes"][node]["lag"]["2"] == 0)
             })
             .await;
         }

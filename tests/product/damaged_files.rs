@@ -26,18 +26,8 @@ struct Scenario {
 impl Scenario {
     async fn start(nodes: usize) -> Self {
         let upstream = Upstream::start().await;
-        let mut cluster = Setup {
-            nodes,
-            ..Setup::new(policy(&["a"], &admin("ops", "operator")), upstream.address)
-        }
-        .prepare();
-        for node in 0..nodes {
-            let file = cluster.folder.path().join(format!("{}.toml", node + 1));
-            let text = fs::read_to_string(&file).unwrap();
-            fs::write(file, text.replace("[cluster]\n", "[cluster]\nshards = 1\n")).unwrap();
-            cluster.start(node, &[]);
-        }
-        cluster.ready().await;
+        let setup = Setup::new(policy(&["a"], &admin("ops", "operator")), upstream.address);
+        let cluster = Setup { nodes, shards: Some(1), ..setup }.start().await;
         Self { cluster, upstream, orders: Vec::new() }
     }
 

@@ -9,15 +9,14 @@ use crate::support::tools;
 /// Private namespaces without a route out. Ending them ends every process in them.
 const UNSHARE: [&str; 6] = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-fn scenario(script: &str, programs: &[&str]) -> Option<()> {
-    let python = tools::python("deploy")?;
+fn scenario(script: &str, programs: &[&str]) {
+    let python = tools::python("deploy");
     let mut path: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap()).collect();
     for program in ["unshare", "nsenter", "ip", "openssl", "curl", "jq"].iter().chain(programs) {
-        path.push(tools::program(program)?.parent().unwrap().to_owned());
+        path.push(tools::program(program).parent().unwrap().to_owned());
     }
-    if !Command::new("unshare").args(UNSHARE).arg("true").output().unwrap().status.success() {
-        return tools::skip("creating namespaces needs root");
-    }
+    let probe = Command::new("unshare").args(UNSHARE).arg("true").output().unwrap();
+    assert!(probe.status.success(), "creating namespaces needs root");
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new("unshare")
         .args(UNSHARE)
@@ -33,25 +32,28 @@ fn scenario(script: &str, programs: &[&str]) -> Option<()> {
         .unwrap();
     let text = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
-    Some(())
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_nodes_move_to_new_ip_addresses_under_load_with_no_failed_key() {
     scenario("move_nodes.py", &[]);
 }
 
 #[test]
+#[ignore = "needs root, systemd and Prometheus"]
 fn the_deployment_guide_gives_a_cluster_with_host_names_tls_and_encryption() {
     scenario("guide.py", &["systemd-analyze", "useradd", "setpriv", "prometheus"]);
 }
 
 #[test]
+#[ignore = "needs root and Docker Compose"]
 fn the_compose_file_starts_a_cluster() {
     scenario("compose.py", &["docker-compose", "node", "setpriv"]);
 }
 
 #[test]
+#[ignore = "needs root and Helm"]
 fn the_helm_chart_starts_a_cluster_and_replaces_a_lost_node() {
     scenario("chart.py", &["helm", "setpriv"]);
 }
@@ -59,6 +61,12 @@ fn the_helm_chart_starts_a_cluster_and_replaces_a_lost_node() {
 #[test]
 fn the_version_shows_the_commit() {
     let output = Command::new(env!("CARGO_BIN_EXE_oncegate")).arg("--version").output().unwrap();
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("ONCEGATE_COMMIT"));
+    let head = || {
+        let git = Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output().ok()?;
+        (cfg!(working_copy) && git.status.success()).then(|| String::from_utf8(git.stdout).unwrap())
+    };
+    let commit = option_env!("ONCEGATE_COMMIT").map(str::to_owned).or_else(head);
+    let commit = commit.as_deref().map_or("unknown commit", str::trim);
+    let version = env!("CARGO_PKG_VERSION");
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("oncegate {version} ({commit})\n"));
 }

@@ -16,8 +16,8 @@ use crate::support::{run, tools};
 const ALICE: &[(&str, &str)] = &[("authorization", "Token alicetok")];
 const BOB: &[(&str, &str)] = &[("authorization", "Token bobtok")];
 
-async fn django() -> Option<(TempDir, App)> {
-    let mut command = Command::new(tools::python("django")?);
+async fn django() -> (TempDir, App) {
+    let mut command = Command::new(tools::python("django"));
     let folder = tempfile::tempdir().unwrap();
     command.current_dir(tools::app("django")).env("DATABASE", folder.path().join("db"));
     command.env("HOME", folder.path());
@@ -26,7 +26,7 @@ async fn django() -> Option<(TempDir, App)> {
         command.arg(format!("--bind={address}"));
         command
     });
-    Some((folder, app.await))
+    (folder, app.await)
 }
 
 struct Session {
@@ -66,9 +66,10 @@ async fn assert_order(gateway: SocketAddr, headers: &[(&str, &str)], user: &str,
 }
 
 #[test]
+#[ignore = "needs Django"]
 fn django_users_with_the_same_key_get_only_their_own_responses() {
     run(async {
-        let Some((_folder, app)) = django().await else { return };
+        let (_folder, app) = django().await;
         let cluster = Setup::single(passthrough("stable"), app.address).start().await;
         let gateway = cluster.gateway(0);
         let alice = Session::login(gateway, "alice").await;
@@ -88,9 +89,10 @@ fn django_users_with_the_same_key_get_only_their_own_responses() {
 }
 
 #[test]
+#[ignore = "needs Django"]
 fn a_new_django_session_cannot_repeat_a_rotating_key() {
     run(async {
-        let Some((_folder, app)) = django().await else { return };
+        let (_folder, app) = django().await;
         let cluster = Setup::single(passthrough("rotating"), app.address).start().await;
         let gateway = cluster.gateway(0);
         assert_eq!(post(gateway, "/orders", &[("cookie", "sessionid=expired")]).await.status, 401);
@@ -106,9 +108,10 @@ fn a_new_django_session_cannot_repeat_a_rotating_key() {
 }
 
 #[test]
+#[ignore = "needs Django"]
 fn forward_auth_follows_a_django_user_across_credentials_until_revocation() {
     run(async {
-        let Some((_folder, app)) = django().await else { return };
+        let (_folder, app) = django().await;
         let policy = format!(
             "[auth.forward]\nurl = 'http://{}/whoami'\ntenant = 'app'\ncache = '0s'\n\
              caller_header = 'X-User-Id'\nfrom = ['header:Authorization', 'cookie:sessionid']\n",
@@ -127,9 +130,10 @@ fn forward_auth_follows_a_django_user_across_credentials_until_revocation() {
 }
 
 #[test]
+#[ignore = "needs Django"]
 fn dev_passes_django_credentials_through_without_configuration() {
     run(async {
-        let Some((folder, app)) = django().await else { return };
+        let (folder, app) = django().await;
         let mut dev = App::start(|address| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
             command.args(["dev", "--nodes=1", "--api=127.0.0.1:0", &format!("--listen={address}")]);

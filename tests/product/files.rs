@@ -87,18 +87,19 @@ struct Postgres {
 }
 
 impl Postgres {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         // Debian keeps the server's programs off the search path.
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
         let initdb =
             versions.map(|it| it.unwrap().path().join("bin/initdb")).find(|it| it.exists());
-        let programs = initdb.or_else(|| tools::program("initdb"))?.parent()?.to_owned();
+        let programs =
+            initdb.unwrap_or_else(|| tools::program("initdb")).parent().unwrap().to_owned();
         let server = Self { programs, directory: tempfile::tempdir().unwrap() };
         fs::set_permissions(&server.directory, fs::Permissions::from_mode(0o777)).unwrap();
         server.run("initdb", &["--no-sync", "--no-locale", "-E", "UTF8", "-U", "postgres"], "");
         let options = format!("-h '' -k {}", server.directory.path().display());
         server.run("pg_ctl", &["start", "--log", "log", "-o", &options], "");
-        Some(server)
+        server
     }
 
     fn run(&self, program: &str, arguments: &[&str], input: &str) -> Vec<u8> {
@@ -126,8 +127,9 @@ impl Drop for Postgres {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn the_postgresql_export_of_the_migration_guide_is_replayed() {
-    let Some(postgres) = Postgres::start() else { return };
+    let postgres = Postgres::start();
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/migration.md");
     let guide = fs::read_to_string(guide).unwrap();
     let sql: Vec<_> =

@@ -10,11 +10,10 @@ const OPERATION: &str = "[[operation]]\nmatch = 'POST /graphql'\nprofile = 'grap
                          key_from = ['/variables/key']\nwait = '30s'\n";
 
 #[test]
+#[ignore = "needs Apollo Server"]
 fn apollo_mutations_run_exactly_once() {
     run(async {
-        let Some((node, modules)) = tools::program("node").zip(tools::node("graphql")) else {
-            return;
-        };
+        let (node, modules) = (tools::program("node"), tools::node("graphql"));
         let upstream = Node::reserve().gateway;
         let cluster = Setup::single(policy(&["a"], OPERATION), upstream).start().await;
         let mut command = Command::new(node);

@@ -22,17 +22,19 @@ async fn assert_passes(mut client: Command) {
 }
 
 #[test]
+#[ignore = "needs grpcio"]
 fn grpcio_calls_are_protected_without_configuration() {
     run(grpcio(false));
 }
 
 #[test]
+#[ignore = "needs grpcio"]
 fn grpcio_calls_are_protected_with_tls_and_encryption_at_rest() {
     run(grpcio(true));
 }
 
 async fn grpcio(is_encrypted: bool) {
-    let Some(python) = tools::python("grpc") else { return };
+    let python = tools::python("grpc");
     let script = |name| {
         let mut command = Command::new(&python);
         command.arg(tools::app("grpc").join(name));
@@ -76,9 +78,10 @@ async fn grpcio(is_encrypted: bool) {
 }
 
 #[test]
+#[ignore = "needs connect-es"]
 fn connect_es_calls_are_protected_in_every_protocol() {
     run(async {
-        let Some(modules) = tools::node("grpc") else { return };
+        let modules = tools::node("grpc");
         let script = |name| {
             let mut command = Command::new("node");
             command.env("NODE_PATH", &modules).arg(tools::app("grpc").join(name));

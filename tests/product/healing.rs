@@ -1,6 +1,5 @@
 //! Dead, drained and slow nodes.
 
-use std::fs;
 use std::time::Duration;
 
 use http::Method;
@@ -18,14 +17,7 @@ use crate::support::{fresh_key, run, until};
 async fn start() -> (Cluster, Upstream) {
     let upstream = Upstream::start().await;
     let admins = admin("ops", "operator") + &admin("eye", "viewer");
-    let mut cluster = Setup::new(policy(&["a"], &admins), upstream.address).prepare();
-    for node in 0..3 {
-        let file = cluster.folder.path().join(format!("{}.toml", node + 1));
-        let text = fs::read_to_string(&file).unwrap();
-        fs::write(file, text.replace("[cluster]\n", "[cluster]\nshards = 3\n")).unwrap();
-        cluster.start(node, &[]);
-    }
-    cluster.ready().await;
+    let cluster = Setup::new(policy(&["a"], &admins), upstream.address).start().await;
     until("the features are active", async || {
         status(&cluster).await["feature_version"]["waiting_for"] == json!([])
     })

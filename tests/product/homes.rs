@@ -39,7 +39,7 @@ async fn led_by(cluster: &Cluster, via: usize, node: u64) {
 fn leaders_return_to_their_home_region_without_a_failed_request() {
     run(async {
         let upstream = Upstream::start().await;
-        let setup = Setup::new(preferring("us-east"), upstream.address);
+        let setup = Setup::new(preferring("us-east"), upstream.address).with_16_shards();
         let mut cluster = setup.start().await;
         led_by(&cluster, 0, 2).await;
         let order = Order::new(&fresh_key());
@@ -65,7 +65,7 @@ fn leaders_return_to_their_home_region_without_a_failed_request() {
 fn keys_survive_a_tenant_leaving_its_home_and_a_change_of_region() {
     run(async {
         let upstream = Upstream::start().await;
-        let setup = Setup::new(preferring("us-east"), upstream.address);
+        let setup = Setup::new(preferring("us-east"), upstream.address).with_16_shards();
         let cluster = setup.start().await;
         let order = Order::new(&fresh_key());
         assert_eq!(order.post(cluster.gateway(0)).await.status, 201);

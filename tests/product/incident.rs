@@ -116,8 +116,9 @@ async fn gauge_reaches(apis: &[SocketAddr], expected: usize) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn payments_in_flight_during_a_crash_are_resolved_and_execute_once() {
-    let Some(browser) = Scenario::find("incident.cjs") else { return };
+    let browser = Scenario::find("incident.cjs");
     run(async {
         let provider = Provider::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

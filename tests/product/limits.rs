@@ -14,7 +14,7 @@ use crate::support::policy::{admin, api_key, digest, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
-const HOMES: &str = "homes = [{ name = \"eu\", shards = 4, prefer = \"eu-west\" }]\n";
+const HOMES: &str = "homes = [{ name = \"eu\", shards = 2, prefer = \"eu-west\" }]\n";
 
 /// Tenants with a home and a quota, five lines each.
 fn tenants(count: usize) -> String {

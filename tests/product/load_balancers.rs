@@ -54,14 +54,14 @@ fn configuration(file: &str, own: SocketAddr, gateways: [SocketAddr; 3], api_por
     text
 }
 
-/// Starts every installed load balancer in front of three gateways with the same API port.
+/// Starts every load balancer in front of three gateways with the same API port.
 async fn start_all(gateways: [SocketAddr; 3], api_port: u16) -> Vec<Proxy> {
     let start = |kind: Kind| {
         kind.start(move |own| {
             kind.files().iter().map(|file| configuration(file, own, gateways, api_port)).collect()
         })
     };
-    let proxies: Vec<_> = join_all(Kind::ALL.map(start)).await.into_iter().flatten().collect();
+    let proxies = join_all(Kind::ALL.map(start)).await;
     for proxy in &proxies {
         until("the health checks pass", async || {
             let headers = [("authorization", "Bearer key-of-a")];
@@ -129,6 +129,7 @@ async fn assert_sets_forwarding_headers_and_passes_large_ones(proxy: &Proxy, ups
 }
 
 #[test]
+#[ignore = "needs five load balancers"]
 fn load_balancers_set_the_tenant_and_forwarding_headers() {
     run(async {
         let upstream = Upstream::start().await;
@@ -144,9 +145,10 @@ fn load_balancers_set_the_tenant_and_forwarding_headers() {
 }
 
 #[test]
+#[ignore = "needs five load balancers and FastAPI"]
 fn load_balancers_pass_websockets() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let cluster = Setup::single(policy(&["a"], AUTH), app.address).start().await;
         for proxy in start_all_before(&cluster).await {
             websockets::assert_echoes(&mut websockets::open(proxy.address).await).await;

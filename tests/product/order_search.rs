@@ -64,11 +64,11 @@ fn order(key: &str, number: &str) -> Order {
 }
 
 #[test]
+#[ignore = "needs Chromium and oidc-provider"]
 fn an_order_is_found_and_resolved_and_the_decision_outlives_its_node() {
-    let scenarios = Scenario::find("search.cjs").zip(Scenario::find("audit.cjs"));
-    let Some((agent, auditor)) = scenarios else { return };
+    let (agent, auditor) = (Scenario::find("search.cjs"), Scenario::find("audit.cjs"));
     run(async {
-        let Some(provider) = Provider::start().await else { return };
+        let provider = Provider::start().await;
         let upstream = Upstream::start().await;
         let policy = shop_policy(&provider, lookup_api().await);
         let mut cluster = Setup::new(policy, upstream.address).start().await;

@@ -97,7 +97,7 @@ fn traefik(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> Vec<Stri
 
 /// A proxy that sends `/down` to a closed port, has no server for `/none` where it can, and sends
 /// everything else to the API.
-async fn start_proxy(kind: Kind, api: SocketAddr) -> Option<Proxy> {
+async fn start_proxy(kind: Kind, api: SocketAddr) -> Proxy {
     let closed = Node::reserve().api;
     kind.start(|address| match kind {
         Kind::Nginx => vec![nginx(address, api, closed)],
@@ -138,7 +138,7 @@ async fn assert_released(cluster: &Cluster, path: &str, status: u16) {
 fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
     run(async {
         let upstream = Upstream::start().await;
-        let Some(proxy) = start_proxy(kind, upstream.address).await else { return };
+        let proxy = start_proxy(kind, upstream.address).await;
         // Without `money`, a 503 releases the key unless it is recognised.
         let rest = format!("{MONEY}[[operation]]\nmatch = 'POST /notes'\nmoney = false\n");
         let cluster = Setup::single(policy(&["a"], &rest), proxy.address).start().await;
@@ -154,26 +154,31 @@ fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn nginx_releases_a_payment_only_if_it_never_connected() {
     real_proxy_tells_unsent_from_lost(Kind::Nginx, &[("/down", 502)]);
 }
 
 #[test]
+#[ignore = "needs HAProxy"]
 fn haproxy_releases_a_payment_only_if_it_never_connected() {
     real_proxy_tells_unsent_from_lost(Kind::Haproxy, &[("/down", 503)]);
 }
 
 #[test]
+#[ignore = "needs Envoy"]
 fn envoy_releases_a_payment_only_if_it_never_connected() {
     real_proxy_tells_unsent_from_lost(Kind::Envoy, &[("/down", 503), ("/none", 503)]);
 }
 
 #[test]
+#[ignore = "needs Caddy"]
 fn caddy_releases_a_payment_only_if_it_never_connected() {
     real_proxy_tells_unsent_from_lost(Kind::Caddy, &[("/down", 502), ("/none", 503)]);
 }
 
 #[test]
+#[ignore = "needs Traefik"]
 fn traefik_releases_a_payment_only_if_it_has_no_server() {
     real_proxy_tells_unsent_from_lost(Kind::Traefik, &[("/none", 503)]);
 }

@@ -65,11 +65,8 @@ fn body(response: &str) -> &str {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn three_pasted_lines_show_an_order_its_replay_and_a_refusal() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        println!("SKIPPED: there is no curl to paste the lines into");
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path());
     let [first, second, changed, lost] = &dev.lines.clone()[..] else { panic!("{:?}", dev.lines) };

@@ -19,7 +19,7 @@ async fn start() -> (Cluster, Upstream) {
     let upstream = Upstream::start().await;
     let mut setup = Setup::new(policy(&["a"], &admin("eye", "viewer")), upstream.address);
     setup.gateway = "finish_within = \"60s\"\n".to_owned();
-    (setup.start().await, upstream)
+    (setup.with_16_shards().start().await, upstream)
 }
 
 async fn until_unready(api: SocketAddr, reason: &str) {

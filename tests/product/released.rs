@@ -41,7 +41,8 @@ struct View {
 /// A stopped single-node cluster with the fixture of `release` unpacked into its folder.
 pub(crate) fn unpack(release: &str, upstream: &Upstream) -> Cluster {
     let gateway = if release.ends_with("-encrypted") { ENCRYPTION } else { "" }.to_owned();
-    let cluster = Setup { gateway, ..Setup::single(String::new(), upstream.address) }.prepare();
+    let setup = Setup::single(String::new(), upstream.address).with_16_shards();
+    let cluster = Setup { gateway, ..setup }.prepare();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let archive = File::open(fixtures.join(format!("{release}.tar.zst"))).unwrap();
     let mut tar = Command::new("tar");

@@ -80,9 +80,10 @@ fn duplicates_at_every_node_wait_for_one_execution() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn form_submitted_twice_in_chromium_runs_once() {
     run(async {
-        let Some(scenario) = Scenario::find("forms.cjs") else { return };
+        let scenario = Scenario::find("forms.cjs");
         let forms = "[defaults]\ntenant = 'guests'\nkey_from = ['form:key']\n\
                      [[operation]]\nmatch = 'POST /pay-and-wait'\nwait = '30s'\n";
         let upstream = Node::reserve().gateway;

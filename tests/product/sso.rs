@@ -14,10 +14,11 @@ use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
 #[test]
+#[ignore = "needs Chromium and oidc-provider"]
 fn users_sign_in_through_any_node_and_see_only_their_tenants() {
-    let Some(browser) = Scenario::find("sso.cjs") else { return };
+    let browser = Scenario::find("sso.cjs");
     run(async {
-        let Some(provider) = Provider::start().await else { return };
+        let provider = Provider::start().await;
         let upstream = Upstream::start().await;
         let admins = [
             admin("ops", "operator"),
@@ -51,9 +52,10 @@ fn users_sign_in_through_any_node_and_see_only_their_tenants() {
 }
 
 #[test]
+#[ignore = "needs oidc-provider"]
 fn audit_entries_have_the_providers_user_id() {
     run(async {
-        let Some(provider) = Provider::start().await else { return };
+        let provider = Provider::start().await;
         let upstream = Upstream::start().await;
         let admins = [admin("ops", "operator"), provider.settings(), group("all", "operator", &[])];
         let text = policy(&["a"], &admins.concat());

@@ -52,9 +52,11 @@ impl Gateway {
         let [listen, api] = listeners.map(|listener| listener.local_addr().unwrap());
         let peer = |(id, addr)| format!("{{ id = {id}, addr = \"{addr}\" }}, ");
         let peers: String = (1..).zip(cluster.peers(0)).map(peer).collect();
+        let first = fs::read_to_string(cluster.folder.path().join("1.toml")).unwrap();
+        let shards = first.lines().find(|line| line.starts_with("shards = ")).unwrap_or_default();
         let text = format!(
             "[cluster]\nname = \"test\"\nsecret_file = \"cluster.secret\"\npeers = [{peers}]\n\
-             policy = \"policy.toml\"\n[api]\nlisten = \"{api}\"\n\
+             {shards}\npolicy = \"policy.toml\"\n[api]\nlisten = \"{api}\"\n\
              [gateway]\nlisten = \"{listen}\"\nupstream = \"http://{}\"\nregion = \"eu-west\"\n",
             upstream.address
         );

@@ -90,9 +90,10 @@ fn a_data_directory_of_another_node_or_cluster_is_refused() {
         let folder = cluster.folder.path().to_owned();
         replace(&cluster, "1.toml", "name = \"test\"", "name = \"other\"");
         assert_refused(&oncegate(&SERVE, &folder), &["data/1", "test"]);
-        replace(&cluster, "1.toml", "name = \"other\"", "name = \"test\"\nshards = 4");
+        replace(&cluster, "1.toml", "name = \"other\"", "name = \"test\"");
+        replace(&cluster, "1.toml", "shards = 3", "shards = 4");
         assert_refused(&oncegate(&SERVE, &folder), &["data/1", "shards"]);
-        replace(&cluster, "1.toml", "\nshards = 4", "");
+        replace(&cluster, "1.toml", "shards = 4", "shards = 3");
         replace(&cluster, "1.toml", "id = 1", "id = 2");
         assert_refused(&oncegate(&SERVE, &folder), &["data/1", "node"]);
     });

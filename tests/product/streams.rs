@@ -36,9 +36,10 @@ async fn first_event(gateway: SocketAddr, order: &Order) -> (TcpStream, Vec<u8>)
 }
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn events_that_outlast_the_lease_are_replayed_even_if_the_client_left() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let cluster = Setup::single(policy(&["a"], STREAM), app.address).start().await;
         let gateway = cluster.gateway(0);
         let orders =
@@ -62,9 +63,10 @@ fn events_that_outlast_the_lease_are_replayed_even_if_the_client_left() {
 }
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn the_claim_is_durable_before_the_first_event() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let mut cluster = Setup::single(policy(&["a"], STREAM), app.address).start().await;
         let (gateway, order) = (cluster.gateway(0), Order::new("k").path("/events?interval=600"));
         let _connection = first_event(gateway, &order).await;

@@ -96,8 +96,9 @@ fn output(cluster: &Cluster, command: &mut Command) -> String {
 }
 
 #[test]
+#[ignore = "needs script(1)"]
 fn progress_is_drawn_only_on_a_terminal() {
-    let Some(script) = tools::program("script") else { return };
+    let script = tools::program("script");
     let assert_draws = |cluster: &Cluster, arguments: &str, bar: &str, result: &str| {
         let line = format!("'{BINARY}' {arguments}");
         let text = output(cluster, Command::new(&script).args(["-qec", &line, "/dev/null"]));
@@ -117,7 +118,7 @@ fn progress_is_drawn_only_on_a_terminal() {
         let api = old.api(0);
         assert_draws(&old, &format!("records import keys --api {api}"), "importing [", "imported");
         let backup = "cluster backup copy --config 1.toml";
-        assert_draws(&old, backup, "/16 shards", "copied: ");
+        assert_draws(&old, backup, "/3 shards", "copied: ");
         let piped = output(&old, Command::new(BINARY).args(backup.split(' ')));
         assert!(piped.starts_with("copied: ") && !piped.contains(['\x1b', '\r']), "{piped:?}");
         let copy = old.folder.path().join("copy");

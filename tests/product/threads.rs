@@ -25,7 +25,7 @@ async fn start(cluster: &mut Cluster, base: &str, engines: usize) {
 }
 
 fn prepare(upstream: &Upstream) -> (Cluster, String) {
-    let cluster = Setup::single(policy_for("a"), upstream.address).prepare();
+    let cluster = Setup::single(policy_for("a"), upstream.address).with_16_shards().prepare();
     let base = fs::read_to_string(cluster.folder.path().join("1.toml")).unwrap();
     (cluster, base)
 }
@@ -92,7 +92,8 @@ fn a_blocked_disk_read_delays_only_its_shard() {
 fn a_replay_goes_to_the_leader_while_the_local_disk_is_blocked() {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = Setup::new(policy_for("a"), upstream.address).start().await;
+        let mut cluster =
+            Setup::new(policy_for("a"), upstream.address).with_16_shards().start().await;
         let (gateway, orders) = (cluster.gateway(2), new_orders(32));
         for order in &orders {
             assert_eq!(order.post(gateway).await.status, 201);

@@ -18,9 +18,10 @@ fn request(head: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn unusual_requests_reach_the_api() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let shadow = "[[operation]]\nmatch = 'POST /mirror/shadow'\nmode = 'shadow'";
         let cluster = Setup::single(policy(&["a"], shadow), app.address).start().await;
         let long = "x".repeat(12_000);

@@ -9,9 +9,10 @@ use crate::support::policy::{api_key, policy};
 use crate::support::run;
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn only_origins_that_the_api_allows_can_read_replays_and_errors() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let cluster = Setup::single(policy(&["a"], ""), app.address).start().await;
         let authorization = format!("Bearer {}", api_key("a"));
         for (origin, body, status, is_allowed) in [

@@ -19,14 +19,14 @@ use crate::support::{fresh_key, run, tools, until};
 const CLIENTS: usize = 8;
 const RESTARTS: usize = 6;
 
-async fn express(ledger: &Path) -> Option<App> {
+async fn express(ledger: &Path) -> App {
     let mut command = Command::new("node");
-    command.env("NODE_PATH", tools::node("express")?).arg(tools::app("express").join("app.js"));
+    command.env("NODE_PATH", tools::node("express")).arg(tools::app("express").join("app.js"));
     let app = App::start(|address| {
         command.args([address.ip().to_string(), address.port().to_string()]).arg(ledger);
         command
     });
-    Some(app.await)
+    app.await
 }
 
 async fn get(address: SocketAddr, path: &str) -> HttpResponse {
@@ -44,9 +44,9 @@ async fn drain(cluster: &Cluster, replica: SocketAddr) {
 }
 
 /// Checks that no key runs twice, and returns the number of indeterminate keys.
-async fn rolling_restarts(drains: bool) -> Option<usize> {
+async fn rolling_restarts(drains: bool) -> usize {
     let ledger = tempfile::NamedTempFile::new().unwrap();
-    let mut replicas = [express(ledger.path()).await?, express(ledger.path()).await?];
+    let mut replicas = [express(ledger.path()).await, express(ledger.path()).await];
     let urls = replicas.each_ref().map(|replica| format!("http://{}", replica.address));
     let check = "health_check = { path = '/healthz', interval = '100ms', timeout = '30s' }";
     let mut cluster = Setup::single(policy(&["a"], ""), replicas[0].address).prepare();
@@ -81,7 +81,7 @@ async fn rolling_restarts(drains: bool) -> Option<usize> {
         done.set(true);
     };
     let (results, ()) = tokio::join!(join_all((0..CLIENTS).map(client)), restarts);
-    Some(verify(&cluster, &results.concat(), ledger.path()).await)
+    verify(&cluster, &results.concat(), ledger.path()).await
 }
 
 async fn verify(cluster: &Cluster, results: &[(HttpResponse, Order)], ledger: &Path) -> usize {
@@ -104,18 +104,20 @@ async fn verify(cluster: &Cluster, results: &[(HttpResponse, Order)], ledger: &P
 }
 
 #[test]
+#[ignore = "needs Express"]
 fn rolling_restarts_run_no_key_twice() {
     run(async {
         // Only a request that arrives while the server closes its sockets can be lost.
-        let Some(indeterminate) = rolling_restarts(false).await else { return };
+        let indeterminate = rolling_restarts(false).await;
         assert!(indeterminate <= CLIENTS * RESTARTS);
     });
 }
 
 #[test]
+#[ignore = "needs Express"]
 fn rolling_restarts_with_a_health_check_leave_no_key_indeterminate() {
     run(async {
-        let Some(indeterminate) = rolling_restarts(true).await else { return };
+        let indeterminate = rolling_restarts(true).await;
         assert_eq!(indeterminate, 0);
     });
 }

@@ -53,14 +53,15 @@ pub(crate) async fn assert_echoes(stream: &mut TcpStream) {
 }
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn websockets_are_tunnelled_and_closed_at_shutdown() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         for mode in ["enforce", "shadow"] {
             let policy = policy(&["a"], &format!("[defaults]\nmode = '{mode}'"));
             let mut cluster = Setup::single(policy, app.address).start().await;
             let gateway = cluster.gateway(0);
-            let mut client = Command::new(tools::python("fastapi").unwrap());
+            let mut client = Command::new(tools::python("fastapi"));
             client.arg(tools::app("fastapi").join("echo_client.py"));
             assert!(client.arg(format!("ws://{gateway}/echo")).status().unwrap().success());
             assert!(handshake(gateway, "/missing").await.1.starts_with("HTTP/1.1 403"));
@@ -74,9 +75,10 @@ fn websockets_are_tunnelled_and_closed_at_shutdown() {
 }
 
 #[test]
+#[ignore = "needs FastAPI"]
 fn websockets_leave_connections_for_requests() {
     run(async {
-        let Some(app) = App::fastapi().await else { return };
+        let app = App::fastapi().await;
         let mut cluster = Setup::single(policy(&["a"], ""), app.address).prepare();
         let mut command = Command::new("sh");
         command.args(["-c", "ulimit -n 640 && exec \"$0\" \"$@\" 2>1.log"]);

@@ -47,7 +47,7 @@ fn prepare(policy: String, upstream: &Upstream) -> Cluster {
         let file = cluster.folder.path().join(format!("{id}.toml"));
         let text = fs::read_to_string(&file).unwrap();
         let line = text.lines().find(|line| line.starts_with("peers = ")).unwrap();
-        fs::write(file, text.replace(line, &format!("shards = 3\npeers = [{peers}]"))).unwrap();
+        fs::write(file, text.replace(line, &format!("peers = [{peers}]"))).unwrap();
     }
     cluster
 }

@@ -1,7 +1,6 @@
 //! The loss of every node, and a restore from S3 that needs no further operator action.
 
 use std::convert::Infallible;
-use std::fs;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -70,9 +69,6 @@ rate = 100
     cluster.environment = CREDENTIALS.to_vec();
     write_keys(&cluster, &["ab"]);
     for node in 0..3 {
-        let file = cluster.folder.path().join(format!("{}.toml", node + 1));
-        let text = fs::read_to_string(&file).unwrap();
-        fs::write(file, text.replace("[node]", "shards = 3\n[node]")).unwrap();
         cluster.start(node, &[]);
     }
     cluster.ready().await;
@@ -116,9 +112,10 @@ fn is_refusal(response: HttpResponse) -> bool {
 }
 
 #[test]
+#[ignore = "needs SeaweedFS"]
 fn payments_resume_by_themselves_after_a_restore_from_s3() {
     run(async {
-        let Some(s3) = SeaweedFs::start().await else { return };
+        let s3 = SeaweedFs::start().await;
         let (api, url) = (Upstream::start().await, s3.url("eu/payments"));
         let lookups = lookup_api(api.clone()).await;
         let mut lost = start(&api, lookups, &url).await;

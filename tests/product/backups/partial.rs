@@ -7,11 +7,11 @@ use std::time::SystemTime;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{fine, oncegate, refused, start};
-use crate::support::cluster::Cluster;
+use super::{fine, oncegate, refused};
+use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::Order;
 use crate::support::upstream::Upstream;
-use crate::support::{run, until};
+use crate::support::{policy, run, until};
 
 /// Runs `oncegate cluster <arguments> <dir> --json` with the process file of a node.
 async fn command(arguments: &[&str], dir: &Path, cluster: &Cluster, node: usize) -> Output {
@@ -23,6 +23,12 @@ async fn command(arguments: &[&str], dir: &Path, cluster: &Cluster, node: usize)
 async fn admin(arguments: &[&str], cluster: &Cluster, node: usize) -> Output {
     let api = cluster.api(node).to_string();
     oncegate(&[&["cluster"], arguments, &["--api", &api]].concat()).await
+}
+
+/// A cluster with enough shards that the loss of some nodes loses only some of them.
+async fn start(nodes: usize, upstream: &Upstream) -> Cluster {
+    let policy = policy::policy(&["a"], &policy::admin("ops", "operator"));
+    Setup { nodes, ..Setup::new(policy, upstream.address) }.with_16_shards().start().await
 }
 
 async fn status(cluster: &Cluster, node: usize) -> Value {
@@ -103,7 +109,7 @@ fn assert_refused_as_missing(output: &Output, missing: &[Value]) {
 fn missing_shards_are_refused_until_filled_from_a_backup_or_accepted() {
     run(async {
         let upstream = Upstream::start().await;
-        let mut lost = start(5, &upstream, "").await;
+        let mut lost = start(5, &upstream).await;
         wait_for_placement(&lost).await;
         let orders = complete_orders(&lost, "order").await;
         let [backup, recovered] = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -118,13 +124,13 @@ fn missing_shards_are_refused_until_filled_from_a_backup_or_accepted() {
         fine(&command(&["recover", "--allow-missing-shards"], dir, &lost, second).await);
 
         // Neither that flag nor a checked fill carries over to later commands.
-        let new = start(1, &upstream, "").await;
+        let new = start(1, &upstream).await;
         fine(&command(&["restore", "--check", "--fill-from", source], dir, &new, 0).await);
         assert_refused_as_missing(&command(&["restore", "--check"], dir, &new, 0).await, &missing);
         assert_refused_as_missing(&command(&["restore"], dir, &new, 0).await, &missing);
         assert!(status(&new, 0).await["quarantine"].is_null(), "a refusal changes nothing");
 
-        let lossy = start(1, &upstream, "").await;
+        let lossy = start(1, &upstream).await;
         let report = fine(&command(&["restore", "--allow-missing-shards"], dir, &lossy, 0).await);
         assert_eq!(array(&report["missing_shards"]), missing);
         assert!((1..100).contains(&report["records"].as_u64().unwrap()), "{report}");
@@ -144,7 +150,7 @@ fn missing_shards_are_refused_until_filled_from_a_backup_or_accepted() {
 fn a_stale_survivor_reports_its_last_write_and_yields_to_a_newer_backup() {
     run(async {
         let upstream = Upstream::start().await;
-        let mut lost = start(3, &upstream, "").await;
+        let mut lost = start(3, &upstream).await;
         let started = SystemTime::now();
         let mut orders = complete_orders(&lost, "early").await;
         lost.stop(2).await;
@@ -166,7 +172,7 @@ fn a_stale_survivor_reports_its_last_write_and_yields_to_a_newer_backup() {
         assert!(time(&report["known_until"]) > stopped, "{report}");
 
         drop(backup);
-        let new = start(1, &upstream, "").await;
+        let new = start(1, &upstream).await;
         fine(&command(&["restore"], dir, &new, 0).await);
         assert_replayed(&orders, &new, &upstream).await;
     });

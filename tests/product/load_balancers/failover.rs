@@ -145,6 +145,7 @@ async fn assert_only_keyed_are_resent(
 }
 
 #[test]
+#[ignore = "needs five load balancers"]
 fn losing_a_region_under_load_executes_nothing_twice() {
     run(async {
         let upstream = Upstream::start().await;

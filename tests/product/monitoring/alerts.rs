@@ -54,8 +54,9 @@ fn documented() -> BTreeMap<&'static str, (&'static str, BTreeSet<&'static str>)
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn promtool_accepts_the_rule_tests_and_dashboard_queries() {
-    let Some(promtool) = tools::program("promtool") else { return };
+    let promtool = tools::program("promtool");
     let rule = |(n, expr)| json!({ "record": format!("panel:{n}"), "expr": expr });
     let rules: Vec<_> = dashboard_queries().into_iter().enumerate().map(rule).collect();
     let queries = tempfile::NamedTempFile::new().unwrap();

@@ -18,7 +18,8 @@ const WITHOUT_QUORUM: &str = "oncegate_shards_without_quorum";
 fn indeterminate_gauge_sums_over_leaders_through_failures() {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = Setup::new(policy(&["a"], ""), upstream.address).start().await;
+        let mut cluster =
+            Setup::new(policy(&["a"], ""), upstream.address).with_16_shards().start().await;
         abandon_claims(cluster.api(0), 30).await;
         wait_for_total(&cluster, QUEUE, 30.0).await;
 

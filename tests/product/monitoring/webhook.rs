@@ -18,7 +18,9 @@ async fn prepare(url: &str, secret: &str) -> Cluster {
     let gateway =
         format!("[webhook]\nurl = \"{url}\"\nsecret_file = \"hook\"\nmin_interval = \"1s\"\n");
     let upstream = Upstream::start().await;
-    let cluster = Setup { gateway, ..Setup::new(policy(&["a"], ""), upstream.address) }.prepare();
+    let cluster = Setup { gateway, ..Setup::new(policy(&["a"], ""), upstream.address) }
+        .with_16_shards()
+        .prepare();
     fs::write(cluster.folder.path().join("hook"), secret).unwrap();
     cluster
 }

@@ -29,9 +29,9 @@ impl App {
         app
     }
 
-    /// Runs `tests/apps/fastapi` under uvicorn. Returns `None` if it is not installed.
-    pub(crate) async fn fastapi() -> Option<Self> {
-        let mut command = Command::new(tools::python("fastapi")?);
+    /// Runs `tests/apps/fastapi` under uvicorn.
+    pub(crate) async fn fastapi() -> Self {
+        let mut command = Command::new(tools::python("fastapi"));
         command.current_dir(tools::app("fastapi"));
         command.args(["-m", "uvicorn", "app:app", "--log-level=warning"]);
         let app = Self::start(|address| {
@@ -39,7 +39,7 @@ impl App {
                 .args([format!("--host={}", address.ip()), format!("--port={}", address.port())]);
             command
         });
-        Some(app.await)
+        app.await
     }
 
     /// Sends SIGTERM, waits for the exit, and starts the server again on the same address.

@@ -21,6 +21,8 @@ pub(crate) struct Setup {
     pub(crate) policy: String,
     pub(crate) upstream: Option<SocketAddr>,
     pub(crate) nodes: usize,
+    /// `cluster.shards`. `None` leaves the setting out, which gives 16 shards.
+    pub(crate) shards: Option<u16>,
     /// Appended to the `[gateway]` section.
     pub(crate) gateway: String,
     /// Whether to connect the nodes through links that can be partitioned.
@@ -28,14 +30,20 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Three nodes under `policy` in front of `upstream`.
+    /// Three nodes with three shards, under `policy` in front of `upstream`.
     pub(crate) fn new(policy: String, upstream: SocketAddr) -> Self {
-        Self { policy, upstream: Some(upstream), nodes: 3, gateway: String::new(), links: false }
+        let upstream = Some(upstream);
+        Self { policy, upstream, nodes: 3, shards: Some(3), gateway: String::new(), links: false }
     }
 
     /// A single-node cluster, for tests that do not involve replication.
     pub(crate) fn single(policy: String, upstream: SocketAddr) -> Self {
         Self { nodes: 1, ..Self::new(policy, upstream) }
+    }
+
+    /// Uses the default of a process file, for tests that need many shards on each node.
+    pub(crate) fn with_16_shards(self) -> Self {
+        Self { shards: None, ..self }
     }
 
     pub(crate) async fn start(self) -> Cluster {
@@ -58,6 +66,7 @@ impl Setup {
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o600)).unwrap();
         let regions = ["eu-west", "us-east", "ap-south"];
         let links = self.links.then(|| Links::start(nodes.iter().map(|node| node.peer).collect()));
+        let shards = self.shards.map_or_else(String::new, |shards| format!("shards = {shards}\n"));
         for (index, node) in nodes.iter().enumerate() {
             let id = index + 1;
             let peers: String = peers(&nodes, links.as_ref(), index)
@@ -70,7 +79,7 @@ impl Setup {
                 .collect();
             let mut text = format!(
                 "[cluster]\nname = \"test\"\nsecret_file = \"cluster.secret\"\npeers = [{peers}]\n\
-                 [node]\nid = {id}\ndata_dir = \"data/{id}\"\npeer_listen = \"{}\"\n\
+                 {shards}[node]\nid = {id}\ndata_dir = \"data/{id}\"\npeer_listen = \"{}\"\n\
                  [api]\nlisten = \"{}\"\n",
                 node.peer, node.api
             );

@@ -13,13 +13,13 @@ use super::tools;
 pub(crate) struct Scenario(Command);
 
 impl Scenario {
-    /// Returns `None` if Chromium, Node.js or Playwright is not installed.
-    pub(crate) fn find(script: &str) -> Option<Self> {
-        let mut command = Command::new(tools::program("node")?);
+    /// Needs Chromium, Node.js and Playwright.
+    pub(crate) fn find(script: &str) -> Self {
+        let mut command = Command::new(tools::program("node"));
         command.arg(tools::app("console").join(script));
-        command.env("NODE_PATH", tools::node("console")?);
-        command.env("CHROMIUM", tools::program("chromium")?);
-        Some(Self(command))
+        command.env("NODE_PATH", tools::node("console"));
+        command.env("CHROMIUM", tools::program("chromium"));
+        Self(command)
     }
 
     /// Runs the scenario with these addresses as its arguments, and asserts that it passes.

@@ -43,7 +43,7 @@ impl Kind {
         }
     }
 
-    fn program(self) -> Option<PathBuf> {
+    fn program(self) -> PathBuf {
         match self {
             Self::Envoy => tools::envoy(),
             _ => tools::program(&format!("{self:?}").to_lowercase()),
@@ -62,13 +62,9 @@ impl Kind {
         }
     }
 
-    /// Starts the proxy with the [`Self::files`] that `configure` builds for its address. Returns
-    /// `None` if it is not installed.
-    pub(crate) async fn start(
-        self,
-        configure: impl FnOnce(SocketAddr) -> Vec<String>,
-    ) -> Option<Proxy> {
-        let (mut command, folder) = (Command::new(self.program()?), tempfile::tempdir().unwrap());
+    /// Starts the proxy with the [`Self::files`] that `configure` builds for its address.
+    pub(crate) async fn start(self, configure: impl FnOnce(SocketAddr) -> Vec<String>) -> Proxy {
+        let (mut command, folder) = (Command::new(self.program()), tempfile::tempdir().unwrap());
         let log = fs::File::create(folder.path().join("log")).unwrap();
         command.args(self.arguments()).arg(self.files()[0]).stdout(log.try_clone().unwrap());
         command.stderr(log).current_dir(&folder).env_clear().env("HOME", folder.path());
@@ -90,7 +86,7 @@ impl Kind {
             send(proxy.address, Method::GET, "/", &[], "").await.is_ok_and(|it| it.status != 404)
         })
         .await;
-        Some(proxy)
+        proxy
     }
 }
 

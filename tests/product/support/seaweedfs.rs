@@ -26,9 +26,9 @@ pub(crate) struct SeaweedFs {
 }
 
 impl SeaweedFs {
-    /// Starts a server with the bucket "backups", or skips the test.
-    pub(crate) async fn start() -> Option<Self> {
-        let mut command = Command::new(tools::program("weed")?);
+    /// Starts a server with the bucket "backups".
+    pub(crate) async fn start() -> Self {
+        let mut command = Command::new(tools::program("weed"));
         let folder = tempfile::tempdir().unwrap();
         let credentials = json!([{ "accessKey": CREDENTIALS[0].1, "secretKey": CREDENTIALS[1].1 }]);
         let identity = json!({ "name": "test", "credentials": credentials, "actions": ["Admin"] });
@@ -56,7 +56,7 @@ impl SeaweedFs {
             })
             .await;
         }
-        Some(server)
+        server
     }
 
     pub(crate) fn url(&self, prefix: &str) -> String {

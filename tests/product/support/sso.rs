@@ -12,15 +12,15 @@ use super::{http, tools};
 pub(crate) struct Provider(App);
 
 impl Provider {
-    /// Returns `None` if Node.js or `oidc-provider` is not installed.
-    pub(crate) async fn start() -> Option<Self> {
-        let mut command = Command::new(tools::program("node")?);
-        command.arg(tools::app("oidc").join("provider.cjs")).env("NODE_PATH", tools::node("oidc")?);
+    /// Needs Node.js and `oidc-provider`.
+    pub(crate) async fn start() -> Self {
+        let mut command = Command::new(tools::program("node"));
+        command.arg(tools::app("oidc").join("provider.cjs")).env("NODE_PATH", tools::node("oidc"));
         let app = App::start(|address| {
             command.arg(address.to_string());
             command
         });
-        Some(Self(app.await))
+        Self(app.await)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
