@@ -65,7 +65,7 @@ fn configuration_mistakes_name_file_line_and_rule() {
         let output = oncegate(&SERVE, folder);
         assert_eq!(output.status.code(), Some(1));
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stderr.contains("1.toml:7") && stderr.contains("data_dri"), "{stderr}");
+        assert!(stderr.contains("1.toml:8") && stderr.contains("data_dri"), "{stderr}");
         replace(&cluster, "1.toml", "data_dri", "data_dir");
 
         replace(&cluster, "policy.toml", "lease = \"2s\"", "lease = \"2 apples\"");

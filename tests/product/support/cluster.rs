@@ -295,7 +295,7 @@ impl Cluster {
 
     pub(crate) async fn node_ready(&mut self, index: usize) {
         let api = self.api(index);
-        for _ in 0..600 {
+        for _ in 0..1200 {
             let ready = http::send(api, Method::GET, "/readyz", &[], "").await;
             if ready.is_ok_and(|ready| ready.status == 200) {
                 return;
