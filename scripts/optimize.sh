@@ -13,7 +13,7 @@ profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-pr
 command -v "$profdata" >/dev/null ||
     { echo "llvm-profdata not found: run 'rustup component add llvm-tools' or set LLVM_PROFDATA" >&2 && exit 1; }
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}/optimized")
-binary=$target/release/oncegate
+binary=$target/dist/oncegate
 mkdir -p "$target"
 
 work=$(mktemp -d) upstream=''
@@ -31,9 +31,9 @@ build() { # RUSTC_FLAG
     printf '#!/usr/bin/env bash\nexec "$@" %q\n' "$1" >"$wrapper"
     chmod +x "$wrapper"
     # Cargo does not notice that the wrapper has changed.
-    cargo clean --release --quiet --target-dir "$target" --package=oncegate{,-cluster,-protocol}
+    cargo clean --profile dist --quiet --target-dir "$target" --package=oncegate{,-cluster,-protocol}
     LLVM_PROFILE_FILE=/dev/null RUSTC_WORKSPACE_WRAPPER=$wrapper \
-        cargo build --release --locked --package oncegate --target-dir "$target"
+        cargo build --profile dist --locked --package oncegate --target-dir "$target"
 }
 
 # Only the nodes' profiles are kept, not the load generator's.
