@@ -57,8 +57,6 @@ tests() {
     local command
     # Running the README's own command keeps the README from promising another.
     read -ra command < <(grep -o 'cargo test --workspace[^`]*' README.md)
-    # The tests of processes spend about half of their time waiting.
-    export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
     step "tests" "${command[@]}"
     step "tests with other programs" cargo test --workspace --test product -- --ignored
 }
