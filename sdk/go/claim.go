@@ -1,12 +1,15 @@
 package oncegate
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"maps"
 	"net/url"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,12 +23,29 @@ type claim struct {
 	tag string
 }
 
-// attempt is one claim call. Its other fields are set once done is closed.
+// attempt is one claim call.
 type attempt struct {
-	body    []byte
-	done    chan struct{}
-	decided decision
-	err     error
+	body []byte
+	// failure is the latest error of a try, for a caller that cannot wait for the next one.
+	failure atomic.Pointer[error]
+
+	// The remaining fields are set once done is closed.
+	done           chan struct{}
+	decided        decision
+	err            error
+	mayHaveArrived bool
+}
+
+// observing returns a sender that notes how each try of the attempt ends.
+func (a *attempt) observing(send sender) sender {
+	return func(path string, body []byte, timeout time.Duration) (reply, error) {
+		got, err := send(path, body, timeout)
+		a.mayHaveArrived = a.mayHaveArrived || !errors.As(err, new(notConnected))
+		if failure := cmp.Or(err, got.err()); failure != nil {
+			a.failure.Store(&failure)
+		}
+		return got, err
+	}
 }
 
 func (c claim) key() string { return string(c.name.encode()) + c.tag }
@@ -47,7 +67,7 @@ func (c claim) acquire(caller context.Context) (*lease, decision, error) {
 		select {
 		case <-caller.Done():
 			c.abandon(sent)
-			continue
+			return nil, decision{}, orCancelled(caller, *sent.failure.Load())
 		case <-sent.done:
 		}
 		if details(sent.err).Kind == ErrUnavailable {
@@ -63,13 +83,17 @@ func (c claim) acquire(caller context.Context) (*lease, decision, error) {
 		}
 		granted.abandon()
 	}
+	if caller.Err() != nil {
+		return nil, decision{}, errorf(ErrUnavailable, "%w", caller.Err())
+	}
 	late := errorf(ErrUnavailable, "every grant arrived too late to use; request a longer lease")
-	return nil, decision{}, orCancelled(caller, late)
+	return nil, decision{}, late
 }
 
+// orCancelled returns err, or the error of an ended ctx with err as its explanation.
 func orCancelled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return errorf(ErrUnavailable, "%w", ctx.Err())
+		return errorf(ErrUnavailable, "%w: %v", ctx.Err(), cmp.Or(details(err).cause, err))
 	}
 	return err
 }
@@ -82,6 +106,9 @@ func (c claim) start(ctx context.Context, timeout time.Duration) (*attempt, erro
 	}
 	body := c.name.with(c.content).with(object{"attempt": hex.EncodeToString(id[:])})
 	sent := &attempt{body: body.encode(), done: make(chan struct{})}
+	unanswered := errors.New("the cluster has not answered")
+	sent.failure.Store(&unanswered)
+	c.send = sent.observing(c.send)
 	go func() {
 		defer close(sent.done)
 		sent.decided, sent.err = c.decide(ctx, c.query, sent.body, timeout)
@@ -112,7 +139,9 @@ func (c claim) abandon(sent *attempt) {
 	query := url.Values{"recover": {"true"}}
 	maps.Copy(query, c.query)
 	c.recovery.add(c.key(), len(sent.body), func(ctx context.Context) error {
-		<-sent.done
+		if <-sent.done; !sent.mayHaveArrived {
+			return nil
+		}
 		decided, err := sent.decided, sent.err
 		if details(err).Kind == ErrUnavailable {
 			decided, err = c.decide(ctx, query, sent.body, c.requestTimeout)

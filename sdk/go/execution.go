@@ -21,12 +21,16 @@ type execution struct {
 	lease       *lease
 	writer      http.ResponseWriter
 	nothingSent atomic.Bool
+	// interrupted is closed when the handler's context ends.
+	interrupted <-chan struct{}
+	// outliveGrant keeps that context from ending with the grant.
+	outliveGrant func() bool
 
 	// header is the handler's map, and written its state when the response began.
 	header, written http.Header
 	status          int
 	body            []byte
-	// mayBeRunning is set if the response does not show that the handler has ended.
+	// mayBeRunning is set if the response does not show that the handler and its calls have ended.
 	mayBeRunning bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
@@ -42,10 +46,17 @@ func executionFrom(ctx context.Context) *execution {
 func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
 	e := &execution{client: c, lease: held, writer: w, header: w.Header().Clone()}
 	held.granted.Headers.setOn(r.Header)
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.Context()))
+	e.outliveGrant = context.AfterFunc(held.grant.Context(), func() { cancel(ErrLeaseLost) })
+	if deadline, isSet := r.Context().Deadline(); isSet {
+		var stop context.CancelFunc
+		ctx, stop = context.WithDeadline(ctx, deadline)
+		defer stop()
+	}
+	e.interrupted = ctx.Done()
 	hasReturned := false
 	defer func() {
-		defer cancel()
+		defer cancel(nil)
 		defer held.close()
 		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
 			c.protocol.log.Error("oncegate: panic", "cause", cause, "stack", string(debug.Stack()))
@@ -66,7 +77,18 @@ func (e *execution) Header() http.Header { return e.header }
 func (e *execution) WriteHeader(status int) {
 	if e.status == 0 && status >= http.StatusOK {
 		e.status, e.written = status, e.header.Clone()
-		e.mayBeRunning = status == http.StatusServiceUnavailable && isCalledByTimeoutHandler()
+		e.mayBeRunning = status == http.StatusServiceUnavailable && isCalledByTimeoutHandler() ||
+			status >= http.StatusBadRequest && e.isInterrupted()
+	}
+}
+
+// isInterrupted reports whether the handler may have abandoned a call that can still take effect.
+func (e *execution) isInterrupted() bool {
+	select {
+	case <-e.interrupted:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -112,13 +134,14 @@ func (e *execution) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 func (e *execution) Unwrap() http.ResponseWriter { return e.writer }
 
 func (e *execution) finish(hasReturned bool) {
+	gaveUp := e.status == 0 && e.isInterrupted()
 	e.WriteHeader(http.StatusOK)
 	declared, _ := strconv.Atoi(e.written.Get("Content-Length")) // Absent means zero.
 	switch nothingSent := e.nothingSent.Load(); {
 	case hasReturned && nothingSent && e.written.Get("Idempotency-Outcome") == "retryable":
 		e.lease.release()
 		e.response().send(e.writer)
-	case !hasReturned || nothingSent || e.mayBeRunning || len(e.body) < declared:
+	case !hasReturned || nothingSent || gaveUp || e.mayBeRunning || len(e.body) < declared:
 		e.report(nil)
 	default:
 		e.report(e.response())
@@ -159,6 +182,7 @@ func (e *execution) report(own *response) {
 				delete(e.writer.Header(), name)
 			}
 		}
+		e.outliveGrant() // The rest of a large body needs no grant.
 		e.rest, own.Headers = e.writer, decided.Headers
 		own.send(e.writer)
 	default:

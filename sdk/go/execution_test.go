@@ -1,6 +1,8 @@
 package oncegate
 
 import (
+	"context"
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -25,5 +27,52 @@ func TestOnlyAnInnerTimeoutHandlerMayLeaveTheHandlerRunning(t *testing.T) {
 	http.TimeoutHandler(unavailable, time.Minute, "").ServeHTTP(httptest.NewRecorder(), request)
 	if outer.mayBeRunning {
 		t.Error("outside: the handler's own 503 must release the key")
+	}
+}
+
+// serveGranted runs a handler under a grant, and returns the status that was reported, if any.
+func serveGranted(ctx context.Context, handler http.HandlerFunc) int {
+	var reported struct{ Response response }
+	send := func(path string, body []byte, _ time.Duration) (reply, error) {
+		answer := object{"state": "claimed", "handle": "h", "lease_expires_in_ms": 1 << 30}
+		if path == "/http/complete" {
+			_ = json.Unmarshal(body, &reported)
+			answer = object{"state": "respond", "response": response{Status: http.StatusOK}}
+		}
+		return reply{Status: http.StatusOK, Body: answer.encode()}, nil
+	}
+	protect := Middleware{
+		Client: &Client{protocol: newProtocol(send, Config{})},
+		Caller: func(*http.Request) string { return "alice" },
+	}
+	request := httptest.NewRequest(http.MethodPost, "/orders", nil).WithContext(ctx)
+	protect.Handler(handler).ServeHTTP(httptest.NewRecorder(), request)
+	return reported.Response.Status
+}
+
+func TestHandlerKeepsItsDeadlineWhenTheClientLeaves(t *testing.T) {
+	deadline := time.Now().Add(time.Hour)
+	ctx, disconnect := context.WithDeadline(background, deadline)
+	defer disconnect()
+	status := serveGranted(ctx, func(_ http.ResponseWriter, r *http.Request) {
+		disconnect()
+		own, _ := r.Context().Deadline()
+		expect(t, own, deadline)
+		expect(t, r.Context().Err(), nil)
+	})
+	expect(t, status, http.StatusOK)
+}
+
+func TestHandlerEndsWithItsGrantAndOnlyASuccessCountsAfterwards(t *testing.T) {
+	for written, reported := range map[int]int{0: 0, 503: 0, 408: 0, 201: 201} {
+		status := serveGranted(background, func(w http.ResponseWriter, r *http.Request) {
+			GrantFrom(r.Context()).expiry.Reset(0)
+			sleep(r.Context(), 5*time.Second)
+			expect(t, context.Cause(r.Context()), ErrLeaseLost)
+			if written != 0 {
+				w.WriteHeader(written)
+			}
+		})
+		expect(t, status, reported)
 	}
 }

@@ -32,8 +32,8 @@ type Middleware struct {
 	IgnoreCase, IgnoreTrailingSlash bool
 }
 
-// Handler protects next. A protected request's context has its [Grant], and does not end when the
-// client disconnects.
+// Handler protects next. A protected request's context has its [Grant]. It ends at its deadline or
+// when the grant is lost, but not when the client disconnects.
 func (m Middleware) Handler(next http.Handler) http.Handler {
 	if m.Client == nil || m.Caller == nil {
 		panic("oncegate: Middleware needs a Client and a Caller")

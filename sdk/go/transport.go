@@ -2,11 +2,14 @@ package oncegate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"strconv"
@@ -31,6 +34,9 @@ type reply struct {
 // sender makes one try of a call. After an error, the call may or may not have been applied.
 type sender func(path string, body []byte, timeout time.Duration) (reply, error)
 
+// notConnected is the error of a try that had no connection, and so was certainly not applied.
+type notConnected struct{ error }
+
 // transport sends single HTTP requests, and moves to the next endpoint when one fails.
 type transport struct {
 	endpoints []string
@@ -54,11 +60,14 @@ func newTransport(config Config) (*transport, error) {
 	if len(t.endpoints) == 0 {
 		return nil, errorf(ErrRejected, "Endpoints must have at least one URL")
 	}
+	// HTTP/2 would keep using a connection on which a call has timed out.
+	http1 := cmp.Or(config.TLS.Clone(), &tls.Config{})
+	http1.NextProtos = []string{"http/1.1"}
 	t.client = &http.Client{
 		// Connections are not limited: a renewal must not wait for one behind new claims.
 		Transport: &http.Transport{
 			Proxy:               http.ProxyFromEnvironment,
-			TLSClientConfig:     config.TLS.Clone(),
+			TLSClientConfig:     http1,
 			TLSHandshakeTimeout: 10 * time.Second,
 			MaxIdleConnsPerHost: 32,
 			IdleConnTimeout:     30 * time.Second,
@@ -73,8 +82,17 @@ func newTransport(config Config) (*transport, error) {
 func (t *transport) send(path string, body []byte, timeout time.Duration) (reply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	var wasConnected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) },
+	})
 	index := t.current.Load()
 	got, err := t.post(ctx, t.endpoints[index]+"/v1/claims"+path, body)
+	if err != nil && !wasConnected.Load() {
+		err = notConnected{err}
+	} else if err != nil {
+		t.client.CloseIdleConnections() // Each of them could cost another timeout.
+	}
 	failed := func(it reply) bool { return it.Status >= http.StatusInternalServerError }
 	if err != nil || failed(got) || slices.ContainsFunc(got.results, failed) {
 		t.current.CompareAndSwap(index, (index+1)%int64(len(t.endpoints)))
