@@ -3,6 +3,7 @@
 import uuid
 from contextlib import closing
 from signal import SIGTERM
+from urllib.parse import quote
 
 import pytest
 from harness import Driver, run_batch, wait_for
@@ -41,9 +42,19 @@ def test_forms_reach_the_handler_and_are_compared(send, path):
     assert results == [(201, "1"), (201, None), (422, None)]
 
 
+@java
+@pytest.mark.parametrize(("method", "path"), [("PATCH", "/form/spring"), ("POST", "/form/jetty")])
+def test_forms_that_default_to_utf8(send, method, path):
+    bodies = [f"flag&amount={quote(amount)}" for amount in ("1€", "1€", "1₹")]
+    results = [summary(send(method=method, path=path, headers=FORM, body=it)) for it in bodies]
+    assert results == [(201, "1€"), (201, None), (422, None)]
+
+
 @both
-def test_body_that_was_already_read_fails_closed(send):
-    assert summary(send(path="/consumed")) == (500, None)
+@pytest.mark.parametrize("method", ["POST", "PATCH"])
+@pytest.mark.parametrize("headers", [{}, FORM], ids=["json", "form"])
+def test_body_that_was_already_read_fails_closed(send, method, headers):
+    assert summary(send(path="/consumed", method=method, headers=headers)) == (500, None)
 
 
 @both

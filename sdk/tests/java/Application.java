@@ -43,6 +43,9 @@ final class Application extends HttpServlet {
     outer.setAsyncSupported(true);
     outer.addMappingForUrlPatterns(null, true, "/form/parsed", "/consumed", "/outer");
 
+    context.addFilter("forms", new OtherForms())
+        .addMappingForUrlPatterns(null, true, "/form/spring", "/form/jetty");
+
     var filter = context.addFilter("idempotency", new IdempotencyFilter(client, request -> {
       String user = request.getHeader("Authorization");
       return "Bearer bob".equals(user) ? (Object) 0 : user; // IDs can be integers.
@@ -62,10 +65,10 @@ final class Application extends HttpServlet {
       ServletRequest request, ServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     ((HttpServletResponse) response).setHeader("Vary", UUID.randomUUID().toString());
-    request.getParameter("csrf");
     if (((HttpServletRequest) request).getServletPath().equals("/consumed")) {
       request.getInputStream().readAllBytes();
     }
+    request.getParameter("csrf");
     chain.doFilter(request, response);
   }
 

@@ -47,7 +47,7 @@ final class BufferedRequest extends GrantHeadersRequest {
     boolean wasRead = input.isFinished() && request.getHeader("Transfer-Encoding") != null;
     byte[] start = input.readNBytes(Headers.BODY_MAX + 1);
     byte[] restored = start.length == 0 && Forms.isForm(request)
-        ? Forms.restoreForm(request, charset())
+        ? Forms.restoreForm(request)
         : multipart;
     wasRead |= start.length < Math.min(request.getContentLengthLong(), Headers.BODY_MAX + 1);
     if (restored == null && wasRead && Forms.isMultipart(request)) {
@@ -58,7 +58,7 @@ final class BufferedRequest extends GrantHeadersRequest {
       throw new ServletException("the body was already read; put the filter before its reader");
     }
     peeked = restored == null ? start : restored;
-    hasUnparsedForm = restored == null && Forms.isForm(request);
+    hasUnparsedForm = restored == null && Forms.isForm(request) && getMethod().equals("POST");
     body = new Body(start, input);
   }
 
@@ -110,7 +110,8 @@ final class BufferedRequest extends GrantHeadersRequest {
       // The container has only the query's parameters.
       Map<String, List<String>> fields = new LinkedHashMap<>();
       super.getParameterMap().forEach((name, it) -> fields.put(name, new ArrayList<>(List.of(it))));
-      Forms.parse(new String(wholeForm(), charset()), charset(), fields);
+      Charset charset = Forms.charset(this);
+      Forms.parse(new String(wholeForm(), charset), charset, fields);
       parameters = new LinkedHashMap<>();
       fields.forEach((name, values) -> parameters.put(name, values.toArray(String[]::new)));
     }

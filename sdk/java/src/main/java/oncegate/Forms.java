@@ -1,5 +1,6 @@
 package oncegate;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import jakarta.servlet.ServletException;
@@ -31,8 +32,19 @@ final class Forms {
   private Forms() {}
 
   static boolean isForm(HttpServletRequest request) {
-    return request.getMethod().equals("POST")
-        && hasType(request, "application/x-www-form-urlencoded");
+    return hasType(request, "application/x-www-form-urlencoded");
+  }
+
+  /**
+   * Returns the charset in which a form would be read without the filter. The default is Latin-1,
+   * but it is UTF-8 in Jetty, and in Spring's FormContentFilter, which parses PATCH forms.
+   */
+  static Charset charset(HttpServletRequest request) {
+    if (request.getCharacterEncoding() != null) {
+      return Charset.forName(request.getCharacterEncoding());
+    }
+    boolean isJetty = request.getServletContext().getServerInfo().startsWith("jetty/");
+    return isJetty || request.getMethod().equals("PATCH") ? UTF_8 : ISO_8859_1;
   }
 
   static boolean isMultipart(HttpServletRequest request) {
@@ -55,16 +67,22 @@ final class Forms {
     }
   }
 
-  /** Returns the form that an earlier filter has parsed, such as a CSRF check. */
-  static byte[] restoreForm(HttpServletRequest request, Charset charset) {
+  /** Returns the form that an earlier filter has parsed, such as a CSRF check, or else null. */
+  static byte[] restoreForm(HttpServletRequest request) {
+    Charset charset = charset(request);
     Map<String, List<String>> query = new HashMap<>();
     parse(Objects.toString(request.getQueryString(), ""), UTF_8, query);
     StringJoiner form = new StringJoiner("&");
     request.getParameterMap().forEach((name, values) -> Arrays.stream(values)
         .skip(query.getOrDefault(name, List.of()).size())
-        .map(value -> URLEncoder.encode(name, charset) + "=" + URLEncoder.encode(value, charset))
+        .map(value -> escape(name, charset) + (value == null ? "" : "=" + escape(value, charset)))
         .forEach(form::add));
-    return form.toString().getBytes(UTF_8);
+    return form.length() == 0 ? null : form.toString().getBytes(UTF_8);
+  }
+
+  /** If the parser used another charset, different texts must not all become question marks. */
+  private static String escape(String text, Charset charset) {
+    return URLEncoder.encode(text, charset.newEncoder().canEncode(text) ? charset : UTF_8);
   }
 
   /**
