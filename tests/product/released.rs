@@ -117,6 +117,12 @@ fn encrypted_data_directory_of_0_2_0_replays_every_record() {
     check_data_directory("266019a-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_3_0_replay_every_record() {
+    check_data_directory("e1cb474d", 178);
+    check_data_directory("e1cb474d-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -172,6 +178,12 @@ fn backup_of_0_2_0_restores_its_records_and_its_large_policy() {
 #[test]
 fn encrypted_backup_of_0_2_0_restores_its_records() {
     check_backup("266019a-encrypted", 14);
+}
+
+#[test]
+fn backups_of_0_3_0_restore_their_records() {
+    check_backup("e1cb474d", 164);
+    check_backup("e1cb474d-encrypted", 14);
 }
 
 #[test]
