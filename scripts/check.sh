@@ -50,7 +50,7 @@ static_checks() {
     step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
     # Test targets enable the feature `testing`, so only this run sees the code that is released.
     step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
-    step "docs" env RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --locked --quiet
+    step "docs and public API" scripts/public-api.sh
 }
 
 tests() {
