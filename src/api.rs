@@ -34,6 +34,8 @@ mod openapi;
 pub(crate) mod record_view;
 mod sso;
 
+pub(crate) use admin::responses;
+
 /// The media type of all responses except problems and metrics.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 

@@ -48,6 +48,7 @@ mod policy;
 mod probe;
 mod progress;
 mod records;
+mod response;
 mod serve;
 mod terms;
 mod tls_args;

@@ -84,6 +84,28 @@ pub(super) use shard_sets::reshard;
 pub(super) use stats::stats;
 pub(super) use whoami::whoami;
 
+/// The responses that the CLI reads.
+///
+/// The CLI also calls earlier releases, so a new field is an `Option` or has `#[serde(default)]`.
+pub(crate) mod responses {
+    pub(crate) use super::audit::AuditEntry;
+    pub(crate) use super::backup::BackupView;
+    pub(crate) use super::clock::{AcceptClockResponse, ClockStepView};
+    pub(crate) use super::cluster::{
+        ClusterView, FeatureVersionView, NodeView, ShardView, TransferResponse,
+    };
+    pub(crate) use super::erase::EraseStep;
+    pub(crate) use super::healing::HealingView;
+    pub(crate) use super::policy::{ApplyPolicyResponse, PolicyResponse, WarningView};
+    pub(crate) use super::policy_history::PolicyHistory;
+    pub(crate) use super::quarantine::{EndQuarantineResponse, QuarantineView};
+    pub(crate) use super::records::{Item as AdminRecord, ReconcilerView};
+    pub(crate) use super::resolve::{ForgetResponse, ResolveResponse};
+    pub(crate) use super::safe_to_stop::SafeToStopResponse;
+    pub(crate) use super::shard_sets::ShardSetView;
+    pub(crate) use crate::api::claims::outcome::StateResponse;
+}
+
 impl<B: Backend> Api<B> {
     /// Authenticates an admin who has the `needed` role for the whole cluster.
     async fn admin(&self, headers: &HeaderMap, needed: Role) -> Result<Principal, Problem> {

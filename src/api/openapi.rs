@@ -105,6 +105,9 @@ fn problem_schema() -> Value {
 }
 
 #[cfg(test)]
+mod console_types;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -3,7 +3,7 @@
 use protocol::Timestamp;
 use protocol::decide::{RecordStatus, standing};
 use protocol::record::{Generation, Record, Resolution, Revision, State};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::claims::response::ResponseView;
@@ -13,68 +13,70 @@ pub(crate) const STATES: [&str; 6] =
     ["claimed", "claimable", "indeterminate", "completed", "released", "forgotten"];
 
 /// A record, without the fields that do not apply to its state.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub(super) struct RecordView<'a> {
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RecordView<'a> {
     /// `claimed`, `claimable`, `indeterminate`, `completed`, `released` or `forgotten`.
-    pub(super) state: &'static str,
+    pub(crate) state: &'a str,
     #[serde(flatten)]
-    generation: Option<GenerationView>,
+    pub(crate) generation: Option<GenerationView>,
     #[serde(flatten)]
     claimed: Option<InFlightView>,
     #[serde(flatten)]
-    completed: Option<CompletionView<'a>>,
+    pub(crate) completed: Option<CompletionView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    indeterminate_since: Option<String>,
+    pub(crate) indeterminate_since: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     free_at: Option<String>,
-    history: Vec<Decision<'a>>,
+    pub(crate) history: Vec<Decision<'a>>,
 }
 
 /// Fields of every generation.
-#[derive(Debug, Serialize, ToSchema)]
-struct GenerationView {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct GenerationView {
     generation: u64,
-    fence: u64,
-    attempts: u32,
+    pub(crate) fence: u64,
+    pub(crate) attempts: u32,
     first_granted_at: String,
-    granted_at: String,
+    pub(crate) granted_at: String,
 }
 
 /// Fields of an in-flight generation.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 struct InFlightView {
     lease_until: String,
     lease_expires_in_ms: u64,
 }
 
 /// Fields of a completed generation.
-#[derive(Debug, Serialize, ToSchema)]
-struct CompletionView<'a> {
-    completed_at: String,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct CompletionView<'a> {
+    pub(crate) completed_at: String,
     retain_until: Option<String>,
     expires_in_s: Option<u64>,
     by_operator: bool,
-    revisions: Vec<RevisionView<'a>>,
+    #[serde(borrow)]
+    pub(crate) revisions: Vec<RevisionView<'a>>,
 }
 
 /// One revision of the response.
-#[derive(Debug, Serialize, ToSchema)]
-struct RevisionView<'a> {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RevisionView<'a> {
     revision: usize,
     at: String,
-    response: ResponseView<'a>,
+    #[serde(borrow)]
+    pub(crate) response: ResponseView<'a>,
 }
 
 /// An operator's decision.
-#[derive(Debug, Serialize, ToSchema)]
-struct Decision<'a> {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Decision<'a> {
     at: String,
-    generation: u64,
-    fence: u64,
-    verdict: &'static str,
+    pub(crate) generation: u64,
+    pub(crate) fence: u64,
+    pub(crate) verdict: &'a str,
     forced: bool,
     by: &'a str,
-    reason: &'a str,
+    pub(crate) reason: &'a str,
 }
 
 /// A record at shard time `now`, or `None` if it has expired or was released with no history.

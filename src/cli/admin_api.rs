@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::tls_args::TlsArgs;
 use super::{CliError, variable};
 use crate::api::health;
+use crate::cli::response::Refusal;
 use crate::config::parse_upstream;
 use crate::net::client::Client;
 use crate::net::text_file;
@@ -197,8 +198,7 @@ impl ApiArgs {
         if status.is_success() {
             return Ok(document);
         }
-        let detail = document["detail"].as_str().unwrap_or("no reason was given");
-        let code = document["code"].as_str().unwrap_or("no oncegate API?");
+        let Refusal { code, detail } = Refusal::of(&document);
         if self.json {
             println!("{}", json!({ "status": status.as_u16(), "code": code, "detail": detail }));
         }

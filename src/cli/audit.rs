@@ -5,8 +5,10 @@ use serde_json::{Map, Value, json};
 
 use super::CliError;
 use super::admin_api::ApiArgs;
-use super::cells::{cell, csv_field};
-use crate::service::audit::check_reason;
+use super::cells::{cell, csv_field, labelled};
+use crate::api::responses::AuditEntry;
+use crate::cli::response::{Page, decode};
+use crate::service::audit::{Entry, check_reason};
 
 const PAGE_MAX: usize = 1000;
 
@@ -98,7 +100,7 @@ pub(super) fn run(args: &AuditArgs) -> Result<(), CliError> {
         println!("{}", json!({ "entries": entries, "next": next }));
         return Ok(());
     }
-    print_table(&entries);
+    print_table(&decode::<Vec<_>>(&entries.into())?);
     if let Some(next) = next {
         println!("next page: --after {next}");
     }
@@ -143,21 +145,24 @@ fn fetch(
     let mut query: Map<String, Value> = filters.into_iter().filter_map(given).collect();
     loop {
         query.insert("limit".to_owned(), limit.min(PAGE_MAX).to_string().into());
-        let page = args.api.get("/v1/admin/audit", &query)?;
-        let entries = page["entries"].as_array().map_or(&[][..], Vec::as_slice);
-        take(entries);
+        let Page { entries, next } = decode(&args.api.get("/v1/admin/audit", &query)?)?;
+        take(&entries);
         limit = limit.saturating_sub(entries.len());
-        match page["next"].as_str() {
+        match next {
             Some(next) if limit > 0 => query.insert("after".to_owned(), next.into()),
-            next => return Ok(next.map(str::to_owned)),
+            next => return Ok(next),
         };
     }
 }
 
 /// Each row is followed by an indented line with the entry's other fields.
-fn print_table(entries: &[Value]) {
+fn print_table(entries: &[AuditEntry]) {
     let header = TABLE_COLUMNS.map(str::to_uppercase);
-    let rows = Vec::from_iter(entries.iter().map(|entry| TABLE_COLUMNS.map(|it| cell(&entry[it]))));
+    let rows = Vec::from_iter(entries.iter().map(|AuditEntry { at, entry, .. }| {
+        let Entry { by, action, outcome, tenant, reason, .. } = entry;
+        [json!(at), json!(by), json!(action), json!(outcome), json!(tenant), json!(reason)]
+            .map(|it| cell(&it))
+    }));
     let width = |column: usize| {
         rows.iter().chain([&header]).map(|row| row[column].chars().count()).max().unwrap_or(0)
     };
@@ -167,15 +172,15 @@ fn print_table(entries: &[Value]) {
         println!("{}", Vec::from_iter(cells).join("  ").trim_end());
     };
     print_row(&header);
-    for (row, entry) in rows.iter().zip(entries) {
+    for (row, AuditEntry { entry, .. }) in rows.iter().zip(entries) {
         print_row(row);
-        let details = entry["details"].as_object().into_iter().flatten();
-        let fields = ["operation", "record", "log_id", "error"].map(|name| (name, &entry[name]));
-        let fields = details.map(|(name, value)| (name.as_str(), value)).chain(fields);
-        let fields = fields.filter(|(_, value)| !value.is_null());
-        let line = Vec::from_iter(fields.map(|(name, value)| format!("{name} {}", cell(value))));
+        let Entry { details, operation, record, log_id, error, .. } = entry;
+        let details = details.iter().map(|(name, value)| (name.as_str(), value.clone()));
+        let fields =
+            [("operation", operation), ("record", record), ("log_id", log_id), ("error", error)];
+        let line = labelled(details.chain(fields.map(|(name, value)| (name, json!(value)))));
         if !line.is_empty() {
-            println!("    {}", line.join("  "));
+            println!("    {line}");
         }
     }
 }

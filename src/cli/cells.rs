@@ -13,6 +13,12 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
+/// Prints each value that is not `null` after its label, on one line.
+pub(super) fn labelled<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> String {
+    let present = fields.into_iter().filter(|(_, value)| !value.is_null());
+    Vec::from_iter(present.map(|(label, value)| format!("{label} {}", cell(&value)))).join("  ")
+}
+
 /// Quotes a value, and marks as text anything that a spreadsheet would evaluate as a formula.
 pub(super) fn csv_field(value: &Value) -> String {
     let text = cell(value).replace('"', "\"\"");

@@ -21,6 +21,8 @@ use serde_json::{Map, Value};
 use super::CliError;
 use super::admin_api::ApiArgs;
 use super::audit::ReasonArgs;
+use crate::api::responses::{ClusterView, NodeView, TransferResponse};
+use crate::cli::response::decode;
 use backups::{BackupArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
@@ -247,8 +249,10 @@ fn add_node(args: &AddNodeArgs) -> Result<(), CliError> {
     // Earlier releases reject the field.
     let zone = args.zone.as_deref().map(|zone| ("zone", zone.into()));
     request_change(&args.api, &args.reason, "add-node", body.into_iter().chain(zone))?;
-    let done = |status: &Value| node(status, args.id).is_some_and(|it| it["standing"] == "active");
-    let left = |status: &Value| even_share(status).saturating_sub(replicas(status, args.id));
+    let done =
+        |status: &ClusterView<'_>| node(status, args.id).is_some_and(|it| it.standing == "active");
+    let left =
+        |status: &ClusterView<'_>| even_share(status).saturating_sub(replicas(status, args.id));
     let (begun, ended) = ("may join: start it now", "has joined and received its shards");
     conclude(&args.api, &args.wait, &format!("node {}", args.id), [begun, ended], done, left)
 }
@@ -266,8 +270,8 @@ fn set_address(args: &SetAddressArgs) -> Result<(), CliError> {
 
 fn remove_node(args: &RemoveNodeArgs) -> Result<(), CliError> {
     request_change(&args.api, &args.reason, "remove-node", [("id", args.id.into())])?;
-    let done = |status: &Value| node(status, args.id).is_none();
-    let left = |status: &Value| replicas(status, args.id);
+    let done = |status: &ClusterView<'_>| node(status, args.id).is_none();
+    let left = |status: &ClusterView<'_>| replicas(status, args.id);
     let words = ["is transferring its shards", "is removed; stop it and delete its data directory"];
     conclude(&args.api, &args.wait, &format!("node {}", args.id), words, done, left)
 }
@@ -275,10 +279,8 @@ fn remove_node(args: &RemoveNodeArgs) -> Result<(), CliError> {
 fn move_shard(args: &MoveShardArgs) -> Result<(), CliError> {
     let body = [("shard", args.shard.into()), ("from", args.from.into()), ("to", args.to.into())];
     request_change(&args.api, &args.reason, "move-shard", body)?;
-    let done = |status: &Value| {
-        let mut shards = status["shards"].as_array().into_iter().flatten();
-        let shard = shards.find(|shard| shard["id"] == args.shard);
-        shard.is_some_and(|shard| shard["moving_to"].is_null())
+    let done = |status: &ClusterView<'_>| {
+        status.shards.iter().any(|shard| shard.id == args.shard && shard.moving_to.is_none())
     };
     conclude(
         &args.api,
@@ -301,19 +303,17 @@ fn request_change(
     api.post(&format!("/v1/admin/cluster/{call}"), body.chain(reason.field()).collect())
 }
 
-fn node(status: &Value, id: u64) -> Option<&Value> {
-    status["nodes"].as_array().into_iter().flatten().find(|node| node["id"] == id)
+fn node<'a>(status: &'a ClusterView<'_>, id: u64) -> Option<&'a NodeView<'a>> {
+    status.nodes.iter().find(|node| node.id == id)
 }
 
-fn replicas(status: &Value, id: u64) -> u64 {
-    node(status, id).and_then(|node| node["replicas"].as_u64()).unwrap_or(0)
+fn replicas(status: &ClusterView<'_>, id: u64) -> usize {
+    node(status, id).map_or(0, |node| node.replicas)
 }
 
 /// Estimates how many replicas a new node will receive.
-fn even_share(status: &Value) -> u64 {
-    let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    let total: u64 = nodes.iter().filter_map(|node| node["replicas"].as_u64()).sum();
-    total / nodes.len().max(1) as u64
+fn even_share(status: &ClusterView<'_>) -> usize {
+    status.nodes.iter().map(|node| node.replicas).sum::<usize>() / status.nodes.len().max(1)
 }
 
 /// Reports a change's progress, polling until completion with `--wait`. The change continues even
@@ -323,8 +323,8 @@ fn conclude(
     wait: &WaitArgs,
     subject: &str,
     [begun, ended]: [&str; 2],
-    done: impl Fn(&Value) -> bool,
-    moves_left: impl Fn(&Value) -> u64,
+    done: impl Fn(&ClusterView<'_>) -> bool,
+    moves_left: impl Fn(&ClusterView<'_>) -> usize,
 ) -> Result<(), CliError> {
     let begin = Instant::now();
     let bar = wait.wait.map(|_| super::progress::bar(subject, 1, "shards moved"));
@@ -338,10 +338,11 @@ fn conclude(
             Err(error) if wait.wait.is_some() => (Value::Null, Some(error)),
             Err(error) => return Err(error),
         };
-        if let Some(bar) = bar.as_ref().filter(|_| !status.is_null()) {
-            super::progress::set_remaining(bar, moves_left(&status));
+        let view = silent.is_none().then(|| decode(&status)).transpose()?;
+        if let Some((bar, view)) = bar.as_ref().zip(view.as_ref()) {
+            super::progress::set_remaining(bar, moves_left(view) as u64);
         }
-        let is_done = !status.is_null() && done(&status);
+        let is_done = view.as_ref().is_some_and(&done);
         if is_done || wait.wait.is_none() {
             match api.json {
                 true => println!("{status}"),
@@ -368,7 +369,7 @@ fn status(args: &StatusArgs) -> Result<(), CliError> {
     if args.api.json {
         println!("{status}");
     } else {
-        print!("{}", table::table(&status));
+        print!("{}", table::table(&decode(&status)?));
     }
     Ok(())
 }
@@ -379,7 +380,8 @@ fn transfer(args: &TransferArgs) -> Result<(), CliError> {
     if args.api.json {
         println!("{moved}");
     } else {
-        println!("node {} leads shard {}", moved["leader"], moved["shard"]);
+        let TransferResponse { shard, leader } = decode(&moved)?;
+        println!("node {leader} leads shard {shard}");
     }
     Ok(())
 }

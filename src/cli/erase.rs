@@ -5,6 +5,8 @@ use serde_json::{Map, json};
 
 use super::CliError;
 use super::admin_api::ApiArgs;
+use crate::api::responses::EraseStep;
+use crate::cli::response::decode;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
@@ -35,9 +37,10 @@ pub(super) fn run(args: &EraseArgs) -> Result<(), CliError> {
                 eprintln!("stopped after {erased} records; run the command again to finish");
             }
         })?;
-        erased += step["erased"].as_u64().unwrap_or_default();
-        unfinished += step["unfinished"].as_u64().unwrap_or_default();
-        let Some(next) = step["next"].as_str() else { break };
+        let step: EraseStep = decode(&step)?;
+        erased += step.erased;
+        unfinished += step.unfinished;
+        let Some(next) = step.next else { break };
         body.insert("after".to_owned(), next.into());
     }
     if api.json {

@@ -17,6 +17,8 @@ use tokio::time::timeout;
 use super::CliError;
 use super::admin_api::{Access, ApiArgs, ConnectError, WRITE_TIMEOUT};
 use super::audit::ReasonArgs;
+use crate::api::responses::StateResponse;
+use crate::cli::response::{Refusal, decode};
 use crate::net::client::Client;
 use crate::net::text_file;
 
@@ -153,9 +155,10 @@ async fn send(
             Ok((client, (status, body))) => {
                 *kept = Some(client);
                 let document: Value = serde_json::from_slice(&body).unwrap_or_default();
-                let detail = document["detail"].as_str().unwrap_or("no reason was given");
+                let detail = Refusal::of(&document).detail;
+                let state = decode::<StateResponse<'_>>(&document).map(|it| it.state).ok();
                 match status.as_u16() {
-                    200 if document["state"] == "expired" => return Ok(LineOutcome::Expired),
+                    200 if state == Some("expired") => return Ok(LineOutcome::Expired),
                     200 => return Ok(LineOutcome::Imported),
                     401 | 403 | 404 => return Err(detail.to_owned()),
                     429 | 500.. => detail.clone_into(&mut last_error),

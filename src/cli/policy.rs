@@ -12,6 +12,8 @@ pub(super) use self::history::revived_secrets;
 use super::admin_api::ApiArgs;
 use super::audit::ReasonArgs;
 use super::{CliError, by_secret, folder, former_namings, print_warnings, read_text};
+use crate::api::responses::{ApplyPolicyResponse, WarningView};
+use crate::cli::response::decode;
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
 use crate::service::backend::ClusterBackend;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
@@ -142,8 +144,7 @@ fn check(args: &CheckArgs) -> Result<(), CliError> {
     }
     let body = Map::from_iter([("policy".into(), text.into()), ("check".into(), true.into())]);
     let would = args.api.post_file(PATH, (body, &args.file), APPLY_TIMEOUT)?;
-    print(&would, args.api.json);
-    Ok(())
+    print(&would, args.api.json)
 }
 
 fn apply(args: &ApplyArgs) -> Result<(), CliError> {
@@ -155,8 +156,7 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     body.insert("abandon_old_names".into(), args.abandon_old_names.into());
     body.extend(args.reason.field());
     let applied = args.api.post_file(PATH, (body, &args.file), APPLY_TIMEOUT)?;
-    print(&applied, args.api.json);
-    Ok(())
+    print(&applied, args.api.json)
 }
 
 /// Applies the policy over the peer protocol.
@@ -196,16 +196,16 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
             other => CliError::Message(other.to_string()),
         })
     })?;
-    let document = json!({
-        "version": applied.version,
-        "applied": true,
-        "renames": applied.renames,
-        "former_namings": applied.former_namings,
-        "difference": applied.difference,
-        "warnings": of_file([applied.warnings, secrets].concat()),
-    });
-    print(&document, args.api.json);
-    Ok(())
+    let warnings = of_file([applied.warnings, secrets].concat());
+    let response = ApplyPolicyResponse {
+        version: applied.version,
+        applied: true,
+        renames: applied.renames,
+        former_namings: applied.former_namings,
+        difference: applied.difference,
+        warnings: warnings.into_iter().map(Into::into).collect(),
+    };
+    print(&json!(response), args.api.json)
 }
 
 fn abandon(args: &AbandonArgs) -> Result<(), CliError> {
@@ -216,38 +216,32 @@ fn abandon(args: &AbandonArgs) -> Result<(), CliError> {
         println!("{remaining}");
     } else {
         println!("former naming {} was abandoned: its keys execute as new", args.id);
-        print!("{}", former_namings::lines(&remaining));
+        print!("{}", former_namings::lines(&decode(&remaining)?));
     }
     Ok(())
 }
 
 /// Prints the result of applying or checking a policy.
-fn print(response: &Value, as_json: bool) {
+fn print(document: &Value, as_json: bool) -> Result<(), CliError> {
     if as_json {
-        println!("{response}");
-        return;
+        println!("{document}");
+        return Ok(());
     }
-    let lines = |name: &str| {
-        let all = response[name].as_array().into_iter().flatten();
-        all.filter_map(Value::as_str).map(printable).collect::<Vec<_>>()
-    };
-    for warning in response["warnings"].as_array().into_iter().flatten() {
-        let text = |name: &str| printable(warning[name].as_str().unwrap_or_default());
-        let line = warning["line"].as_u64().map_or_else(String::new, |line| format!("{line}:"));
-        eprintln!("{}:{line} warning[{}]: {}", text("file"), text("rule"), text("message"));
+    let response: ApplyPolicyResponse = decode(document)?;
+    for WarningView { file, line, rule, message, .. } in &response.warnings {
+        let line = line.map_or_else(String::new, |line| format!("{line}:"));
+        eprintln!("{}", printable(&format!("{file}:{line} warning[{rule}]: {message}")));
     }
-    for line in lines("difference") {
-        println!("{line}");
+    for line in &response.difference {
+        println!("{}", printable(line));
     }
-    if response["renames"] == true {
+    if response.renames {
         println!("this policy changes some record names");
     }
-    let mut namings = response["former_namings"]["namings"].as_array().into_iter().flatten();
-    if response["renames"] == true || namings.any(|naming| naming["raises_retention"] == true) {
-        print!("{}", former_namings::lines(&response["former_namings"]));
+    if response.renames || response.former_namings.namings.iter().any(|it| it.raises_retention) {
+        print!("{}", former_namings::lines(&response.former_namings));
     }
-    match (response["applied"] == true, &response["version"]) {
-        (true, version) => println!("version {version} is active"),
-        (false, version) => println!("nothing was changed; version {version} is active"),
-    }
+    let unchanged = if response.applied { "" } else { "nothing was changed; " };
+    println!("{unchanged}version {} is active", response.version);
+    Ok(())
 }

@@ -14,6 +14,8 @@ use serde_json::{Map, Value};
 use super::CliError;
 use super::admin_api::{ApiArgs, print_document};
 use super::import::{self, ImportArgs};
+use crate::api::responses::{ForgetResponse, ResolveResponse, StateResponse};
+use crate::cli::response::decode;
 use crate::net::text_file;
 
 /// The read limit for a response file in bytes. It exceeds the API's body limit.
@@ -173,10 +175,13 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
             body.insert("fence".into(), args.fence.into());
             body.insert("reason".into(), args.reason.as_str().into());
             let response = args.api.post("/v1/admin/records/forget", body)?;
-            match (args.api.json, response["free_in_ms"].as_u64()) {
-                (false, Some(ms)) => println!("forgotten; the key is free in {ms} ms"),
-                (false, None) if response["state"] == "pending_approval" => println!("{PENDING}"),
-                _ => println!("{response}"),
+            if args.api.json {
+                println!("{response}");
+            } else if decode::<StateResponse<'_>>(&response)?.state == "pending_approval" {
+                println!("{PENDING}");
+            } else {
+                let ForgetResponse { free_in_ms, .. } = decode(&response)?;
+                println!("forgotten; the key is free in {free_in_ms} ms");
             }
             Ok(())
         }
@@ -204,14 +209,15 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         }
     }
     let reply = args.api.post("/v1/admin/records/resolve", body)?;
-    match (args.api.json, reply["state"].as_str()) {
-        (false, Some("pending_approval")) if args.dry_run => {
+    let ResolveResponse { state, fence, .. } = decode(&reply)?;
+    match state {
+        _ if args.api.json => println!("{reply}"),
+        "pending_approval" if args.dry_run => {
             println!("dry run: the release would need another operator's approval")
         }
-        (false, Some("pending_approval")) => println!("{PENDING}"),
-        (false, Some(state)) if args.dry_run => println!("dry run: the record would be {state}"),
-        (false, Some(state)) => println!("{state}; the record's fence is now {}", reply["fence"]),
-        _ => println!("{reply}"),
+        "pending_approval" => println!("{PENDING}"),
+        _ if args.dry_run => println!("dry run: the record would be {state}"),
+        _ => println!("{state}; the record's fence is now {fence}"),
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(crate) use audit::Purpose;
 pub(crate) use diff::{difference, widened_access};
 use document::read;
 pub(crate) use document::{document, place, read_rules, refuse_empty};
-pub(crate) use progress::NamingProgress;
+pub(crate) use progress::{DrainingNaming, NamingProgress};
 pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{AUTHOR as RESTORE_AUTHOR, PolicyChoice, RestoreError, RestorePolicy};
 pub(crate) use sets::reshard;

@@ -46,7 +46,7 @@ pub(super) enum ApprovalAction {
 
 /// The first operator's request.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(super) struct PendingApproval {
+pub(crate) struct PendingApproval {
     action: ApprovalAction,
     by: String,
     reason: String,

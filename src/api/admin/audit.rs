@@ -57,13 +57,13 @@ struct AuditPage {
     next: Option<String>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct AuditEntry {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct AuditEntry {
     id: String,
     /// When the action began, in cluster time.
-    at: String,
+    pub(crate) at: String,
     #[serde(flatten)]
-    entry: Entry,
+    pub(crate) entry: Entry,
 }
 
 /// A validated query.

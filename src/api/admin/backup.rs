@@ -1,23 +1,23 @@
 //! The continuous backup in the cluster status.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
 use crate::service::backend::Backend;
 
 /// The state of the continuous backup.
-#[derive(Serialize, ToSchema)]
-pub(super) struct BackupView {
-    location: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct BackupView {
+    pub(crate) location: String,
     /// The backup has every write before this time; `null` until a complete one is known.
-    complete_until: Option<String>,
+    pub(crate) complete_until: Option<String>,
     /// How far it is behind. Without `complete_until`, the time since the node started.
-    lag_ms: u64,
-    bytes: u64,
+    pub(crate) lag_ms: u64,
+    pub(crate) bytes: u64,
     /// Why the latest update failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 impl BackupView {

@@ -18,24 +18,24 @@ use crate::problem::{Executed, Problem};
 use crate::service::backend::Backend;
 
 /// The clocks as one process sees them.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ClockView {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ClockView {
     /// Whether this process may issue timestamps, and the wall clocks agree with cluster time.
-    trusted: bool,
+    pub(crate) trusted: bool,
     /// `null` until a majority has responded.
-    offset_ms: Option<i64>,
+    pub(crate) offset_ms: Option<i64>,
     /// Present while the wall clocks differ from cluster time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    step: Option<ClockStepView>,
+    pub(crate) step: Option<ClockStepView>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct ClockStepView {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ClockStepView {
     /// How far the wall clocks are ahead of cluster time; negative if they are behind.
-    step_ms: i64,
+    pub(crate) step_ms: i64,
     cluster_time: String,
     /// Whether cluster time follows this step only if an operator accepts it.
-    needs_acceptance: bool,
+    pub(crate) needs_acceptance: bool,
 }
 
 impl ClockView {
@@ -59,10 +59,10 @@ struct AcceptClockBody<'a> {
 }
 
 /// The response of `accept-clock`.
-#[derive(Serialize, ToSchema)]
-struct AcceptClockResponse {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct AcceptClockResponse {
     /// How far cluster time moved; 0 if it already agreed with the wall clocks.
-    step_ms: i64,
+    pub(crate) step_ms: i64,
     cluster_time: String,
 }
 

@@ -34,78 +34,81 @@ const ELIGIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// This process's view of the cluster.
-#[derive(Serialize, ToSchema)]
-struct ClusterView<'a> {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ClusterView<'a> {
     /// The reporting node, or `null` for a stateless gateway.
-    node: Option<u64>,
-    nodes: Vec<NodeView<'a>>,
+    pub(crate) node: Option<u64>,
+    #[serde(borrow)]
+    pub(crate) nodes: Vec<NodeView<'a>>,
     /// The shards that requests use. Their IDs have gaps once a set has been dropped.
-    shards: Vec<ShardView<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    shard_sets: Vec<ShardSetView>,
+    pub(crate) shards: Vec<ShardView<'a>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) shard_sets: Vec<ShardSetView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    healing: Option<HealingView>,
+    pub(crate) healing: Option<HealingView>,
     /// Present if the cluster has a continuous backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    backup: Option<BackupView>,
-    clock: ClockView,
-    feature_version: FeatureVersionView,
+    pub(crate) backup: Option<BackupView>,
+    pub(crate) clock: ClockView,
+    // Release 0.1.0 does not report it.
+    #[schema(value_type = FeatureVersionView)]
+    pub(crate) feature_version: Option<FeatureVersionView>,
     /// Present while records of earlier policies are draining.
     #[serde(skip_serializing_if = "Option::is_none")]
-    former_namings: Option<NamingProgress>,
+    pub(crate) former_namings: Option<NamingProgress>,
     /// Present if the cluster was ever restored from a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    quarantine: Option<quarantine::QuarantineView<'a>>,
+    pub(crate) quarantine: Option<quarantine::QuarantineView<'a>>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct NodeView<'a> {
-    id: u64,
-    region: &'a str,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct NodeView<'a> {
+    pub(crate) id: u64,
+    pub(crate) region: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    zone: Option<String>,
-    addr: String,
-    connected: bool,
-    fit: bool,
+    pub(crate) zone: Option<String>,
+    pub(crate) addr: String,
+    pub(crate) connected: bool,
+    pub(crate) fit: bool,
     /// `joining`, `active` or `leaving`.
-    standing: &'static str,
+    pub(crate) standing: &'a str,
     /// How many shards it leads.
-    leads: usize,
+    pub(crate) leads: usize,
     /// The number of replicas it hosts.
-    replicas: usize,
+    pub(crate) replicas: usize,
 }
 
-#[derive(Serialize, ToSchema)]
-struct ShardView<'a> {
-    id: u16,
-    leader: Option<u64>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ShardView<'a> {
+    pub(crate) id: u16,
+    pub(crate) leader: Option<u64>,
     /// The leader's region.
-    region: Option<&'a str>,
+    pub(crate) region: Option<&'a str>,
     /// The nodes that have a replica.
-    replicas: Vec<u64>,
+    pub(crate) replicas: Vec<u64>,
     /// The target replica set while the shard is moving.
     #[serde(skip_serializing_if = "Option::is_none")]
-    moving_to: Option<Vec<u64>>,
+    pub(crate) moving_to: Option<Vec<u64>>,
     /// The local replica, if any.
     #[serde(flatten)]
-    replica: Option<ReplicaView>,
+    pub(crate) replica: Option<ReplicaView>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct ReplicaView {
-    term: u64,
-    last_index: u64,
-    applied_index: u64,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ReplicaView {
+    pub(crate) term: u64,
+    pub(crate) last_index: u64,
+    pub(crate) applied_index: u64,
     purged_index: u64,
 }
 
-#[derive(Serialize, ToSchema)]
-struct FeatureVersionView {
-    active: u16,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct FeatureVersionView {
+    pub(crate) active: u16,
     /// The newest version that this process supports.
-    supported: u16,
+    pub(crate) supported: u16,
     /// The members that are older or unreachable, while `active` is below `supported`.
-    waiting_for: Vec<String>,
+    pub(crate) waiting_for: Vec<String>,
 }
 
 /// The body of `transfer`.
@@ -119,10 +122,10 @@ struct TransferBody {
 }
 
 /// A shard and its new leader.
-#[derive(Serialize, ToSchema)]
-struct TransferResponse {
-    shard: u16,
-    leader: u64,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct TransferResponse {
+    pub(crate) shard: u16,
+    pub(crate) leader: u64,
 }
 
 /// `GET /v1/admin/cluster`: this process's view of nodes, shards and leaders.
@@ -248,11 +251,11 @@ fn view<'a>(
         nodes: status.members.iter().map(node).collect(),
         shards: status.shards.iter().map(shard).collect(),
         clock: ClockView::new(status, time),
-        feature_version: FeatureVersionView {
+        feature_version: Some(FeatureVersionView {
             active: features.active,
             supported: SUPPORTED,
             waiting_for: features.waiting_for(),
-        },
+        }),
         shard_sets: Vec::new(),
         healing: None,
         backup: None,

@@ -39,14 +39,14 @@ struct EraseBody {
     after: Option<String>,
 }
 
-#[derive(Serialize, utoipa::ToSchema)]
-struct EraseStep {
+#[derive(Serialize, Deserialize, utoipa::ToSchema)]
+pub(crate) struct EraseStep {
     /// Completed records whose content this step erased.
-    erased: usize,
+    pub(crate) erased: usize,
     /// Records that were skipped because they have no outcome yet.
-    unfinished: usize,
+    pub(crate) unfinished: usize,
     /// `null` after the last step.
-    next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 /// Runs one bounded step of erasing a tenant's stored responses.

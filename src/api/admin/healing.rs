@@ -24,18 +24,18 @@ use crate::service::backend::{Backend, metadata_at_least};
 const DEAD_AFTER_MS: RangeInclusive<u64> = 5000..=365 * 86_400_000;
 
 /// What the cluster is repairing or avoiding.
-#[derive(Serialize, ToSchema)]
-pub(super) struct HealingView {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct HealingView {
     /// The shards with a replica that is unreachable, stalled or still being built.
-    under_replicated: Vec<u16>,
+    pub(crate) under_replicated: Vec<u16>,
     /// How long a node must be unreachable before its replicas are rebuilt elsewhere.
-    dead_after_ms: u64,
+    pub(crate) dead_after_ms: u64,
     /// The nodes that were unreachable for that long and have not returned.
-    dead: Vec<u64>,
+    pub(crate) dead: Vec<u64>,
     /// The nodes that an operator keeps leaders off.
-    drained: Vec<u64>,
+    pub(crate) drained: Vec<u64>,
     /// The nodes that keep being paused, and therefore hand over their leaderships.
-    slow: Vec<u64>,
+    pub(crate) slow: Vec<u64>,
 }
 
 impl From<HealingStatus> for HealingView {

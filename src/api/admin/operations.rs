@@ -30,7 +30,7 @@ struct OperationSummary {
     /// Whether it has a reconciler.
     reconciled: bool,
     /// The terms that are published, or would be outside shadow mode.
-    terms: serde_json::Value,
+    terms: terms::OperationTerms,
 }
 
 /// Lists every operation with its terms, including those in shadow mode.

@@ -18,7 +18,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::auth::admin::Principal;
 use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
-use crate::config::{Diagnostic, Role};
+use crate::config::{Diagnostic, Role, Severity};
 use crate::net::body::budget::BodyMemory;
 use crate::net::body::buffer;
 use crate::net::offload;
@@ -79,10 +79,10 @@ struct PolicyQuery {
 }
 
 /// A policy.
-#[derive(Serialize, ToSchema)]
-struct PolicyResponse<'a> {
-    version: u64,
-    author: &'a str,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct PolicyResponse<'a> {
+    pub(crate) version: u64,
+    pub(crate) author: &'a str,
     /// When it was applied, in Unix milliseconds.
     at_ms: u64,
     /// The version of the record naming scheme.
@@ -90,20 +90,41 @@ struct PolicyResponse<'a> {
     /// Whether a change of record names is in progress.
     renaming: bool,
     /// The TOML text.
-    policy: &'a str,
+    pub(crate) policy: &'a str,
 }
 
 /// The result of a policy update.
-#[derive(Serialize, ToSchema)]
-struct ApplyPolicyResponse {
-    version: u64,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ApplyPolicyResponse {
+    pub(crate) version: u64,
     /// `false` for a dry run.
-    applied: bool,
-    renames: bool,
+    pub(crate) applied: bool,
+    pub(crate) renames: bool,
     /// The former namings after the change.
-    former_namings: NamingProgress,
-    difference: Vec<String>,
-    warnings: Vec<Diagnostic>,
+    #[serde(default)]
+    #[schema(required)]
+    pub(crate) former_namings: NamingProgress,
+    pub(crate) difference: Vec<String>,
+    #[schema(value_type = Vec<Diagnostic>)]
+    pub(crate) warnings: Vec<WarningView>,
+}
+
+/// A [`Diagnostic`] in a form that can be read back, whichever release has defined its rule.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WarningView {
+    pub(crate) file: String,
+    pub(crate) line: Option<usize>,
+    column: Option<usize>,
+    severity: Severity,
+    pub(crate) rule: String,
+    pub(crate) message: String,
+}
+
+impl From<Diagnostic> for WarningView {
+    fn from(Diagnostic { file, line, column, severity, rule, message }: Diagnostic) -> Self {
+        let (file, rule) = (file.display().to_string(), rule.to_owned());
+        Self { file, line, column, severity, rule, message }
+    }
 }
 
 /// Memory for uploaded policies. It is separate from `memory.bodies`, so that a key can be revoked
@@ -192,7 +213,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
         renames: applied.renames,
         former_namings: applied.former_namings,
         difference: applied.difference,
-        warnings: [applied.warnings, unreadable_secrets].concat(),
+        warnings: applied.warnings.into_iter().chain(unreadable_secrets).map(Into::into).collect(),
     });
     if !body.check {
         response.extensions_mut().insert(policy::PolicyApplied(applied.version));

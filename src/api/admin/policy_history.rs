@@ -19,18 +19,18 @@ use crate::service::policy::NamingProgress;
 use crate::service::policy::drain::{self, DrainError};
 
 /// The policies that the cluster keeps.
-#[derive(Serialize, ToSchema)]
-struct PolicyHistory {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct PolicyHistory {
     /// Newest first, starting with the active one.
-    versions: Vec<PolicyVersion>,
+    pub(crate) versions: Vec<PolicyVersion>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct PolicyVersion {
-    version: u64,
-    author: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct PolicyVersion {
+    pub(crate) version: u64,
+    pub(crate) author: String,
     /// When it was applied, in Unix milliseconds.
-    at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -11,8 +11,7 @@ use futures_util::future::try_join_all;
 use protocol::Timestamp;
 use protocol::command::ShardCommand;
 use protocol::lease::DRAIN_MARGIN;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use super::{Call, reason_of};
@@ -51,42 +50,42 @@ struct EndQuarantineBody<'a> {
 }
 
 /// The response of `end-quarantine`.
-#[derive(Serialize, ToSchema)]
-struct EndQuarantineResponse<'a> {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct EndQuarantineResponse<'a> {
     /// `open`, or `partly_open` for a tenant or an operation.
-    state: &'static str,
+    state: &'a str,
     by: &'a str,
     reason: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    known_until: Option<Value>,
+    pub(crate) known_until: Option<Option<String>>,
 }
 
 /// The JSON representation of a quarantine.
-#[derive(Serialize, ToSchema)]
-pub(super) struct QuarantineView<'a> {
-    since: String,
-    backup_at: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct QuarantineView<'a> {
+    pub(crate) since: String,
+    pub(crate) backup_at: String,
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    known_until: Option<Value>,
+    pub(crate) known_until: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ended_at: Option<String>,
+    pub(crate) ended_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ended_by: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// The tenants and operations for which it has ended on its own.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    ended_for: Vec<EndedScopeView>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ended_for: Vec<EndedScopeView>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct EndedScopeView {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct EndedScopeView {
     #[serde(skip_serializing_if = "Option::is_none")]
-    tenant: Option<String>,
+    pub(crate) tenant: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<String>,
+    pub(crate) operation: Option<String>,
     ended_at: String,
     ended_by: String,
     reason: String,
@@ -170,9 +169,14 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
 
 /// The `known_until` field: a time, or `null` if keys of any age may be absent. `None` if the
 /// quarantine has ended or the cluster does not respond.
-async fn known_until<B: Backend>(backend: &B) -> Option<Value> {
+async fn known_until<B: Backend>(backend: &B) -> Option<Option<String>> {
     let until = backend.known_until(Instant::now() + KNOWN_UNTIL_TIMEOUT).await.ok()??;
-    Some((until > Timestamp::ZERO).then(|| time(until)).into())
+    Some((until > Timestamp::ZERO).then(|| time(until)))
+}
+
+/// Reads a field whose `null` differs from its absence.
+fn nullable<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 /// Records who ended the quarantine, unless it has already ended, and returns its epoch.

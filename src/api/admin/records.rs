@@ -15,7 +15,7 @@ use protocol::cause::Cause;
 use protocol::decide::{RecordStatus, standing};
 use protocol::record::State as RecordState;
 use protocol::{Millis, Record, RecordName, Timestamp};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{self, PendingApproval};
@@ -46,87 +46,89 @@ struct List<'a> {
 }
 
 /// A record with its identity.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AdminRecord)]
-struct Item<'a> {
+pub(crate) struct Item<'a> {
+    #[serde(borrow, flatten)]
+    pub(crate) named: RecordIdentity<'a>,
     #[serde(flatten)]
-    named: RecordIdentity<'a>,
+    pub(crate) record: RecordView<'a>,
     #[serde(flatten)]
-    record: RecordView<'a>,
-    #[serde(flatten)]
-    details: DetailsView<'a>,
+    pub(crate) details: DetailsView<'a>,
     /// The earliest time at which a release does not require `force`.
     releasable_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reconciler: Option<ReconcilerView>,
+    pub(crate) reconciler: Option<ReconcilerView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pending_approval: Option<PendingApproval>,
+    pub(crate) pending_approval: Option<PendingApproval>,
 }
 
 /// The lookups that did not resolve a record.
-#[derive(Debug, Serialize, ToSchema)]
-struct ReconcilerView {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ReconcilerView<'a> {
     lookups: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_at: Option<String>,
+    pub(crate) last_at: Option<String>,
     /// `not_found`, `unproven`, `inconclusive`, `error` or `skipped`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    result: Option<&'static str>,
+    pub(crate) result: Option<&'a str>,
     /// The status of the API's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<u16>,
     /// Absent if no further lookup is planned.
     #[serde(skip_serializing_if = "Option::is_none")]
-    next_at: Option<String>,
+    pub(crate) next_at: Option<String>,
     /// Whether the API's latest answer was inconclusive. A release may then execute it twice.
-    may_be_pending: bool,
+    pub(crate) may_be_pending: bool,
 }
 
 /// A record's ID, scope and key.
-#[derive(Debug, Serialize, ToSchema)]
-struct RecordIdentity<'a> {
-    record: String,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RecordIdentity<'a> {
+    pub(crate) record: String,
     /// Identifies the record in logs. Unlike `record`, it does not contain the key.
-    log_id: String,
-    tenant: &'a str,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    sub_account: &'a [String],
+    #[serde(default)]
+    #[schema(required)]
+    pub(crate) log_id: String,
+    pub(crate) tenant: &'a str,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sub_account: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    credential: Option<&'a str>,
-    operation: Option<&'a str>,
+    pub(crate) credential: Option<&'a str>,
+    pub(crate) operation: Option<&'a str>,
     /// `digest:…` if only a digest of the key is known.
     #[schema(value_type = String)]
-    key: Cow<'a, str>,
+    pub(crate) key: Cow<'a, str>,
 }
 
 /// The request behind a record, and why its outcome is or was unknown.
-#[derive(Debug, Default, Serialize, ToSchema)]
-struct DetailsView<'a> {
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub(crate) struct DetailsView<'a> {
     /// Shown in the identity, in place of a digest.
     #[serde(skip)]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    method: Option<&'a str>,
+    pub(crate) method: Option<&'a str>,
     /// The path without its query.
     #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<&'a str>,
+    pub(crate) path: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    request_id: Option<&'a str>,
+    pub(crate) request_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    trace_id: Option<String>,
+    pub(crate) trace_id: Option<String>,
     /// The process that received the request.
     #[serde(skip_serializing_if = "Option::is_none")]
-    gateway: Option<&'a str>,
+    pub(crate) gateway: Option<&'a str>,
     /// The `Idempotency-Key` that the upstream received.
     #[serde(skip_serializing_if = "Option::is_none")]
-    upstream_key: Option<String>,
+    pub(crate) upstream_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    cause: Option<&'a str>,
+    pub(crate) cause: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    upstream_status: Option<u16>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) upstream_status: Option<u16>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, String>)]
-    references: BTreeMap<&'a str, &'a str>,
+    pub(crate) references: BTreeMap<&'a str, &'a str>,
 }
 
 /// `GET /v1/admin/record`: the record, read through the log.
@@ -322,7 +324,7 @@ fn item<'a>(
 }
 
 /// `max_age` is that of the operation's reconciler, if it has one.
-fn reconciler(record: &Record, max_age: Option<Millis>) -> Option<ReconcilerView> {
+fn reconciler(record: &Record, max_age: Option<Millis>) -> Option<ReconcilerView<'static>> {
     let Record::Live(generation) = record else { return None };
     let trail = generation.trail().copied().unwrap_or_default();
     let max_age = max_age.filter(|_| record.indeterminate_since().is_some());
@@ -344,7 +346,7 @@ impl Target<'_> {
             record: id(&self.name),
             log_id,
             tenant: &self.scope.tenant,
-            sub_account: crate::config::sub_account_of(&self.scope),
+            sub_account: crate::config::sub_account_of(&self.scope).to_vec(),
             credential: self.scope.credential.as_deref(),
             operation: self.scope.operation.as_deref(),
             key: Cow::Borrowed(&self.key),

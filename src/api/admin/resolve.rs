@@ -70,20 +70,20 @@ struct ForgetBody<'a> {
 }
 
 /// The result of `resolve`.
-#[derive(Debug, Serialize, ToSchema)]
-struct ResolveResponse {
-    state: &'static str,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ResolveResponse<'a> {
+    pub(crate) state: &'a str,
     /// The record's fence after the call.
-    fence: u64,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fence: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
 
 /// The result of `forget`.
-#[derive(Debug, Serialize, ToSchema)]
-struct ForgetResponse {
-    state: &'static str,
-    free_in_ms: u64,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ForgetResponse<'a> {
+    state: &'a str,
+    pub(crate) free_in_ms: u64,
 }
 
 /// `POST /v1/admin/records/resolve`: records the outcome of an indeterminate key.

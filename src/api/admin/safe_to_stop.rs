@@ -22,21 +22,22 @@ struct NodeQuery {
 }
 
 /// Whether a node can be stopped.
-#[derive(Serialize, ToSchema)]
-struct SafeToStopResponse {
-    node: u64,
-    safe: bool,
-    at_risk: Vec<GroupAtRisk>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct SafeToStopResponse<'a> {
+    pub(crate) node: u64,
+    pub(crate) safe: bool,
+    #[serde(borrow)]
+    pub(crate) at_risk: Vec<GroupAtRisk<'a>>,
 }
 
 /// A Raft group that would lose its quorum.
-#[derive(Serialize, ToSchema)]
-struct GroupAtRisk {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct GroupAtRisk<'a> {
     /// `shard` or `metadata`.
-    group: &'static str,
+    group: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    shard: Option<u16>,
-    reason: String,
+    pub(crate) shard: Option<u16>,
+    pub(crate) reason: String,
 }
 
 /// `GET /v1/admin/cluster/safe-to-stop?node=`: checks whether a node can be stopped. The default

@@ -18,31 +18,31 @@ use crate::service::backend::Backend;
 use crate::service::policy;
 
 /// A fixed list of shards.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ShardSetView {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct ShardSetView<'a> {
     /// Its name in record names. The first set of tenants without a home has the empty name.
     name: String,
     /// Its home, or `null` for tenants without one.
-    home: Option<String>,
+    pub(crate) home: Option<String>,
     /// `starting`, `active`, `draining` or `retired`.
-    state: &'static str,
-    shards: Vec<u16>,
+    pub(crate) state: &'a str,
+    pub(crate) shards: Vec<u16>,
     /// The region in which its leaders should be.
-    prefer: Option<String>,
+    pub(crate) prefer: Option<String>,
     /// `region`, or `zone` if its replicas stay in that region.
-    survive: &'static str,
+    pub(crate) survive: &'a str,
     /// The records that a draining set still has, or `null` until they are counted.
-    records: Option<u64>,
+    pub(crate) records: Option<u64>,
     /// Those that are indeterminate or kept forever, and so need an operator.
-    permanent_records: u64,
+    pub(crate) permanent_records: u64,
     /// When the last of the others expires, in Unix milliseconds.
-    expires_at_ms: Option<u64>,
+    pub(crate) expires_at_ms: Option<u64>,
     /// The count to reshard to, if nodes have no shard to lead or a local replica is too large.
     #[serde(skip_serializing_if = "Option::is_none")]
-    recommended_shards: Option<u16>,
+    pub(crate) recommended_shards: Option<u16>,
 }
 
-impl ShardSetView {
+impl ShardSetView<'_> {
     /// The sets that have replicas, oldest first.
     pub(super) fn all(backend: &impl Backend) -> Vec<Self> {
         let Some(client) = backend.client() else { return Vec::new() };
@@ -87,10 +87,10 @@ struct ReshardBody {
 }
 
 #[derive(Serialize, ToSchema)]
-struct ReshardResponse {
+struct ReshardResponse<'a> {
     /// The version of the active policy, which a change of shard count raises.
     policy_version: u64,
-    shard_sets: Vec<ShardSetView>,
+    shard_sets: Vec<ShardSetView<'a>>,
 }
 
 /// `POST /v1/admin/cluster/reshard`: puts new records on a new set of shards. The old set drains.

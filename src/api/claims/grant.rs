@@ -73,7 +73,10 @@ pub(super) async fn complete<B: Backend>(
     Ok(outcome::rendered(&commit(&api, call).await?))
 }
 
-pub(super) async fn commit<B: Backend>(api: &Api<B>, call: Call) -> Result<StateResponse, Problem> {
+pub(super) async fn commit<B: Backend>(
+    api: &Api<B>,
+    call: Call,
+) -> Result<StateResponse<'static>, Problem> {
     let (policy, body) = (Arc::clone(&api.policy), call.body.clone());
     let parsed = offload::run(body.len(), move || completion(&policy, &body));
     let (named, grant, response) = parsed.await?;

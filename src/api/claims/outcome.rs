@@ -4,7 +4,7 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use protocol::command::{Grant, Replay};
 use protocol::{CommandOutput, Fence, Millis, Outcome, Timestamp, Token};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::response::ResponseView;
@@ -41,9 +41,9 @@ pub(super) struct RenewResponse {
 }
 
 /// A record's new state.
-#[derive(Debug, Serialize, ToSchema)]
-pub(in crate::api) struct StateResponse {
-    pub(in crate::api) state: &'static str,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct StateResponse<'a> {
+    pub(crate) state: &'a str,
 }
 
 /// The number of a new revision.

@@ -8,7 +8,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue};
 use protocol::policy::{check_stored_header, is_never_stored};
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
@@ -139,20 +139,21 @@ fn stored_header(operation: &Operation, name: &str, value: &str) -> Result<Store
 }
 
 /// The JSON representation of a stored response.
-#[derive(Debug, Serialize, ToSchema)]
-pub(in crate::api) struct ResponseView<'a> {
-    status: u16,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ResponseView<'a> {
+    pub(crate) status: u16,
+    #[serde(borrow)]
     #[schema(value_type = Vec<(String, String)>)]
     headers: Vec<(&'a str, Cow<'a, str>)>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "discard", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     body_base64: Option<Box<RawValue>>,
     /// The parsed body, if it is JSON.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "discard", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     json: Option<&'a RawValue>,
     /// Whether the body was too large to store.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     body_omitted: bool,
     /// The length of an omitted body, if known. `body_digest` is its RFC 9530 digest.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -185,6 +186,11 @@ impl<'a> ResponseView<'a> {
             body_digest: measure.map(digest_text),
         }
     }
+}
+
+/// Skips a body when the CLI reads a record. `skip_deserializing` would remove it from the schema.
+fn discard<'de, D: serde::Deserializer<'de>, T>(body: D) -> Result<Option<T>, D::Error> {
+    serde::de::IgnoredAny::deserialize(body).map(|_| None)
 }
 
 /// Base64 as a JSON string. The serializer would examine each character for escaping.

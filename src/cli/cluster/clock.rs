@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::{Map, Value};
+use serde_json::Map;
 
+use crate::api::responses::{AcceptClockResponse, ClockStepView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::response::decode;
 
 #[derive(Debug, Args)]
 pub(super) struct AcceptClockArgs {
@@ -20,7 +22,7 @@ pub(super) struct AcceptClockArgs {
 pub(super) fn accept(args: &AcceptClockArgs) -> Result<(), CliError> {
     let body = Map::from_iter([("reason".to_owned(), args.reason.as_str().into())]);
     let response = args.api.post("/v1/admin/cluster/accept-clock", body)?;
-    match response["step_ms"].as_i64().unwrap_or(0) {
+    match decode::<AcceptClockResponse>(&response)?.step_ms {
         _ if args.api.json => println!("{response}"),
         0 => println!("cluster time already agrees with the wall clocks"),
         step_ms if step_ms > 0 => println!("cluster time moved forward by {}", span(step_ms)),
@@ -29,11 +31,11 @@ pub(super) fn accept(args: &AcceptClockArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The lines of `cluster status` about a step; empty if there is none.
-pub(super) fn step_notice(clock: &Value) -> String {
-    let Some(step_ms) = clock["step"]["step_ms"].as_i64() else { return String::new() };
+/// The lines of `cluster status` about a step.
+pub(super) fn step_notice(step: &ClockStepView) -> String {
+    let step_ms = step.step_ms;
     let direction = if step_ms > 0 { "ahead of" } else { "behind" };
-    let remedy = if clock["step"]["needs_acceptance"] == true {
+    let remedy = if step.needs_acceptance {
         "correct them or, if they are right, run `oncegate cluster accept-clock`"
     } else {
         "cluster time will follow them if the step lasts"

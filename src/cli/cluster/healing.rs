@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::Value;
 
 use super::{WaitArgs, conclude, node, request_change};
+use crate::api::responses::{ClusterView, HealingView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
@@ -47,8 +47,7 @@ pub(super) struct SetDeadAfterArgs {
 
 pub(super) fn drain(args: &DrainArgs) -> Result<(), CliError> {
     request_change(&args.api, &args.reason, "drain", [("id", args.id.into())])?;
-    let leads =
-        |status: &Value| node(status, args.id).and_then(|it| it["leads"].as_u64()).unwrap_or(0);
+    let leads = |status: &ClusterView<'_>| node(status, args.id).map_or(0, |it| it.leads);
     let words = ["is handing over its leaderships", "is drained and leads no shard"];
     let subject = format!("node {}", args.id);
     conclude(&args.api, &args.wait, &subject, words, |status| leads(status) == 0, leads)
@@ -86,18 +85,19 @@ fn rule(delay: Duration) -> String {
 }
 
 /// What follows a node's state in `cluster status`, such as ", drained".
-pub(super) fn node_marks(healing: &Value, id: &Value) -> String {
-    let has = |mark: &&str| healing[*mark].as_array().is_some_and(|nodes| nodes.contains(id));
-    ["dead", "drained", "slow"].into_iter().filter(has).flat_map(|mark| [", ", mark]).collect()
+pub(super) fn node_marks(healing: &HealingView, id: u64) -> String {
+    let marks =
+        [(", dead", &healing.dead), (", drained", &healing.drained), (", slow", &healing.slow)];
+    marks.into_iter().filter_map(|(mark, nodes)| nodes.contains(&id).then_some(mark)).collect()
 }
 
 /// The lines of `cluster status` about under-replicated shards; empty if there are none.
-pub(super) fn notice(healing: &Value) -> String {
-    let count = healing["under_replicated"].as_array().map_or(0, Vec::len);
+pub(super) fn notice(healing: &HealingView) -> String {
+    let count = healing.under_replicated.len();
     if count == 0 {
         return String::new();
     }
     let plural = if count == 1 { "" } else { "s" };
-    let delay = Duration::from_millis(healing["dead_after_ms"].as_u64().unwrap_or(0));
+    let delay = Duration::from_millis(healing.dead_after_ms);
     format!("UNDER-REPLICATED: {count} shard{plural}\n{}\n", rule(delay))
 }

@@ -4,8 +4,10 @@ use clap::Args;
 use serde_json::Map;
 
 use super::coverage::absent_keys;
+use crate::api::responses::EndQuarantineResponse;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::response::decode;
 use crate::config::Policy;
 use crate::telemetry::text::printable;
 
@@ -44,8 +46,8 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
         println!("{response}");
     } else {
         println!("the quarantine has ended{scope}: keys absent from the backup now execute as new");
-        if let Some(known_until) = response.get("known_until") {
-            println!("{}", absent_keys(known_until.as_str()));
+        if let Some(known_until) = decode::<EndQuarantineResponse<'_>>(&response)?.known_until {
+            println!("{}", absent_keys(known_until.as_deref()));
         }
     }
     Ok(())

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::{Map, Value};
+use serde_json::Map;
 
 use super::init::shard_count;
 use super::{WaitArgs, conclude};
+use crate::api::responses::{ClusterView, ShardSetView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
@@ -37,12 +38,11 @@ pub(super) fn run(args: &ReshardArgs) -> Result<(), CliError> {
     body.extend(args.home.iter().map(|home| ("home".to_owned(), home.as_str().into())));
     body.extend(args.reason.field());
     args.api.post_within("/v1/admin/cluster/reshard", body, TIMEOUT)?;
-    let old_shards = |status: &Value| {
-        let is_old = |set: &&Value| {
-            set["home"].as_str() == args.home.as_deref()
-                && (set["state"] == "draining" || set["state"] == "retired")
-        };
-        sets(status).iter().filter(is_old).map(|set| shards(set).len() as u64).sum()
+    let old_shards = |status: &ClusterView<'_>| {
+        let sets = status.shard_sets.iter().filter(|set| set.home == args.home);
+        sets.filter(|set| matches!(set.state, "draining" | "retired"))
+            .map(|set| set.shards.len())
+            .sum()
     };
     let plural = if args.shards == 1 { "" } else { "s" };
     let subject = format!("new records go to {} shard{plural};", args.shards);
@@ -51,44 +51,35 @@ pub(super) fn run(args: &ReshardArgs) -> Result<(), CliError> {
     conclude(&args.api, &args.wait, &subject, words, |status| old_shards(status) == 0, old_shards)
 }
 
-fn sets(status: &Value) -> &[Value] {
-    status["shard_sets"].as_array().map_or(&[], Vec::as_slice)
-}
-
-fn shards(set: &Value) -> &[Value] {
-    set["shards"].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// One line per shard set unless the cluster has only one, and the advice to reshard.
-pub(super) fn lines(status: &Value) -> String {
-    let line = |set: &Value| {
-        let owner = set["home"].as_str().map(|home| format!("home {}", printable(home)));
-        let ids = match shards(set) {
+pub(super) fn lines(sets: &[ShardSetView<'_>]) -> String {
+    let line = |set: &ShardSetView<'_>| {
+        let owner = set.home.as_ref().map(|home| format!("home {}", printable(home)));
+        let ids = match set.shards[..] {
             [first, .., last] => format!("shards {first}-{last}"),
-            only => format!("shard {}", only.first().unwrap_or(&Value::Null)),
+            [only] => format!("shard {only}"),
+            [] => "no shards".to_owned(),
         };
-        let state = match set["state"].as_str().unwrap_or_default() {
-            "draining" if set["records"].is_null() => "draining".to_owned(),
-            "draining" => format!("draining, {}", remaining(set)),
-            state => printable(state).into_owned(),
+        let state = match (set.state, set.records) {
+            ("draining", Some(records)) => format!(
+                "draining, {}",
+                remaining(records, set.permanent_records, set.expires_at_ms)
+            ),
+            (state, _) => printable(state).into_owned(),
         };
-        let region = set["prefer"].as_str().filter(|_| set["survive"] == "zone");
+        let region = set.prefer.as_ref().filter(|_| set.survive == "zone");
         let region = region.map(|it| format!(", only in {}", printable(it))).unwrap_or_default();
         format!("{ids} ({}{region}): {state}\n", owner.as_deref().unwrap_or("no home"))
     };
-    let sets = sets(status);
     let listed = sets.iter().filter(|_| sets.len() > 1).map(line);
     listed.chain(sets.iter().filter_map(advice)).collect()
 }
 
-fn advice(set: &Value) -> Option<String> {
-    let count = set["recommended_shards"].as_u64()?;
-    let home = set["home"].as_str().map(|home| format!(" --home {}", printable(home)));
+fn advice(set: &ShardSetView<'_>) -> Option<String> {
+    let count = set.recommended_shards?;
+    let home = set.home.as_ref().map(|home| format!(" --home {}", printable(home)));
     let home = home.unwrap_or_default();
-    Some(format!(
-        "too few shards; run `oncegate cluster reshard --shards {count}{home}`
-"
-    ))
+    Some(format!("too few shards; run `oncegate cluster reshard --shards {count}{home}`\n"))
 }
 
 #[cfg(test)]
@@ -96,12 +87,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::response::decode;
+
+    /// Fills in the fields that the tests leave out.
+    fn render(mut sets: serde_json::Value) -> String {
+        for set in sets.as_array_mut().unwrap() {
+            let set = set.as_object_mut().unwrap();
+            set.entry("permanent_records").or_insert(0.into());
+            for (name, value) in [("name", ""), ("state", "active"), ("survive", "region")] {
+                set.entry(name).or_insert(value.into());
+            }
+        }
+        lines(&decode::<Vec<_>>(&sets).unwrap())
+    }
 
     #[test]
     fn a_set_with_too_few_shards_gets_its_command() {
         let set = json!({ "home": "eu", "shards": [0], "recommended_shards": 3 });
         assert_eq!(
-            lines(&json!({ "shard_sets": [set] })),
+            render(json!([set])),
             "too few shards; run `oncegate cluster reshard --shards 3 --home eu`\n"
         );
     }
@@ -112,9 +116,9 @@ mod tests {
         let draining = json!({
             "home": "e\nu", "state": "draining", "shards": [3], "records": 2, "permanent_records": 2
         });
-        assert_eq!(lines(&json!({ "shard_sets": [active] })), "");
+        assert_eq!(render(json!([active])), "");
         assert_eq!(
-            lines(&json!({ "shard_sets": [draining, active] })),
+            render(json!([draining, active])),
             "shard 3 (home e\\nu): draining, 2 records; 2 indeterminate or kept forever\n\
              shards 4-6 (no home): active\n"
         );

@@ -8,8 +8,10 @@ use clap::Args;
 use http::Method;
 use serde_json::Value;
 
+use crate::api::responses::SafeToStopResponse;
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
+use crate::cli::response::decode;
 
 /// The pause between checks with `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,16 +33,16 @@ pub(super) struct SafeToStopArgs {
 
 pub(super) fn run(args: &SafeToStopArgs) -> Result<(), CliError> {
     let result = check(args)?;
-    let (node, safe) = (&result["node"], result["safe"] == true);
+    let response @ SafeToStopResponse { node, safe, .. } = &decode(&result)?;
     if args.api.json {
         println!("{result}");
-    } else if safe {
+    } else if *safe {
         println!("node {node} is safe to stop");
     } else {
         println!("node {node} is not safe to stop; these groups would have no quorum:");
-        print_risks(&result);
+        print_risks(response);
     }
-    if safe { Ok(()) } else { Err(CliError::Printed) }
+    if *safe { Ok(()) } else { Err(CliError::Printed) }
 }
 
 /// The first result that is safe, or the last one. Only transient errors are retried.
@@ -51,9 +53,10 @@ fn check(args: &SafeToStopArgs) -> Result<Value, CliError> {
     let start = Instant::now();
     loop {
         let response = args.api.send(Method::GET, &path, Bytes::new(), REQUEST_TIMEOUT);
-        let is_final = response
-            .as_ref()
-            .is_ok_and(|(status, body)| status.is_client_error() || body["safe"] == true);
+        let is_final = response.as_ref().is_ok_and(|(status, body)| {
+            status.is_client_error()
+                || decode::<SafeToStopResponse<'_>>(body).is_ok_and(|it| it.safe)
+        });
         if is_final || start.elapsed() >= args.wait.unwrap_or_default() {
             let (status, body) = response?;
             return args.api.check_status(status, body);
@@ -64,14 +67,14 @@ fn check(args: &SafeToStopArgs) -> Result<Value, CliError> {
 }
 
 /// Prints each reason once, below the groups that it applies to.
-fn print_risks(result: &Value) {
+fn print_risks(response: &SafeToStopResponse<'_>) {
     let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for risk in result["at_risk"].as_array().into_iter().flatten() {
-        let group = match risk["shard"].as_u64() {
+    for risk in &response.at_risk {
+        let group = match risk.shard {
             Some(shard) => format!("shard {shard}"),
             None => "metadata group".to_owned(),
         };
-        by_reason.entry(risk["reason"].as_str().unwrap_or_default()).or_default().push(group);
+        by_reason.entry(&risk.reason).or_default().push(group);
     }
     for (reason, groups) in by_reason {
         println!("  {}\n    {}", groups.join(", "), reason.replace(char::is_control, " "));

@@ -1,139 +1,138 @@
 //! Text output of `oncegate cluster status`.
 
 use bytesize::ByteSize;
-use serde_json::Value;
 
+use crate::api::responses::{
+    BackupView, ClusterView, FeatureVersionView, NodeView, QuarantineView, ShardView,
+};
 use crate::telemetry::text::printable;
 
 /// Formats the status as a table.
-pub(super) fn table(status: &Value) -> String {
-    let mut lines = match &status["node"] {
-        Value::Null => "reported by a gateway\n".to_owned(),
-        node => format!("reported by node {}\n", text(node)),
+pub(super) fn table(status: &ClusterView<'_>) -> String {
+    let mut lines = match status.node {
+        None => "reported by a gateway\n".to_owned(),
+        Some(node) => format!("reported by node {node}\n"),
     };
-    let nodes = || status["nodes"].as_array().into_iter().flatten();
-    let has_zones = nodes().any(|node| node["zone"].is_string());
-    for node in nodes() {
-        let zone = has_zones.then(|| format!("zone {:<12} ", text(&node["zone"])));
-        let state = match (node["connected"].as_bool(), node["fit"].as_bool()) {
-            (Some(true), Some(true)) => "healthy",
-            (Some(true), _) => "not eligible to lead",
-            _ => "unreachable",
-        };
-        let member_state = match node["standing"].as_str() {
-            Some(member_state @ ("joining" | "leaving")) => format!(", {member_state}"),
-            _ => String::new(),
-        } + &super::healing::node_marks(&status["healing"], &node["id"]);
-        lines += &format!(
-            "node {:<4} {:<22} region {:<12} {}leads {:<4} of {:<5} {state}{member_state}\n",
-            text(&node["id"]),
-            text(&node["addr"]),
-            text(&node["region"]),
-            zone.unwrap_or_default(),
-            text(&node["leads"]),
-            text(&node["replicas"]),
-        );
+    lines.extend(status.nodes.iter().map(|node| node_line(status, node)));
+    lines.extend(status.shards.iter().map(shard_line));
+    lines += &super::reshard::lines(&status.shard_sets);
+    lines.extend(status.healing.as_ref().map(super::healing::notice));
+    lines.extend(status.backup.as_ref().map(backup_notice));
+    let trusted = if status.clock.trusted { "trusted" } else { "NOT trusted" };
+    lines += &format!("clock {trusted}, {} ms off the median\n", or_dash(status.clock.offset_ms));
+    lines.extend(status.clock.step.as_ref().map(super::clock::step_notice));
+    lines.extend(status.former_namings.as_ref().map(crate::cli::former_namings::lines));
+    lines
+        .extend(status.quarantine.iter().filter(|it| it.ended_at.is_none()).map(quarantine_notice));
+    lines.extend(status.feature_version.as_ref().map(feature_version));
+    lines
+}
+
+fn node_line(status: &ClusterView<'_>, node: &NodeView<'_>) -> String {
+    let NodeView { id, leads, replicas, .. } = *node;
+    let has_zones = status.nodes.iter().any(|node| node.zone.is_some());
+    let zone = has_zones.then(|| format!("zone {:<12} ", or_dash(node.zone.as_ref())));
+    let mut state = String::from(match (node.connected, node.fit) {
+        (true, true) => "healthy",
+        (true, false) => "not eligible to lead",
+        (false, _) => "unreachable",
+    });
+    if matches!(node.standing, "joining" | "leaving") {
+        state.extend([", ", node.standing]);
     }
-    for shard in status["shards"].as_array().into_iter().flatten() {
-        let mut places = names(&shard["replicas"]);
-        if !shard["moving_to"].is_null() {
-            places += &format!(", moving to {}", names(&shard["moving_to"]));
+    state.extend(status.healing.as_ref().map(|healing| super::healing::node_marks(healing, id)));
+    format!(
+        "node {id:<4} {:<22} region {:<12} {}leads {leads:<4} of {replicas:<5} {state}\n",
+        printable(&node.addr),
+        printable(node.region),
+        zone.unwrap_or_default()
+    )
+}
+
+fn shard_line(shard: &ShardView<'_>) -> String {
+    let (id, leader, region) = (shard.id, or_dash(shard.leader), or_dash(shard.region));
+    let mut line = format!(
+        "shard {id:<5} leader {leader:<4} region {region:<12} on {}",
+        names(&shard.replicas)
+    );
+    line.extend(shard.moving_to.as_ref().map(|nodes| format!(", moving to {}", names(nodes))));
+    if let Some(it) = &shard.replica {
+        line += &format!("; term {}, applied {} of {}", it.term, it.applied_index, it.last_index);
+    }
+    line + "\n"
+}
+
+/// The lines about the continuous backup.
+fn backup_notice(backup: &BackupView) -> String {
+    let state = match backup.complete_until {
+        None => "no complete copy is known".to_owned(),
+        Some(_) => {
+            format!("{} s behind, {}", backup.lag_ms.div_ceil(1000), ByteSize::b(backup.bytes))
         }
-        lines += &format!(
-            "shard {:<5} leader {:<4} region {:<12} on {places}",
-            text(&shard["id"]),
-            text(&shard["leader"]),
-            text(&shard["region"]),
-        );
-        if !shard["term"].is_null() {
-            let (applied, last) = (text(&shard["applied_index"]), text(&shard["last_index"]));
-            lines += &format!("; term {}, applied {applied} of {last}", text(&shard["term"]));
-        }
+    };
+    let error = backup.error.as_ref().map(|it| format!("BACKUP FAILING: {}\n", printable(it)));
+    format!("backup to {}: {state}\n{}", printable(&backup.location), error.unwrap_or_default())
+}
+
+/// The lines about an active quarantine.
+fn quarantine_notice(quarantine: &QuarantineView<'_>) -> String {
+    let mut lines = format!(
+        "IN QUARANTINE since {}: keys absent from the backup of {} do not execute\n",
+        quarantine.since, quarantine.backup_at
+    );
+    if let Some(known_until) = &quarantine.known_until {
+        lines += &super::coverage::absent_keys(known_until.as_deref());
         lines.push('\n');
     }
-    lines += &super::reshard::lines(status);
-    lines += &super::healing::notice(&status["healing"]);
-    lines += &backup_notice(&status["backup"]);
-    let clock = &status["clock"];
-    let trusted = if clock["trusted"] == true { "trusted" } else { "NOT trusted" };
-    lines += &format!("clock {trusted}, {} ms off the median\n", text(&clock["offset_ms"]));
-    lines += &super::clock::step_notice(clock);
-    lines += &crate::cli::former_namings::lines(&status["former_namings"]);
-    lines + &quarantine_notice(&status["quarantine"]) + &feature_version(&status["feature_version"])
-}
-
-/// The lines about the continuous backup; empty if there is none.
-fn backup_notice(backup: &Value) -> String {
-    let Some(lag_ms) = backup["lag_ms"].as_u64() else { return String::new() };
-    let state = match backup["complete_until"] {
-        Value::Null => "no complete copy is known".to_owned(),
-        _ => {
-            let size = ByteSize::b(backup["bytes"].as_u64().unwrap_or(0));
-            format!("{} s behind, {size}", lag_ms.div_ceil(1000))
-        }
+    let part = |name: &str, value: &Option<String>| match value {
+        None => format!("every {name}"),
+        Some(value) => format!("{name} {}", printable(value)),
     };
-    let error = backup.get("error").map(|error| format!("BACKUP FAILING: {}\n", text(error)));
-    format!("backup to {}: {state}\n{}", text(&backup["location"]), error.unwrap_or_default())
-}
-
-/// The lines about an active quarantine; empty if there is none.
-fn quarantine_notice(quarantine: &Value) -> String {
-    let mut lines = String::new();
-    if !quarantine.is_null() && quarantine["ended_at"].is_null() {
-        lines += &format!(
-            "IN QUARANTINE since {}: keys absent from the backup of {} do not execute\n",
-            text(&quarantine["since"]),
-            text(&quarantine["backup_at"])
-        );
-        if let Some(known_until) = quarantine.get("known_until") {
-            lines += &super::coverage::absent_keys(known_until.as_str());
-            lines.push('\n');
-        }
-        for scope in quarantine["ended_for"].as_array().into_iter().flatten() {
-            let part = |name: &str| match &scope[name] {
-                Value::Null => format!("every {name}"),
-                value => format!("{name} {}", text(value)),
-            };
-            lines += &format!("it has ended for {} of {}\n", part("operation"), part("tenant"));
-        }
+    for scope in &quarantine.ended_for {
+        let (operation, tenant) =
+            (part("operation", &scope.operation), part("tenant", &scope.tenant));
+        lines += &format!("it has ended for {operation} of {tenant}\n");
     }
     lines
 }
 
-/// The feature version and what an upgrade is waiting for. Older servers do not report it.
-fn feature_version(version: &Value) -> String {
-    let Some(active) = version["active"].as_u64() else { return String::new() };
-    let waiting = version["waiting_for"].as_array().into_iter().flatten();
-    let waiting = waiting.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-    if waiting.is_empty() {
+/// The feature version and what an upgrade is waiting for.
+fn feature_version(version: &FeatureVersionView) -> String {
+    let FeatureVersionView { active, supported, waiting_for } = version;
+    if waiting_for.is_empty() {
         return format!("feature version {active}\n");
     }
-    format!("feature version {active}; version {} is waiting for {waiting}\n", version["supported"])
+    let waiting = waiting_for.join(", ");
+    format!("feature version {active}; version {supported} is waiting for {waiting}\n")
 }
 
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => printable(text).into_owned(),
-        other => other.to_string(),
-    }
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()).into_owned())
 }
 
 /// Joins node IDs with spaces.
-fn names(nodes: &Value) -> String {
-    let nodes = nodes.as_array().into_iter().flatten();
-    nodes.map(ToString::to_string).collect::<Vec<_>>().join(" ")
+fn names(nodes: &[u64]) -> String {
+    Vec::from_iter(nodes.iter().map(u64::to_string)).join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use super::*;
+    fn table(status: &serde_json::Value) -> String {
+        super::table(&crate::cli::response::decode(status).unwrap())
+    }
 
     #[test]
     fn a_region_cannot_control_the_terminal_or_add_a_row() {
-        let table = table(&json!({ "nodes": [{ "region": "\x1b[2J\nnode 9" }] }));
+        let table = table(&json!({
+            "nodes": [
+                { "id": 1, "addr": "", "region": "\x1b[2J\nnode 9", "leads": 0, "connected": true,
+                  "fit": true, "replicas": 0, "standing": "active" },
+            ],
+            "shards": [],
+            "clock": { "trusted": true },
+        }));
         assert!(table.contains(r"region \u{1b}[2J\nnode 9"), "{table}");
     }
 
@@ -151,7 +150,7 @@ mod tests {
             ],
             "shards": [
                 { "id": 0, "leader": null, "region": null, "term": 4, "applied_index": 2,
-                  "last_index": 3, "replicas": [1, 2], "moving_to": [1, 3] },
+                  "last_index": 3, "purged_index": 0, "replicas": [1, 2], "moving_to": [1, 3] },
                 { "id": 1, "leader": 2, "region": "us", "replicas": [2, 3] },
             ],
             "clock": { "trusted": false, "offset_ms": null },

@@ -10,9 +10,11 @@ use serde_json::{Map, Value, json};
 
 use super::{APPLY_TIMEOUT, PATH, print};
 use crate::api::record_view::time;
+use crate::api::responses::{PolicyHistory, PolicyResponse};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
+use crate::cli::response::decode;
 use crate::cli::toml_text::escapable;
 use crate::service::policy::{difference, widened_access};
 use crate::telemetry::text::printable;
@@ -70,18 +72,15 @@ fn fetch(api: &ApiArgs, version: Option<u64>) -> Result<Value, CliError> {
     api.get_within(PATH, &query.into_iter().collect(), SHOW_TIMEOUT)
 }
 
-fn text(policy: &Value) -> &str {
-    policy["policy"].as_str().unwrap_or_default()
-}
-
 pub(super) fn show(args: &ShowArgs) -> Result<(), CliError> {
     let shown = fetch(&args.api, args.version)?;
     if args.api.json {
         println!("{shown}");
         return Ok(());
     }
-    println!("# version {}, by {}", shown["version"], shown["author"]);
-    print!("{}", escapable(text(&shown)));
+    let shown: PolicyResponse<'_> = decode(&shown)?;
+    println!("# version {}, by {}", shown.version, json!(shown.author));
+    print!("{}", escapable(shown.policy));
     Ok(())
 }
 
@@ -92,22 +91,19 @@ pub(super) fn list(args: &HistoryArgs) -> Result<(), CliError> {
         return Ok(());
     }
     println!("{:<8} {:<25} AUTHOR", "VERSION", "APPLIED");
-    for entry in history["versions"].as_array().into_iter().flatten() {
-        let at = time(Timestamp::from_millis(entry["at_ms"].as_u64().unwrap_or_default()));
-        let author = printable(entry["author"].as_str().unwrap_or_default());
-        println!("{:<8} {at:<25} {author}", entry["version"].to_string());
+    for entry in decode::<PolicyHistory>(&history)?.versions {
+        let at = time(Timestamp::from_millis(entry.at_ms));
+        println!("{:<8} {at:<25} {}", entry.version, printable(&entry.author));
     }
     Ok(())
 }
 
 pub(super) fn diff(args: &DiffArgs) -> Result<(), CliError> {
     let (from, to) = (fetch(&args.api, Some(args.from))?, fetch(&args.api, args.to)?);
-    let lines = difference(text(&from), text(&to));
+    let [from, to]: [PolicyResponse<'_>; 2] = [decode(&from)?, decode(&to)?];
+    let lines = difference(from.policy, to.policy);
     if args.api.json {
-        println!(
-            "{}",
-            json!({ "from": from["version"], "to": to["version"], "difference": lines })
-        );
+        println!("{}", json!({ "from": from.version, "to": to.version, "difference": lines }));
     } else {
         lines.iter().for_each(|line| println!("{}", printable(line)));
     }
@@ -116,7 +112,8 @@ pub(super) fn diff(args: &DiffArgs) -> Result<(), CliError> {
 
 pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let (active, earlier) = (fetch(&args.api, None)?, fetch(&args.api, Some(args.version))?);
-    let revived = revived_secrets(text(&active), text(&earlier));
+    let [active, earlier]: [PolicyResponse<'_>; 2] = [decode(&active)?, decode(&earlier)?];
+    let revived = revived_secrets(active.policy, earlier.policy);
     if !revived.is_empty() && !args.revive_credentials && !args.check {
         return Err(CliError::Message(format!(
             "version {} would bring back {}; pass --revive-credentials to allow that, or edit the \
@@ -126,16 +123,15 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
         )));
     }
     let mut body = Map::from_iter([
-        ("policy".into(), text(&earlier).into()),
-        ("base".into(), active["version"].clone()),
+        ("policy".into(), earlier.policy.into()),
+        ("base".into(), active.version.into()),
         ("check".into(), args.check.into()),
         ("abandon_old_names".into(), args.abandon_old_names.into()),
         ("rollback_to".into(), args.version.into()),
     ]);
     body.extend(args.reason.field());
     let label = format!("version {}", args.version);
-    print(&args.api.post_file(PATH, (body, Path::new(&label)), APPLY_TIMEOUT)?, args.api.json);
-    Ok(())
+    print(&args.api.post_file(PATH, (body, Path::new(&label)), APPLY_TIMEOUT)?, args.api.json)
 }
 
 /// The settings of `earlier` that hold the digest of a secret which `active` does not mention, or

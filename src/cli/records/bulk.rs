@@ -7,12 +7,14 @@ use std::path::Path;
 
 use futures_util::future::join_all;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::decisions::{self, Decision, Defaults};
 use super::session::{Session, block_on};
 use super::{ResolveArgs, read_input};
+use crate::api::responses::{AdminRecord, ResolveResponse};
 use crate::cli::CliError;
+use crate::cli::response::{Refusal, decode, decode_record};
 use crate::telemetry::text::printable;
 
 const FILE_BYTES_MAX: usize = 256 << 20;
@@ -90,11 +92,12 @@ async fn send_all(
 async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, String> {
     let body = serde_json::to_string(row).map_err(|error| error.to_string())?;
     let (status, response) = session.post("/v1/admin/records/resolve", &body).await?;
-    let text = |name: &str| response[name].as_str().unwrap_or_default();
-    let problem = format!("refused ({}, {}): {}", status.as_u16(), text("code"), text("detail"));
+    let Refusal { code, detail } = Refusal::of(&response);
+    let problem = format!("refused ({}, {code}): {detail}", status.as_u16());
+    let state = decode::<ResolveResponse<'_>>(&response).map(|it| it.state).unwrap_or_default();
     Ok(match status.as_u16() {
-        200 if text("state") == "completed" => RowOutcome::Completed,
-        200 if text("state") == "released" => RowOutcome::Released,
+        200 if state == "completed" => RowOutcome::Completed,
+        200 if state == "released" => RowOutcome::Released,
         202 => RowOutcome::PendingApproval,
         409 if is_applied(session, row).await? => RowOutcome::AlreadyResolved,
         401 | 403 | 429 | 500.. => return Err(problem),
@@ -104,16 +107,16 @@ async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, S
 
 /// Whether the record's history shows this decision, from an earlier run of the file.
 async fn is_applied(session: &mut Session<'_>, row: &Decision) -> Result<bool, String> {
-    let (_, record) = session.get("/v1/admin/record", &row.selector()).await?;
+    let (_, mut document) = session.get("/v1/admin/record", &row.selector()).await?;
+    let Ok(AdminRecord { record, .. }) = decode_record(&mut document) else { return Ok(false) };
     let reason = row.reason.as_deref().unwrap_or_default().trim();
     // A second approval appends the first operator's request to the reason.
     let approved = format!("{reason} (requested by ");
-    let is_ours = |entry: &Value| {
-        (entry["generation"].as_u64()..entry["fence"].as_u64()).contains(&row.fence)
-            && entry["verdict"].as_str() == row.verdict.as_deref()
-            && entry["reason"].as_str().is_some_and(|it| it == reason || it.starts_with(&approved))
-    };
-    Ok(record["history"].as_array().into_iter().flatten().any(is_ours))
+    Ok(record.history.iter().any(|entry| {
+        row.fence.is_some_and(|fence| (entry.generation..entry.fence).contains(&fence))
+            && row.verdict.as_deref() == Some(entry.verdict)
+            && (entry.reason == reason || entry.reason.starts_with(&approved))
+    }))
 }
 
 impl Summary {

@@ -64,6 +64,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
                 Format::Csv => println!("{}", COLUMNS.map(|it| csv_field(&record[it])).join(",")),
             }
         }
+        Ok(())
     })?;
     Ok(())
 }

@@ -7,9 +7,11 @@ use serde_json::{Value, json};
 
 use super::session::{Session, block_on};
 use crate::api::record_view::STATES;
+use crate::api::responses::{AdminRecord, ReconcilerView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
-use crate::cli::cells::cell;
+use crate::cli::cells::labelled;
+use crate::cli::response::{Page, decode, decode_record};
 
 const PAGE_MAX: usize = 100;
 
@@ -83,7 +85,7 @@ impl Filters {
         (api, more): (&ApiArgs, &[(&'static str, Option<&str>)]),
         mut after: Option<String>,
         mut limit: usize,
-        mut page: impl FnMut(&[Value]),
+        mut page: impl FnMut(Vec<Value>) -> Result<(), CliError>,
     ) -> Result<Option<String>, CliError> {
         let access = api.access()?;
         let mut session = Session::new(&access);
@@ -93,11 +95,9 @@ impl Filters {
                 query.extend(more.iter().filter_map(|(name, it)| Some((*name, (*it)?.to_owned()))));
                 let response = session.get("/v1/admin/records", &query).await;
                 let (status, list) = response.map_err(CliError::Message)?;
-                let list = api.check_status(status, list)?;
-                let records = list["records"].as_array().map_or(&[][..], Vec::as_slice);
-                page(records);
-                limit = limit.saturating_sub(records.len());
-                after = list["next"].as_str().map(str::to_owned);
+                let Page { entries, next } = decode(&api.check_status(status, list)?)?;
+                (limit, after) = (limit.saturating_sub(entries.len()), next);
+                page(entries)?;
                 if after.is_none() || limit == 0 {
                     return Ok(after);
                 }
@@ -128,10 +128,16 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     let (mut records, (value, state)) =
         (Vec::new(), (args.value.as_deref(), args.state.as_deref()));
     let more = [("q", value), ("state", state), ("scan", args.scan.then_some("true"))];
+    let mut are_waiting = true;
     // A search may continue for long after its first results.
-    let collect = |page: &[Value]| {
-        page.iter().filter(|_| !args.api.json).for_each(print_record);
-        records.extend_from_slice(page);
+    let collect = |mut page: Vec<Value>| {
+        for document in page.iter_mut().filter(|_| !args.api.json) {
+            let listed = decode_record(document)?;
+            are_waiting &= listed.record.state == "indeterminate";
+            print_record(&listed);
+        }
+        records.append(&mut page);
+        Ok(())
     };
     let (after, limit) = (args.after.clone(), args.limit as usize);
     let next = args.filters.fetch((&args.api, &more), after, limit, collect)?;
@@ -140,7 +146,6 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let is_search = value.is_some() || args.filters.is_search();
-    let are_waiting = records.iter().all(|record| record["state"] == "indeterminate");
     match next {
         Some(next) => println!("next page: --after {next}"),
         None if is_search && (records.is_empty() || !are_waiting) => {
@@ -151,43 +156,52 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-fn print_record(record: &Value) {
-    let line = |names: &[&str]| {
-        let present = names.iter().filter(|name| !record[name].is_null());
-        let fields =
-            present.map(|name| format!("{} {}", name.replace('_', "-"), cell(&record[name])));
-        fields.collect::<Vec<_>>().join("  ")
-    };
-    let identity = ["tenant", "sub_account", "credential", "operation", "key", "fence", "attempts"];
-    let times = ["completed_at", "indeterminate_since", "granted_at"].map(|name| &record[name]);
-    let time = times.into_iter().find(|time| !time.is_null()).unwrap_or(&Value::Null);
-    println!("{}  {}", cell(time), line(&identity));
-    let status = record["revisions"].as_array().and_then(|all| all.last());
-    let status = status.map(|it| format!("  status {}", cell(&it["response"]["status"])));
-    let state = line(&["state"]) + &status.unwrap_or_default();
+fn print_record(listed: &AdminRecord<'_>) {
+    let AdminRecord { named, record, details, reconciler, pending_approval, .. } = listed;
+    let (generation, completed) = (record.generation.as_ref(), record.completed.as_ref());
+    let time = completed.map(|it| &*it.completed_at).or(record.indeterminate_since.as_deref());
+    let time = time.or(generation.map(|it| &*it.granted_at)).unwrap_or_default();
+    let identity = labelled([
+        ("tenant", json!(named.tenant)),
+        ("sub-account", json!(Some(&named.sub_account).filter(|it| !it.is_empty()))),
+        ("credential", json!(named.credential)),
+        ("operation", json!(named.operation)),
+        ("key", json!(named.key)),
+        ("fence", json!(generation.map(|it| it.fence))),
+        ("attempts", json!(generation.map(|it| it.attempts))),
+    ]);
+    println!("{time}  {identity}");
+    let state = Some(record.state).filter(|state| *state != "indeterminate");
+    let status = completed.and_then(|it| it.revisions.last()).map(|it| it.response.status);
     let lines = [
-        if record["state"] == "indeterminate" { String::new() } else { state },
-        line(&["record"]),
-        line(&["cause", "upstream_status", "method", "path", "upstream_key", "references"]),
-        line(&["request_id", "trace_id", "gateway", "log_id"]),
-        line(&["pending_approval"]),
-        lookups(&record["reconciler"]),
+        labelled([("state", json!(state)), ("status", json!(status))]),
+        labelled([("record", json!(named.record))]),
+        labelled([
+            ("cause", json!(details.cause)),
+            ("upstream-status", json!(details.upstream_status)),
+            ("method", json!(details.method)),
+            ("path", json!(details.path)),
+            ("upstream-key", json!(details.upstream_key)),
+            ("references", json!(Some(&details.references).filter(|it| !it.is_empty()))),
+        ]),
+        labelled([
+            ("request-id", json!(details.request_id)),
+            ("trace-id", json!(details.trace_id)),
+            ("gateway", json!(details.gateway)),
+            ("log-id", json!(Some(&named.log_id).filter(|it| !it.is_empty()))),
+        ]),
+        labelled([("pending-approval", json!(pending_approval))]),
+        reconciler.as_ref().and_then(last_lookup).unwrap_or_default(),
     ];
     lines.iter().filter(|line| !line.is_empty()).for_each(|line| println!("    {line}"));
 }
 
-/// The reconciler's last lookup; empty if there was none.
-fn lookups(reconciler: &Value) -> String {
-    let [result, at] = ["result", "last_at"].map(|name| cell(&reconciler[name]));
-    if result.is_empty() {
-        return result;
-    }
-    let mut line = format!("last lookup {result} at {at}");
-    if !reconciler["next_at"].is_null() {
-        line += &format!(", next at {}", cell(&reconciler["next_at"]));
-    }
-    if reconciler["may_be_pending"] == true {
+fn last_lookup(reconciler: &ReconcilerView<'_>) -> Option<String> {
+    let mut line =
+        format!("last lookup {} at {}", reconciler.result?, reconciler.last_at.as_ref()?);
+    line.extend(reconciler.next_at.as_ref().map(|at| format!(", next at {at}")));
+    if reconciler.may_be_pending {
         line += "; the request may be pending at the API, and a release may execute it twice";
     }
-    line
+    Some(line)
 }

@@ -32,22 +32,22 @@ pub(crate) struct Entry {
     /// Such as `record.resolve`.
     pub(crate) action: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
+    pub(crate) reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tenant: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<String>,
+    pub(crate) operation: Option<String>,
     /// The record's ID, unless the record must stay in its region.
     #[serde(skip_serializing_if = "Option::is_none")]
-    record: Option<String>,
+    pub(crate) record: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) log_id: Option<String>,
     /// Depends on the action.
     #[schema(value_type = Object)]
-    details: Map<String, Value>,
+    pub(crate) details: Map<String, Value>,
     pub(crate) outcome: AuditOutcome,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// Whether an action took effect.

@@ -31,17 +31,17 @@ pub(crate) struct DrainingNaming {
     /// Usually the version of the replaced policy.
     pub(crate) id: u64,
     /// Up to 20 operations and routes that it named differently. `*` stands for unlisted routes.
-    operations: Vec<String>,
+    pub(crate) operations: Vec<String>,
     /// Up to 20 tenants with a changed API key or home. `*` stands for any tenant.
-    tenants: Vec<String>,
+    pub(crate) tenants: Vec<String>,
     /// Whether a raised retention is still being applied to older records.
-    raises_retention: bool,
+    pub(crate) raises_retention: bool,
     /// Its remaining records, or `null` until they are counted.
     pub(crate) records: Option<u64>,
     /// Those that are indeterminate or kept forever, and so need an operator.
-    permanent_records: u64,
+    pub(crate) permanent_records: u64,
     /// When the last of the others expires, in Unix milliseconds.
-    pub(super) expires_at_ms: Option<u64>,
+    pub(crate) expires_at_ms: Option<u64>,
 }
 
 impl NamingProgress {

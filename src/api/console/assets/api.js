@@ -115,19 +115,19 @@ export const ssoStart = (body) => send("/console/sso/start", body);
 export const ssoTokens = (body) => send("/console/sso/token", body);
 
 export async function whoami() {
-  /** @type {Admin} */
+  /** @type {AdminIdentity} */
   const admin = await call("whoami");
   clockOffset = Date.parse(admin.now) - Date.now();
   return admin;
 }
 
-/** @type {() => Promise<{operations: Operation[]}>} */
+/** @type {() => Promise<OperationList>} */
 export const operations = () => call("operations");
 
-/** @type {(selector: Record<string, string>) => Promise<KeyRecord>} */
+/** @type {(selector: Record<string, string>) => Promise<AdminRecord>} */
 export const record = (selector) => call(withQuery("record", selector));
 
-/** @type {(query: Record<string, string>) => Promise<{records: KeyRecord[], next?: string}>} */
+/** @type {(query: Record<string, string>) => Promise<RecordPage>} */
 export const records = (query) => call(withQuery("records", query));
 
 /** @type {(query: Record<string, string>) => Promise<AuditPage>} */
@@ -158,7 +158,7 @@ export const changeRecord = (action, body) => call(`records/${action}`, body);
 
 /** @returns {Promise<Cluster>} */
 export async function cluster() {
-  /** @type {[ClusterStatus, Replication]} */
+  /** @type {[ClusterView, Replication]} */
   const [status, replication] = await Promise.all([call("cluster"), call("cluster/replicas")]);
   return { ...status, replication };
 }

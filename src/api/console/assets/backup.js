@@ -6,7 +6,7 @@ import { bytes, roughly, utc } from "./format.js";
 
 const LAG_WARNING_MS = 60_000;
 
-/** @type {(backup: Backup) => [tone: string, label: string]} */
+/** @type {(backup: BackupView) => [tone: string, label: string]} */
 function health({ complete_until, lag_ms, error }) {
   if (error) return ["bad", "Failing"];
   if (!complete_until) return ["warn", "Incomplete"];

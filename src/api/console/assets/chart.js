@@ -4,10 +4,10 @@ import { card } from "./components.js";
 import { h } from "./dom.js";
 
 /**
- * @typedef {{label: string, tone: string, value: (sample: Sample) => number | null}} Series
+ * @typedef {{label: string, tone: string, value: (sample: TrafficSample) => number | null}} Series
  * @typedef {{title: string, series: Series[], format: (value: number) => string}} Plot
  * @typedef {object} Timeline What the plots of a page share.
- * @property {{at: number, sample?: Sample}[]} slots Every interval, with or without a sample.
+ * @property {{at: number, sample?: TrafficSample}[]} slots Every interval, even an empty one.
  * @property {number | null} cursor An index into `slots`.
  * @property {(index: number | null) => void} moveCursor
  */

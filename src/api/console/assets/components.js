@@ -89,7 +89,7 @@ export const select = (name, chosen, labels) =>
     ),
   );
 
-/** @type {(path: string, params: Record<string, string>, next: string | null) => Element} */
+/** @type {(path: string, params: Record<string, string>, next?: string | null) => Element} */
 export const pager = (path, params, next) =>
   h(
     "div.row",

@@ -16,14 +16,14 @@ const CONCURRENCY = 4;
  * @property {string} verb
  * @property {string} style
  * @property {Child} content
- * @property {(record: KeyRecord, form: Form) => Change} change Throws if the form is invalid.
- * @property {(record: KeyRecord, form: Form) => string} [preview]
- * @property {(record: KeyRecord) => Promise<void>} [verify] Throws to leave the record unchanged.
+ * @property {(record: AdminRecord, form: Form) => Change} change Throws if the form is invalid.
+ * @property {(record: AdminRecord, form: Form) => string} [preview]
+ * @property {(record: AdminRecord) => Promise<void>} [verify] Throws to leave the record unchanged.
  */
 
 /**
  * The buttons for the actions that apply to `records`.
- * @type {(context: PageContext, records: KeyRecord[]) => Child}
+ * @type {(context: PageContext, records: AdminRecord[]) => Child}
  */
 export function actionButtons(context, records) {
   if (context.admin.role !== "operator")
@@ -31,7 +31,7 @@ export function actionButtons(context, records) {
   const tenants = context.admin.operator_tenants;
   const foreign = tenants && records.find((it) => !tenants.includes(it.tenant));
   if (foreign) return h("span.muted", {}, `You cannot change records of ${foreign.tenant}`);
-  /** @type {(label: string, action: typeof release, on: KeyRecord[], key?: string) => Element} */
+  /** @type {(label: string, action: typeof release, on: AdminRecord[], key?: string) => Element} */
   const button = (label, action, on, key) =>
     h(
       "button",
@@ -60,10 +60,10 @@ export function actionButtons(context, records) {
   ];
 }
 
-/** @type {(records: KeyRecord[]) => Action} */
+/** @type {(records: AdminRecord[]) => Action} */
 function complete(records) {
   const names = [...placeholders(records[0]).keys()].map((name) => [" ", code(`{{${name}}}`)]);
-  /** @type {(record: KeyRecord, form: Form) => StoredResponse} */
+  /** @type {(record: AdminRecord, form: Form) => ResponseView} */
   const response = (record, form) => encode(draft(form, record));
   return {
     verb: "Complete",
@@ -97,7 +97,7 @@ function complete(records) {
   };
 }
 
-/** @type {(records: KeyRecord[]) => Action} */
+/** @type {(records: AdminRecord[]) => Action} */
 function release(records) {
   const early = records
     .map((it) => it.releasable_at ?? "")
@@ -133,7 +133,7 @@ function release(records) {
 
 /**
  * The form cannot be submitted until its box is checked.
- * @param {KeyRecord[]} records
+ * @param {AdminRecord[]} records
  */
 function pendingAcknowledgement(records) {
   const pending = records.filter(mayBePending);
@@ -156,7 +156,7 @@ function pendingAcknowledgement(records) {
 
 /**
  * The reconciler may have got an answer while the dialog was open.
- * @param {KeyRecord} record
+ * @param {AdminRecord} record
  */
 async function refuseIfNewlyPending(record) {
   if (!record.reconciler || mayBePending(record)) return;
@@ -164,7 +164,7 @@ async function refuseIfNewlyPending(record) {
     throw new Error("The API now reports that it may be pending. Close this dialog and review it.");
 }
 
-/** @type {(records: KeyRecord[]) => Action} */
+/** @type {(records: AdminRecord[]) => Action} */
 function approve(records) {
   return {
     verb: "Approve",
@@ -182,7 +182,7 @@ function approve(records) {
   };
 }
 
-/** @type {(records: KeyRecord[]) => Action} */
+/** @type {(records: AdminRecord[]) => Action} */
 function reject(records) {
   const content = [
     h("p", {}, "This removes the request and leaves the record as it is."),
@@ -201,7 +201,7 @@ function forget() {
   return { verb: "Forget", style: "danger", content, change: ({ fence }) => ["forget", { fence }] };
 }
 
-/** @param {KeyRecord[]} records */
+/** @param {AdminRecord[]} records */
 export function approvalRequests(records) {
   const texts = records.flatMap(({ pending_approval: it }) =>
     it ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}: ${it.reason}` : [],
@@ -211,7 +211,7 @@ export function approvalRequests(records) {
 
 /**
  * Asks for a reason and applies the action. Records that fail stay in the dialog for another try.
- * @type {(action: Action, records: KeyRecord[], refresh: () => void) => void}
+ * @type {(action: Action, records: AdminRecord[], refresh: () => void) => void}
  */
 function confirm(action, records, refresh) {
   const [preview, result] = [h("div"), h("div")];
@@ -283,14 +283,14 @@ function confirm(action, records, refresh) {
 /**
  * Validates every change before it sends the first, and returns the failures.
  * @param {Action} action
- * @param {KeyRecord[]} records
+ * @param {AdminRecord[]} records
  * @param {Form} form
  * @param {Element} progress
  * @param {AbortSignal} cancelled Stops further changes.
  */
 async function applyAll(action, records, form, progress, cancelled) {
   const queue = records.map((record) => ({ record, change: action.change(record, form) })).values();
-  /** @type {Map<KeyRecord, string>} */
+  /** @type {Map<AdminRecord, string>} */
   const failures = new Map();
   /** @type {string[]} */
   const outcomes = [];

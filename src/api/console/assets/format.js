@@ -75,7 +75,7 @@ export function bytes(count) {
 export const utc = (at, precision = "ms") =>
   at.replace("T", " ").replace(precision === "s" ? /(\.\d+)?Z/ : "Z", " UTC");
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 export const cause = ({ cause, upstream_status }) =>
   upstream_status ? `Upstream returned ${upstream_status}` : cause && (CAUSES[cause] ?? cause);
 

@@ -34,7 +34,7 @@ const root = /** @type {HTMLElement} */ (find("#app"));
 /** The pages about the whole cluster, which an admin who is limited to tenants cannot open. */
 const CLUSTER_PAGES = ["#/", "#/cluster"];
 
-/** @param {Admin} admin */
+/** @param {AdminIdentity} admin */
 const pagesOf = (admin) => PAGES.filter((it) => !admin.tenants || !CLUSTER_PAGES.includes(it.path));
 
 /** @type {(error: unknown) => boolean} */
@@ -74,7 +74,7 @@ function showSignIn(problem = "") {
   find(issuer && !find("input:focus") ? "button" : "input")?.focus();
 }
 
-/** @param {Admin} admin */
+/** @param {AdminIdentity} admin */
 function openPage(admin) {
   const hash = location.hash;
   const [path] = hash.split("?");
@@ -148,7 +148,7 @@ function openPage(admin) {
   refresh();
 }
 
-/** @type {(admin: Admin, path: string, isLive: boolean) => Element} */
+/** @type {(admin: AdminIdentity, path: string, isLive: boolean) => Element} */
 function sidebar(admin, path, isLive) {
   const links = pagesOf(admin).map((page, index) =>
     h(

@@ -52,11 +52,11 @@ export const LOOKUPS = {
 };
 
 /** Whether the API may still execute the request, so that a release could pay twice. */
-export const mayBePending = (/** @type {KeyRecord} */ { state, reconciler }) =>
+export const mayBePending = (/** @type {AdminRecord} */ { state, reconciler }) =>
   state === "indeterminate" && reconciler?.may_be_pending === true;
 
 /** The result of the last lookup, if there was one. */
-export function lookupSummary(/** @type {KeyRecord} */ record) {
+export function lookupSummary(/** @type {AdminRecord} */ record) {
   const result = record.reconciler?.result;
   return mayBePending(record) ? "May be pending" : result && (LOOKUPS[result]?.summary ?? result);
 }

@@ -128,7 +128,7 @@ function filters(params) {
   );
 }
 
-/** @type {(entries: AuditEntry[], next: string | null) => Element} */
+/** @type {(entries: AuditEntry[], next?: string | null) => Element} */
 function list(entries, next) {
   if (entries.length === 0) {
     const advice = next ? "The next page may have some." : "Nothing in the log matches.";

@@ -33,7 +33,7 @@ export const clusterPage = () => async () => {
     clusterMap(cluster),
     h("div.columns", {}, diskTable(cluster, stats), backupCard(cluster)),
     quarantineCard(cluster),
-    cluster.shard_sets.map(reshardNotice),
+    cluster.shard_sets?.map(reshardNotice),
     shardSetTable(cluster),
     formerNamingTable(cluster),
     h("div.columns", {}, shardTable(cluster), processTable(stats)),
@@ -43,7 +43,7 @@ export const clusterPage = () => async () => {
 /** @type {(cluster: Cluster, id: number) => Replication["nodes"][number] | undefined} */
 const reportOf = (cluster, id) => cluster.replication.nodes.find((it) => it.id === id);
 
-/** @type {(cluster: Cluster, node: ClusterNode) => [tone: string, label: string]} */
+/** @type {(cluster: Cluster, node: NodeView) => [tone: string, label: string]} */
 export function nodeHealth(cluster, node) {
   if (cluster.healing?.dead.includes(node.id)) return ["bad", "Dead"];
   if (cluster.healing?.drained.includes(node.id) && node.connected) return ["accent", "Drained"];
@@ -111,7 +111,7 @@ export function clusterMap(cluster) {
   return card("Cluster map", legend, h("div.regions", {}, regions));
 }
 
-/** @type {(cluster: Cluster, node: ClusterNode) => Element} */
+/** @type {(cluster: Cluster, node: NodeView) => Element} */
 function nodeCard(cluster, node) {
   const report = node.connected ? reportOf(cluster, node.id) : undefined;
   const lags = Object.values(report?.lag ?? {}).map(Number);
@@ -176,7 +176,7 @@ function diskTable({ nodes }, stats) {
   );
 }
 
-/** @param {Shard} shard */
+/** @param {ShardView} shard */
 const hosts = (shard) => [...new Set([...shard.replicas, ...(shard.moving_to ?? [])])];
 
 /** @param {Cluster} cluster */
@@ -217,17 +217,17 @@ function shardTable(cluster) {
 
 /**
  * The remaining records, and when they will be gone.
- * @param {FormerNaming | ShardSet} draining
+ * @param {DrainingNaming | ShardSetView} draining
  */
-function drainCells({ records, permanent_records: permanent, expires_at_ms: expiry }) {
+function drainCells({ records, permanent_records: permanent = 0, expires_at_ms: expiry }) {
   const until = [
-    expiry !== null && new Date(expiry).toLocaleString(),
+    expiry != null && new Date(expiry).toLocaleString(),
     permanent > 0 && badge("warn", `${integer(permanent)} indeterminate or kept forever`),
   ];
-  return [records === null ? "Counting" : integer(records), h("div.row", {}, until)];
+  return [records == null ? "Counting" : integer(records), h("div.row", {}, until)];
 }
 
-/** @param {Cluster["shard_sets"][number]} set */
+/** @param {ShardSetView} set */
 function reshardNotice({ home, recommended_shards: count }) {
   if (!count) return null;
   const subject = home === null ? "The cluster" : `Home ${home}`;
@@ -235,8 +235,9 @@ function reshardNotice({ home, recommended_shards: count }) {
 }
 
 /** @param {Cluster} cluster */
-function shardSetTable({ shard_sets: sets }) {
+function shardSetTable({ shard_sets: sets = [] }) {
   if (sets.length < 2) return null;
+  /** @type {Record<string, string>} */
   const states = { starting: "Starting", active: "Active", draining: "Draining", retired: "Empty" };
   const rows = sets.map((set) => {
     const ids = [...new Set([set.shards[0], set.shards.at(-1)])].join("–");
@@ -255,18 +256,18 @@ function shardSetTable({ shard_sets: sets }) {
 
 /** @param {Cluster} cluster */
 function formerNamingTable({ former_namings: draining }) {
-  if (!draining) return null;
+  if (!draining?.namings) return null;
   const rows = draining.namings.map((naming) => {
     const subjects = [
-      ...naming.operations.map((name) => (name === "*" ? "Unlisted routes" : name)),
-      ...naming.tenants.map((name) => (name === "*" ? "All tenants" : `Tenant ${name}`)),
+      ...(naming.operations ?? []).map((name) => (name === "*" ? "Unlisted routes" : name)),
+      ...(naming.tenants ?? []).map((name) => (name === "*" ? "All tenants" : `Tenant ${name}`)),
       ...(naming.raises_retention ? ["Raised retention"] : []),
     ];
     return h("tr", {}, cells([code(naming.id), subjects.join(", "), ...drainCells(naming)]));
   });
   return card(
     "Former namings",
-    h("small", {}, `${plural(draining.count, "earlier policy change")} with live keys`),
+    h("small", {}, `${plural(draining.count ?? 0, "earlier policy change")} with live keys`),
     table("Former namings", ["ID", "Applies to", "Records", "Drains by"], rows),
   );
 }

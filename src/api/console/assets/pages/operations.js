@@ -52,7 +52,7 @@ export function operationsPage({ admin, redraw }) {
       admin.tenants ? null : api.stats(),
     ]);
     const measured = new Map(Object.entries(stats?.operations ?? {}));
-    /** @param {Operation} operation */
+    /** @param {OperationSummary} operation */
     const results = ({ name }) => stats && (measured.get(name) ?? UNMEASURED);
     return () => {
       const matches = operations.filter((it) =>
@@ -89,10 +89,10 @@ export function operationsPage({ admin, redraw }) {
   };
 }
 
-/** @param {Operation} operation */
+/** @param {OperationSummary} operation */
 const route = ({ terms }) => (terms.path ? `${terms.method} ${terms.path}` : "");
 
-/** @type {(operation: Operation, stats: OperationStats | null) => Element} */
+/** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
 function operationCard(operation, stats) {
   const { name, mode, terms } = operation;
   const { header, scope, retention_ms, mismatch } = terms;
@@ -132,7 +132,7 @@ function operationCard(operation, stats) {
   );
 }
 
-/** @type {(operation: Operation, stats: OperationStats) => Child} */
+/** @type {(operation: OperationSummary, stats: OperationStats) => Child} */
 function timeoutWarnings({ terms }, { execution_p99_ms, held_p99_ms, lease_ms }) {
   return [
     terms.max_execution_ms < 1.5 * (execution_p99_ms ?? 0) &&

@@ -11,7 +11,7 @@ import { clusterMap, clusterNotices, nodeHealth } from "./cluster.js";
 const WINDOWS = [300, 900, 3600];
 const OPERATIONS_SHOWN = 5;
 
-/** @param {Sample} sample */
+/** @param {TrafficSample} sample */
 const errors = (sample) => sum(Object.values(sample.errors));
 
 /** @type {(context: PageContext) => PageLoader} */
@@ -128,8 +128,8 @@ function plots({ interval_ms }) {
       title: "Claim latency",
       format: duration,
       series: [
-        { label: "p50", tone: "accent", value: (it) => it.claim_p50_ms },
-        { label: "p99", tone: "neutral", value: (it) => it.claim_p99_ms },
+        { label: "p50", tone: "accent", value: (it) => it.claim_p50_ms ?? null },
+        { label: "p99", tone: "neutral", value: (it) => it.claim_p99_ms ?? null },
       ],
     },
     {

@@ -30,7 +30,7 @@ const AGES = { "1m": "1 minute", "10m": "10 minutes", "1h": "1 hour", "24h": "1 
 
 /**
  * Includes the fence, so that a selection never carries over to a later attempt.
- * @param {KeyRecord} record
+ * @param {AdminRecord} record
  */
 const identity = (record) => `${record.record} ${record.fence}`;
 
@@ -39,7 +39,7 @@ export function queuePage(context) {
   const { params } = context;
   /** @type {Set<string>} */
   const selected = new Set();
-  /** @type {(label: string, records: KeyRecord[]) => Child} */
+  /** @type {(label: string, records: AdminRecord[]) => Child} */
   const checkbox = (label, records) => {
     const ids = records.map(identity);
     const checked = ids.every((id) => selected.has(id));
@@ -137,9 +137,9 @@ function filters(params) {
   );
 }
 
-/** @type {(record: KeyRecord, checkbox: Child) => Element} */
+/** @type {(record: AdminRecord, checkbox: Child) => Element} */
 function row(record, checkbox) {
-  /** @param {(string | undefined)[]} parts */
+  /** @param {Maybe<string>[]} parts */
   const detail = (...parts) => h("small.muted", { title: parts.join(" ") }, parts.join(" ").trim());
   const link = recordLink(record.record, code(record.key));
   const references = Object.entries(record.references ?? {}).map(([name, value]) =>
@@ -161,7 +161,7 @@ function row(record, checkbox) {
   );
 }
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 function lookup(record) {
   const summary = lookupSummary(record);
   if (!summary) return h("span.muted", {}, record.reconciler ? "None yet" : "–");
@@ -172,7 +172,7 @@ function lookup(record) {
   ];
 }
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 function releaseState(record) {
   const { pending_approval, releasable_at } = record;
   if (pending_approval)

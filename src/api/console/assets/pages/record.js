@@ -85,7 +85,7 @@ async function loadAudit(paced, record, version) {
     );
 }
 
-/** @type {(params: Record<string, string>, operations: Operation[]) => Element} */
+/** @type {(params: Record<string, string>, operations: OperationSummary[]) => Element} */
 function search(params, operations) {
   const names = operations.filter((it) => it.name).map((it) => h("option", { value: it.name }));
   return h(
@@ -110,7 +110,7 @@ function search(params, operations) {
   );
 }
 
-/** @type {(context: PageContext, record: KeyRecord, audit: Element) => Child} */
+/** @type {(context: PageContext, record: AdminRecord, audit: Element) => Child} */
 function details(context, record, audit) {
   const { tone, effect } = STATES[record.state] ?? { tone: "neutral", effect: "" };
   const responses = record.revisions
@@ -157,7 +157,7 @@ function details(context, record, audit) {
   ];
 }
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 const warnings = (record) => [
   mayBePending(record) &&
     notice(
@@ -184,7 +184,7 @@ const warnings = (record) => [
     ),
 ];
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 function reconciler({ reconciler: it, state }) {
   if (!it || (it.lookups === 0 && state !== "indeterminate")) return null;
   const { summary = it.result, meaning = "" } = LOOKUPS[it.result ?? ""] ?? {};
@@ -207,7 +207,7 @@ function reconciler({ reconciler: it, state }) {
   );
 }
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 function request(record) {
   const references = Object.entries(record.references ?? {}).map(([name, value]) => [
     name,
@@ -227,7 +227,7 @@ function request(record) {
   });
 }
 
-/** @param {string} [value] */
+/** @param {string | null} [value] */
 function copyable(value) {
   if (!value) return null;
   const copy = () =>
@@ -238,11 +238,11 @@ function copyable(value) {
   return h("span.copyable", {}, code(value), isSecureContext && iconButton("copy", "Copy", copy));
 }
 
-/** @param {KeyRecord} record */
+/** @param {AdminRecord} record */
 function history(record) {
   /** @type {{at: string, tone: string, title: string, detail?: string}[]} */
   const events = [];
-  /** @type {(at: string | undefined, tone: string, title: string, detail?: string) => void} */
+  /** @type {(at: Maybe<string>, tone: string, title: string, detail?: string) => void} */
   const add = (at, tone, title, detail) => {
     if (at) events.push({ at, tone, title, detail });
   };
@@ -250,8 +250,8 @@ function history(record) {
   if (Number(record.attempts) > 1)
     add(record.granted_at, "accent", `Attempt ${record.attempts} took over`);
   add(record.indeterminate_since, "warn", "Became indeterminate", cause(record));
-  const { last_at, result = "" } = record.reconciler ?? {};
-  add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result]?.summary);
+  const { last_at, result } = record.reconciler ?? {};
+  add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result ?? ""]?.summary);
   for (const { at, verdict, by, forced, reason } of record.history) {
     const action = verdict === "released" ? "Released" : "Completed";
     add(at, forced ? "bad" : "neutral", `${action} by ${by}${forced ? " (forced)" : ""}`, reason);

@@ -37,7 +37,7 @@ const STATE_FILTER = {
 
 /**
  * @typedef {object} Search
- * @property {KeyRecord[]} records
+ * @property {AdminRecord[]} records
  * @property {string} next
  * @property {"running" | "paused" | "finished"} status
  * @property {string} problem
@@ -180,7 +180,7 @@ function results({ records, status }, { q, after }) {
   return status === "finished" && !after && h("div.card", {}, empty("search", "No match", advice));
 }
 
-/** @type {(record: KeyRecord, text: string) => Element} */
+/** @type {(record: AdminRecord, text: string) => Element} */
 function row(record, text) {
   const [name, value] = matchOf(record, text);
   const at =
@@ -204,7 +204,7 @@ function row(record, text) {
 
 /**
  * The field that has the searched value. A key may be known only by its digest.
- * @type {(record: KeyRecord, text: string) => (string | undefined)[]}
+ * @type {(record: AdminRecord, text: string) => Maybe<string>[]}
  */
 function matchOf(record, text) {
   const fields = [
@@ -217,7 +217,7 @@ function matchOf(record, text) {
   return fields.find(([, value]) => value?.toLowerCase() === text.toLowerCase()) ?? ["", text];
 }
 
-/** @type {(record: KeyRecord) => Child} */
+/** @type {(record: AdminRecord) => Child} */
 function outcome(record) {
   const status = record.revisions?.at(-1)?.response.status;
   const isResolved = record.state !== "indeterminate";

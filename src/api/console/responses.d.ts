@@ -1,0 +1,392 @@
+// Generated from the admin API's types by `cargo test --lib console_types`.
+
+type AdminIdentity = {
+  name: string;
+  now: string;
+  operator_tenants?: Array<string> | null;
+  role: string;
+  tenants?: Array<string> | null;
+};
+
+type AdminRecord = RecordIdentity & RecordView & DetailsView & {
+  pending_approval?: PendingApproval | null;
+  reconciler?: ReconcilerView | null;
+  releasable_at?: string | null;
+};
+
+type ApprovalAction = "release" | "forget";
+
+type AuditAction = {
+  action: string;
+  by: string;
+  details: Record<string, unknown>;
+  error?: string | null;
+  log_id?: string | null;
+  operation?: string | null;
+  outcome: AuditOutcome;
+  reason?: string | null;
+  record?: string | null;
+  tenant?: string | null;
+};
+
+type AuditEntry = AuditAction & {
+  at: string;
+  id: string;
+};
+
+type AuditOutcome = "succeeded" | "failed" | "unknown";
+
+type AuditPage = {
+  entries: Array<AuditEntry>;
+  next?: string | null;
+};
+
+type BackupView = {
+  bytes: number;
+  complete_until?: string | null;
+  error?: string | null;
+  lag_ms: number;
+  location: string;
+};
+
+type ClockStepView = {
+  cluster_time: string;
+  needs_acceptance: boolean;
+  step_ms: number;
+};
+
+type ClockView = {
+  offset_ms?: number | null;
+  step?: ClockStepView | null;
+  trusted: boolean;
+};
+
+type ClusterView = {
+  backup?: BackupView | null;
+  clock: ClockView;
+  feature_version: FeatureVersionView;
+  former_namings?: NamingProgress | null;
+  healing?: HealingView | null;
+  node?: number | null;
+  nodes: Array<NodeView>;
+  quarantine?: QuarantineView | null;
+  shard_sets?: Array<ShardSetView>;
+  shards: Array<ShardView>;
+};
+
+type Decision = {
+  at: string;
+  by: string;
+  fence: number;
+  forced: boolean;
+  generation: number;
+  reason: string;
+  verdict: string;
+};
+
+type DetailsView = {
+  cause?: string | null;
+  gateway?: string | null;
+  method?: string | null;
+  path?: string | null;
+  references?: Record<string, string>;
+  request_id?: string | null;
+  trace_id?: string | null;
+  upstream_key?: string | null;
+  upstream_status?: number | null;
+};
+
+type DrainingNaming = {
+  expires_at_ms?: number | null;
+  id?: number;
+  operations?: Array<string>;
+  permanent_records?: number;
+  raises_retention?: boolean;
+  records?: number | null;
+  tenants?: Array<string>;
+};
+
+type EndedScopeView = {
+  ended_at: string;
+  ended_by: string;
+  operation?: string | null;
+  reason: string;
+  tenant?: string | null;
+};
+
+type FeatureVersionView = {
+  active: number;
+  supported: number;
+  waiting_for: Array<string>;
+};
+
+type HeaderTerms = {
+  echoed: boolean;
+  key_from?: Array<string>;
+  key_max_bytes: number;
+  names: Array<string>;
+  natural_key?: Array<string>;
+  quoted: boolean;
+  required: boolean;
+};
+
+type HealingView = {
+  dead: Array<number>;
+  dead_after_ms: number;
+  drained: Array<number>;
+  slow: Array<number>;
+  under_replicated: Array<number>;
+};
+
+type MismatchTerms = RefusalTerms & {
+  headers: Array<string>;
+  ignore: Array<string>;
+  only?: Array<string> | null;
+};
+
+type NamingProgress = {
+  count?: number;
+  namings?: Array<DrainingNaming>;
+  records?: number;
+};
+
+type NodeReplicas = {
+  fault?: string | null;
+  id: number;
+  lag: Record<string, number>;
+};
+
+type NodeStats = {
+  disk_free_bytes?: number | null;
+  disk_reserve_bytes?: number | null;
+  store_bytes: number;
+  version?: string | null;
+};
+
+type NodeView = {
+  addr: string;
+  connected: boolean;
+  fit: boolean;
+  id: number;
+  leads: number;
+  region: string;
+  replicas: number;
+  standing: string;
+  zone?: string | null;
+};
+
+type OperationList = {
+  operations: Array<OperationSummary>;
+};
+
+type OperationStats = {
+  errors: Record<string, number>;
+  execution_p99_ms?: number | null;
+  held_p99_ms?: number | null;
+  lease_ms?: number | null;
+  requests: Record<string, number>;
+  shadow: Record<string, number>;
+};
+
+type OperationSummary = {
+  lease_ms: number;
+  mode: string;
+  name: string;
+  reconciled: boolean;
+  second_approval: boolean;
+  terms: OperationTerms;
+};
+
+type OperationTerms = {
+  answer_within_ms: number;
+  concurrency: RefusalTerms;
+  error_body: string;
+  header: HeaderTerms;
+  max_execution_ms: number;
+  method?: string | null;
+  mismatch: MismatchTerms;
+  name?: string | null;
+  path?: string | null;
+  profile: string;
+  replay: ReplayTerms;
+  respond?: string | null;
+  retention_ms: RetentionTerms;
+  scope: ScopeTerms;
+  stream?: boolean;
+  unknown: UnknownTerms;
+  wait_ms?: number | null;
+};
+
+type PendingApproval = {
+  action: ApprovalAction;
+  at: string;
+  by: string;
+  expires_at: string;
+  force: boolean;
+  reason: string;
+};
+
+type QuarantineView = {
+  backup_at: string;
+  ended_at?: string | null;
+  ended_by?: string | null;
+  ended_for?: Array<EndedScopeView>;
+  known_until?: string | null;
+  reason?: string | null;
+  since: string;
+};
+
+type QueueSummary = {
+  complete: boolean;
+  oldest_since?: string | null;
+  records: number;
+};
+
+type ReconcilerView = {
+  last_at?: string | null;
+  lookups: number;
+  may_be_pending: boolean;
+  next_at?: string | null;
+  result?: string | null;
+  status?: number | null;
+};
+
+type RecordIdentity = {
+  credential?: string | null;
+  key: string;
+  log_id: string;
+  operation?: string | null;
+  record: string;
+  sub_account?: Array<string>;
+  tenant: string;
+};
+
+type RecordPage = {
+  next?: string | null;
+  records: Array<AdminRecord>;
+};
+
+type RecordView = {
+  attempts?: number;
+  fence?: number;
+  first_granted_at?: string;
+  generation?: number;
+  granted_at?: string;
+} & {
+  lease_expires_in_ms?: number;
+  lease_until?: string;
+} & {
+  by_operator?: boolean;
+  completed_at?: string;
+  expires_in_s?: number | null;
+  retain_until?: string | null;
+  revisions?: Array<RevisionView>;
+} & {
+  free_at?: string | null;
+  history: Array<Decision>;
+  indeterminate_since?: string | null;
+  state: string;
+};
+
+type RefusalTerms = {
+  code: string;
+  status: number;
+};
+
+type ReplayTerms = {
+  expires: string;
+  headers: Array<string>;
+  marker: string;
+  max_snapshot_bytes: number;
+  mode: string;
+  store: Record<string, unknown>;
+  store_unverified?: Record<string, unknown>;
+};
+
+type Replication = {
+  nodes: Array<NodeReplicas>;
+  not_ready?: string | null;
+};
+
+type ReportingProcess = {
+  last_report_at: string;
+  name: string;
+  reporting: boolean;
+  version?: string | null;
+};
+
+type ResponseView = {
+  body_base64?: string | null;
+  body_bytes?: number | null;
+  body_digest?: string | null;
+  body_omitted?: boolean;
+  headers: Array<[string, string]>;
+  json?: unknown;
+  status: number;
+};
+
+type RetentionTerms = number | string;
+
+type RevisionView = {
+  at: string;
+  response: ResponseView;
+  revision: number;
+};
+
+type ScopeTerms = {
+  fields: Array<string>;
+  isolate: string;
+  mismatch?: RefusalTerms | null;
+  per: string;
+};
+
+type ShardSetView = {
+  expires_at_ms?: number | null;
+  home?: string | null;
+  name: string;
+  permanent_records: number;
+  prefer?: string | null;
+  recommended_shards?: number | null;
+  records?: number | null;
+  shards: Array<number>;
+  state: string;
+  survive: string;
+};
+
+type ShardView = {
+  applied_index?: number;
+  last_index?: number;
+  purged_index?: number;
+  term?: number;
+} & {
+  id: number;
+  leader?: number | null;
+  moving_to?: Array<number> | null;
+  region?: string | null;
+  replicas: Array<number>;
+};
+
+type Stats = {
+  indeterminate: QueueSummary;
+  interval_ms: number;
+  nodes: Record<string, NodeStats>;
+  now: string;
+  operations: Record<string, OperationStats>;
+  processes: Array<ReportingProcess>;
+  samples: Array<TrafficSample>;
+};
+
+type TrafficSample = {
+  at: string;
+  claim_p50_ms?: number | null;
+  claim_p99_ms?: number | null;
+  errors: Record<string, number>;
+  executed: number;
+  indeterminate: number;
+  passed: number;
+  replayed: number;
+};
+
+type UnknownTerms = RefusalTerms & {
+  on_unknown: string;
+};
