@@ -240,9 +240,9 @@ function copyable(value) {
 
 /** @param {AdminRecord} record */
 function history(record) {
-  /** @type {{at: string, tone: string, title: string, detail?: string}[]} */
+  /** @type {{at: string, tone: string, title: string, detail?: Child}[]} */
   const events = [];
-  /** @type {(at: Maybe<string>, tone: string, title: string, detail?: string) => void} */
+  /** @type {(at: Maybe<string>, tone: string, title: string, detail?: Child) => void} */
   const add = (at, tone, title, detail) => {
     if (at) events.push({ at, tone, title, detail });
   };
