@@ -42,8 +42,8 @@ pub(super) fn stderr(text: fmt::Arguments<'_>) {
     let _ = write(io::stderr(), text);
 }
 
-pub(super) fn write(mut stream: impl Write, text: fmt::Arguments<'_>) -> io::Result<()> {
-    progress::suspend(|| stream.write_all(escape_output(&text.to_string()).as_bytes()))
+pub(super) fn write(stream: impl Write, text: fmt::Arguments<'_>) -> io::Result<()> {
+    progress::write_above(stream, &escape_output(&text.to_string()))
 }
 
 /// Prints help or a usage error. It loses its colours if it may quote an unprintable argument.

@@ -1,6 +1,7 @@
 //! Progress bars on stderr. They are drawn only on a terminal, and erased when dropped.
 
 use std::fs::File;
+use std::io::{self, Write};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -38,9 +39,10 @@ pub(super) fn reader(action: &str, file: File) -> ProgressBarIter<File> {
     bar.wrap_read(file)
 }
 
-/// Hides the bars while `print` writes to the terminal.
-pub(super) fn suspend<T>(print: impl FnOnce() -> T) -> T {
-    BARS.suspend(print)
+/// Hides the bars while it writes `text`. It takes no closure, because one that printed would wait
+/// for the lock that this call holds.
+pub(super) fn write_above(mut stream: impl Write, text: &str) -> io::Result<()> {
+    BARS.suspend(|| stream.write_all(text.as_bytes()))
 }
 
 fn start(action: &str, total: u64, template: &str) -> ProgressBar {

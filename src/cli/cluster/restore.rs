@@ -265,7 +265,7 @@ async fn restore(
     let backend = ClusterBackend::from(client.clone());
     let mut restoration = backup::begin_restore(client, backup).await?;
     if restoration.is_source_live() {
-        progress::suspend(|| eprintln!("{SOURCE_IS_LIVE}"));
+        eprintln!("{SOURCE_IS_LIVE}");
     }
     keys.unreadable_constants().iter().for_each(|name| restoration.abandon_constant(name));
     let installed = policy.install(&backend).await?;

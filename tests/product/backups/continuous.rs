@@ -1,7 +1,9 @@
 //! The continuous backup, into a directory.
 
 use std::fs;
+use std::io::Write;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use http::{Method, Response};
@@ -131,6 +133,35 @@ fn new_cluster_takes_a_location_over_only_after_restoring_it() {
         backed_up(&cluster).await;
         let own = succeed(&cluster, "restore backup --check").await;
         assert!(own["cluster_id"] != restored["cluster_id"] && own["records"] == 1, "{own}");
+    });
+}
+
+#[test]
+fn restore_finishes_while_the_old_cluster_still_writes_its_backup() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = policy(&["a"], &admin("ops", "operator"));
+        let mut old = prepare(rules.clone(), &upstream, "backup", "");
+        restart(&mut old).await;
+        backed_up(&old).await;
+        let new = Setup::single(rules.clone(), upstream.address).start().await;
+        // The command reads its policy after the download, so a pipe pauses it there.
+        let pipe = new.folder.path().join("pipe");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let mut restore = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        restore.args(["cluster", "restore", "--config", "1.toml", "--policy", "pipe"]);
+        restore.arg(old.folder.path().join("backup")).current_dir(&new.folder);
+        let restore = tokio::task::spawn_blocking(move || restore.output().unwrap());
+        let mut pipe = fs::File::create(pipe).unwrap();
+        assert_eq!(Order::new("k").deliver(old.gateway(0)).await.status, 201);
+        backed_up(&old).await;
+        pipe.write_all(rules.as_bytes()).unwrap();
+        drop(pipe);
+
+        until("the restore ends", || async { restore.is_finished() }).await;
+        let output = restore.await.unwrap();
+        let warning = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warning.contains("STILL RUNNING"), "{warning}");
     });
 }
 
