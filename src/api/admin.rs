@@ -215,7 +215,11 @@ impl RecordSelector {
                 if !located.is_former {
                     self.check_credential(&matched)?;
                 }
-                Ok(Target { matched, ..named(&api.policy, located.record.name)? })
+                let stored = named(&api.policy, located.record.name)?;
+                // The choice of a name must not avoid a second approval.
+                let is_strict =
+                    stored.scope.operation.is_some() && stored.matched.settings.second_approval;
+                Ok(if is_strict { stored } else { Target { matched, ..stored } })
             }
             _ => Err(Problem::invalid(
                 "specify either \"record\", or \"tenant\", \"operation\" and \"key\"",
@@ -273,7 +277,7 @@ impl<'a> Target<'a> {
         if self.scope.operation.is_none() {
             let found = backend.read(&self.name, deadline).await?;
             if let Some(operation) = found.record.as_ref().and_then(unnamed_operation) {
-                self.matched = policy.of_stored(operation);
+                self.matched = policy.of_decided(operation, self.scope.credential.as_deref());
             }
         }
         Ok(())
@@ -285,7 +289,8 @@ fn named(policy: &Policy, name: RecordName) -> Result<Target<'_>, Problem> {
         return Err(not_an_id());
     }
     let (scope, key) = name.parts().ok_or_else(not_an_id)?;
-    let matched = policy.of_stored(scope.operation.as_deref().unwrap_or_default());
+    let operation = scope.operation.as_deref().unwrap_or_default();
+    let matched = policy.of_decided(operation, scope.credential.as_deref());
     Ok(Target { name, scope, key, matched })
 }
 

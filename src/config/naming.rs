@@ -6,11 +6,12 @@
 mod changes;
 mod document;
 mod former;
+mod isolation;
 mod sets;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use changes::{PolicyChange, identifies_alike};
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
-pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
+pub(crate) use former::{FormerNamings, NO_BOUNDARY, NamingEnd};
 pub(crate) use sets::SetNames;

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::policy::lookup::OPERATION_BYTES_MAX;
 
+mod framework;
 mod parameter;
 mod percent;
 mod segment;
@@ -133,7 +134,7 @@ impl Route {
     }
 
     /// Whether some request matches both routes.
-    fn overlaps(&self, other: &Self) -> bool {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
         let length = self.segments.len().max(other.segments.len());
         let both = self.compared_with(length).zip(other.compared_with(length));
         self.method == other.method
@@ -200,13 +201,17 @@ pub(crate) fn normalize_path(path: &str) -> String {
     format!("/{}", normal_segments(path).join("/"))
 }
 
+/// Whether a request can have this path and query. Clients may send UTF-8 without encoding it.
+pub(crate) fn is_target(text: &str) -> bool {
+    text.starts_with('/') && !text.bytes().any(|byte| byte == b' ' || byte.is_ascii_control())
+}
+
 /// Method and path of an operation that is not listed, named `METHOD /path`.
 pub(crate) fn parse_unlisted(name: &str) -> Option<(Method, &str)> {
     let (method, path) = name.split_once(' ')?;
     let method: Method = method.parse().ok()?;
     let protected = matches!(method, Method::POST | Method::PATCH);
-    let is_path = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
-    (protected && is_path && !path.contains(['?', '#'])).then_some((method, path))
+    (protected && is_target(path) && !path.contains(['?', '#'])).then_some((method, path))
 }
 
 #[cfg(test)]

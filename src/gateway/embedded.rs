@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use axum::response::Response;
 use bytes::Bytes;
+use cluster::SubmitError;
 use http::{HeaderMap, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
@@ -37,7 +38,7 @@ use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
 use crate::service::field_key::may_be_in_body;
-use crate::service::naming::{Caller, Located, Search, Subject, may_have_former_record};
+use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
 use crate::service::traffic::Traffic;
 
 /// The request body limit, equal to the gateway's default.
@@ -50,6 +51,10 @@ pub(crate) struct Incoming {
     /// The path that selects the operation's settings, if it is not the path in `head`. The path
     /// in `head` still names the record.
     pub(crate) route_path: Option<String>,
+    pub(crate) framework: Option<Arc<Framework>>,
+    /// Whether the path was chosen while the request had a former record. If that record ends, the
+    /// path must be chosen again.
+    pub(crate) is_former: bool,
     /// `None` if it was too large to buffer.
     pub(crate) body: Option<Bytes>,
     /// The identity of the application.
@@ -108,7 +113,11 @@ impl Incoming {
         let (caller, is_linearizable) = (self.caller(), self.is_retry);
         let search =
             Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
-        search.locate_if(is_protected, subject).await
+        let located = search.locate_if(is_protected, subject).await?;
+        if self.is_former && !located.as_ref().is_some_and(|it| it.is_former) {
+            return Err(SubmitError::ConfigMismatch.into());
+        }
+        Ok(located)
     }
 
     /// Decodes a request that may have a record, and tells whether the active policy protects it.
@@ -118,8 +127,7 @@ impl Incoming {
         let is_protected = action == RouteAction::Protect
             || (action == RouteAction::PassKeyless && self.has_field_key(&route)?);
         if !is_protected {
-            let path = self.route_path.as_deref().unwrap_or(head.uri.path());
-            let is_candidate = may_have_former_record(policy, head, path);
+            let is_candidate = former_input(policy, &self.without_body()).is_some();
             return match is_candidate.then(|| self.decode(self.body.as_ref())).transpose() {
                 Err(problem) if problem.code() == Code::BodyTooLarge => Ok(None),
                 decoded => Ok(decoded?.map(|request| (false, Subject::Request(request)))),
@@ -168,13 +176,13 @@ impl Incoming {
             return Err(Problem::new(Code::BodyTooLarge, "the request body exceeds 1 MiB"));
         };
         let (head, reservation) = (&self.head, self.memory.for_new_work());
-        Ok(HttpRequest {
-            method: head.method.clone(),
-            target: head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned(),
-            headers: head.headers.clone(),
-            content: Content::held(&head.headers, body, REQUEST_BYTES_MAX as u64, reservation)?,
-            route_path: self.route_path.clone(),
-        })
+        let content = Content::held(&head.headers, body, REQUEST_BYTES_MAX as u64, reservation)?;
+        Ok(HttpRequest { content, ..self.without_body() })
+    }
+
+    fn without_body(&self) -> HttpRequest {
+        let (route_path, framework) = (self.route_path.clone(), self.framework.clone());
+        HttpRequest { route_path, framework, ..HttpRequest::of_head(&self.head) }
     }
 }
 

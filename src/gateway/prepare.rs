@@ -13,16 +13,17 @@ use super::Gateway;
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
-use crate::net::body::buffer;
 use crate::net::body::decompress::Content;
+use crate::net::body::peek::{self, JsonEnd};
 use crate::net::offload;
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::backend::ClaimStore;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
 use crate::service::naming::{
-    Caller, ForwardedKey, Located, Search, Subject, may_have_former_record,
+    Caller, FormerInput, ForwardedKey, Located, Search, Subject, former_input, has_former_key,
 };
 use crate::service::policy::retry;
 
@@ -72,25 +73,36 @@ impl<B: ClaimStore> Gateway<B> {
         route: &RouteMatch<'_>,
     ) -> Result<(bool, Body), Problem> {
         let limit = self.shared.settings.max_request_body.as_u64();
-        if !may_have_former_record(&self.shared.policy, head, head.uri.path())
-            || body.size_hint().lower() > limit
-        {
+        let input = former_input(&self.shared.policy, &HttpRequest::of_head(head));
+        let Some(input) = input.filter(|_| body.size_hint().lower() <= limit) else {
             return Ok((false, body));
-        }
-        let identity = self.identity(head, route).await;
-        let memory = match &identity {
-            Ok(identity) => self.shared.resources.memory.for_tenant(&identity.tenant),
-            Err(_) => self.shared.resources.memory.for_unidentified(),
         };
-        let body = buffer::read(body, limit, memory.for_new_work()).await?;
-        let request = match self.decode(head, &body, &memory).await {
-            Err(problem) if problem.code() == Code::BodyTooLarge => {
-                return Ok((false, body.into()));
-            }
+        let memory = match self.verified_tenant(head).await {
+            Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
+            None => self.shared.resources.memory.for_unidentified(),
+        };
+        // The client of a stream may wait for a response before it sends more.
+        let is_stream = body.size_hint().exact().is_none();
+        let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();
+        let (content, body) = if input == FormerInput::Head || is_framed {
+            (Some(Bytes::new()), body)
+        } else {
+            let mut json = (is_stream && input == FormerInput::Json).then(JsonEnd::default);
+            peek::read(body, limit, memory.for_new_work(), |it| json.as_mut()?.find(it)).await?
+        };
+        // No request with a body over the limit has been protected.
+        let Some(content) = content else { return Ok((false, body)) };
+        let request = match self.decode(head, &content, &memory).await {
+            Err(problem) if problem.code() == Code::BodyTooLarge => return Ok((false, body)),
             decoded => decoded?,
         };
+        let (policy, bytes) = (Arc::clone(&self.shared.policy), request.content.body.len());
+        let keyed =
+            offload::run(bytes, move || has_former_key(&policy, &request).then_some(request));
+        let Some(request) = keyed.await else { return Ok((false, body)) };
+        let identity = self.identity(head, route).await;
         let search = self.search(head, identity.as_ref(), Mode::Enforce);
-        Ok((search.locate_if(false, Subject::Request(request)).await?.is_some(), body.into()))
+        Ok((search.locate_if(false, Subject::Request(request)).await?.is_some(), body))
     }
 
     /// Decompresses the body.
@@ -101,13 +113,12 @@ impl<B: ClaimStore> Gateway<B> {
         memory: &BodyMemory,
     ) -> Result<HttpRequest, Problem> {
         let limit = self.shared.settings.max_request_body.as_u64();
-        let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
-        let (method, headers) = (head.method.clone(), head.headers.clone());
+        let request = HttpRequest::of_head(head);
         let (body, reservation) = (body.clone(), memory.for_new_work());
-        let is_encoded = headers.contains_key(http::header::CONTENT_ENCODING);
+        let is_encoded = head.headers.contains_key(http::header::CONTENT_ENCODING);
         offload::run(if is_encoded { body.len() } else { 0 }, move || {
-            let content = Content::held(&headers, &body, limit, reservation)?;
-            Ok(HttpRequest { method, target, headers, content, route_path: None })
+            let content = Content::held(&request.headers, &body, limit, reservation)?;
+            Ok(HttpRequest { content, ..request })
         })
         .await
     }

@@ -1,16 +1,12 @@
 //! Reads the start of a GraphQL upload, so that one without a key need not fit in memory.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http_body::{Frame, SizeHint};
-use http_body_util::BodyExt;
 
 use crate::net::body::budget::Reservation;
+use crate::net::body::peek;
 use crate::problem::Problem;
 use crate::service::graphql;
 
@@ -28,29 +24,22 @@ const FIRST_LINE_MAX: usize = 74;
 /// If the body fails, or the memory budget is exhausted.
 pub(super) async fn leading_operations(
     headers: &HeaderMap,
-    mut rest: Body,
-    mut reservation: Reservation,
+    body: Body,
+    reservation: Reservation,
 ) -> Result<(Option<Bytes>, Body), Problem> {
     if headers.contains_key(CONTENT_ENCODING) {
-        return Ok((None, rest));
+        return Ok((None, body));
     }
-    let (mut start, mut end) = (BytesMut::new(), None);
-    while end.is_none() && start.len() < SEARCHED_BYTES_MAX {
-        let Some(frame) = rest.frame().await else {
-            rest = Body::empty();
-            break;
-        };
-        let frame = frame.map_err(|_| Problem::invalid("the body is truncated or malformed"))?;
-        let Ok(data) = frame.into_data() else { continue };
-        reservation.grow(data.len())?;
-        let searched = start.len();
-        start.extend_from_slice(&data);
-        end = second_delimiter_end(&start[..start.len().min(SEARCHED_BYTES_MAX)], searched);
-    }
+    let mut searched = 0;
+    let find_end = |start: &[u8]| {
+        let start = &start[..start.len().min(SEARCHED_BYTES_MAX)];
+        second_delimiter_end(start, std::mem::replace(&mut searched, start.len()))
+    };
+    let (start, body) = peek::read(body, SEARCHED_BYTES_MAX as u64, reservation, find_end).await?;
     let content_type = headers.get(CONTENT_TYPE).map(|it| it.as_bytes());
-    let form = end.map(|end| Bytes::from([&start[..end], b"--"].concat()));
+    let form = start.map(|start| Bytes::from([&start[..], b"--"].concat()));
     let form = form.filter(|form| graphql::operations(content_type, form).is_some());
-    Ok((form, Body::new(Rejoined { start: reservation.hold(start.freeze()), rest })))
+    Ok((form, body))
 }
 
 /// Where the delimiter after the first part ends. It does not end in the first `searched` bytes.
@@ -62,40 +51,10 @@ fn second_delimiter_end(form: &[u8], searched: usize) -> Option<usize> {
     Some(from + at + delimiter.len())
 }
 
-/// A body whose start has already been read. It keeps its declared length.
-struct Rejoined {
-    start: Bytes,
-    rest: Body,
-}
-
-impl http_body::Body for Rejoined {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match self.start.is_empty() {
-            true => Pin::new(&mut self.rest).poll_frame(context),
-            false => Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.start))))),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        let (start, rest) = (self.start.len() as u64, self.rest.size_hint());
-        let mut hint = SizeHint::new();
-        hint.set_lower(rest.lower().saturating_add(start));
-        if let Some(upper) = rest.upper() {
-            hint.set_upper(upper.saturating_add(start));
-        }
-        hint
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::stream;
+    use http_body_util::BodyExt;
 
     use super::*;
     use crate::net::body::budget::BodyMemory;

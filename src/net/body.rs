@@ -3,3 +3,4 @@
 pub mod budget;
 pub(crate) mod buffer;
 pub(crate) mod decompress;
+pub(crate) mod peek;

@@ -3,6 +3,8 @@
 //! It is needed to recompute the fingerprint under an existing record's rules, and to report which
 //! fields differ on key reuse.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
@@ -15,6 +17,7 @@ use crate::config::{Field, OperationSettings, Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
 use crate::problem::{Code, Problem};
 use crate::service::graphql;
+use crate::service::naming::Framework;
 use crate::service::sub_account::{self, FieldSource};
 
 /// The length of the prefix that identifies the caller in a bound fingerprint.
@@ -58,6 +61,8 @@ pub(crate) struct HttpRequest {
     /// The path that selects the operation's settings, if middleware reports another one than the
     /// target's. The target still gives the operation its name.
     pub(crate) route_path: Option<String>,
+    /// How the application routes the request, if middleware received it.
+    pub(crate) framework: Option<Arc<Framework>>,
 }
 
 impl ClaimContent {
@@ -202,6 +207,22 @@ fn is_graphql(digest: &RequestDigest) -> bool {
 }
 
 impl HttpRequest {
+    pub(crate) fn new(
+        method: Method,
+        target: String,
+        headers: HeaderMap,
+        content: Content,
+    ) -> Self {
+        Self { method, target, headers, content, route_path: None, framework: None }
+    }
+
+    /// A request as far as its head describes it. Its body is empty.
+    pub(crate) fn of_head(head: &http::request::Parts) -> Self {
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        let content = Content { body: Bytes::new(), encoding: None };
+        Self::new(head.method.clone(), target, head.headers.clone(), content)
+    }
+
     /// The path of the target.
     pub(crate) fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or_default()

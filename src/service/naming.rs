@@ -8,22 +8,23 @@
 mod call;
 mod caller;
 mod candidates;
+mod framework;
+mod import;
 pub(crate) mod key;
 mod record;
 mod search;
+mod unprotected;
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::Method;
-use http::request::Parts;
-
 pub(crate) use call::Call;
 pub(crate) use caller::Caller;
+pub(crate) use framework::{Framework, Spellings};
 use record::RequestKey;
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
+pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
-use crate::config::naming::FormerPolicy;
 use crate::config::{Mode, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
@@ -126,21 +127,4 @@ fn route<'a>(
         Subject::Call(call) => call.route(policy),
         Subject::Request(request) => Ok(request.route(policy)),
     }
-}
-
-/// Whether a former policy may have protected this request, judging by its head.
-pub(crate) fn may_have_former_record(policy: &Policy, head: &Parts, path: &str) -> bool {
-    let protects = |former: &FormerPolicy| {
-        let route = former.policy.matching_request(&head.method, path, &head.headers);
-        let (operation, keys) = (route.operation, &route.settings.keys);
-        let reads_fields = !keys.natural.is_empty() || !keys.client.is_empty();
-        former.policy.honours(&route)
-            && former.kept_for(&route).is_some()
-            && operation.mode == Mode::Enforce
-            && (reads_fields || key::brings_key(&head.headers, &operation.headers))
-    };
-    let is_unknown =
-        policy.former.unreadable.is_some() && head.headers.contains_key("idempotency-key");
-    matches!(head.method, Method::POST | Method::PATCH)
-        && (is_unknown || policy.former.policies().iter().any(protects))
 }

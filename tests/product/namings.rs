@@ -1,9 +1,11 @@
 //! Policy changes that rename records apply under traffic, and every retry finds its record.
 
 mod callers;
+mod frameworks;
 mod history;
 mod imports;
 mod property;
+mod wire;
 
 use std::fs;
 use std::sync::Arc;
@@ -329,5 +331,34 @@ fn route_parameter_and_host_separate_keys() {
                 "{request}"
             );
         }
+    });
+}
+
+#[test]
+fn key_on_a_path_with_raw_utf8_survives_the_listing_of_its_route() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with(""), &upstream).await;
+        let order = Order::new("k").path("/users/josé");
+        assert_eq!(order.post(cluster.gateway(0)).await.status, 201);
+        apply(&cluster, &with("[[operation]]\nmatch = 'POST /users/{id}'\n")).await;
+        assert_eq!(status(&cluster).await["former_namings"]["records"], 1);
+        assert!(order.post(cluster.gateway(0)).await.is_replay());
+    });
+}
+
+#[test]
+fn drain_passes_streams_without_a_key_and_replays_those_with_a_former_key() {
+    run(async {
+        let (upstream, _) = wire::start_upstream().await;
+        let setup = Setup::single(listed("orders", "key_from = ['/id']"), upstream);
+        let cluster = start_prepared(setup.prepare(), &[]).await;
+        let (gateway, authorization) = (cluster.gateway(0), format!("Bearer {}", api_key("a")));
+        let headers = [("authorization", &*authorization), ("content-type", wire::JSON)];
+        let keyed = || wire::stream(gateway, "/orders", &headers, br#"{"id":"k"} "#.to_vec());
+        assert_eq!(keyed().await.unwrap().status, 201);
+        apply(&cluster, &listed("orders", "")).await;
+        assert_eq!(wire::unserved_keyless(gateway, "/orders").await, [""; 0]);
+        assert!(keyed().await.unwrap().is_replay());
     });
 }

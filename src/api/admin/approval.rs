@@ -263,7 +263,8 @@ pub(super) async fn pending<B: Backend>(
     record: &Record,
 ) -> Result<Option<PendingApproval>, Problem> {
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
-    let stored = unnamed_operation(record).map(|name| api.policy.of_stored(name).settings);
+    let credential = target.scope.credential.as_deref();
+    let stored = unnamed_operation(record).map(|it| api.policy.of_decided(it, credential).settings);
     let applies = stored.unwrap_or(target.matched.settings).second_approval
         && !matches!(standing(now, Some(record)), RecordStatus::Forgotten);
     if !applies {

@@ -34,7 +34,7 @@ use crate::service::audit::{AuditOutcome, ImportKey};
 use crate::service::backend::Backend;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
-use crate::service::naming::Located;
+use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::BufferedRequest;
 use crate::service::submit;
 
@@ -172,6 +172,12 @@ async fn build_import<B: Backend>(
     let content = content(&claim, known, body.any_request, api.memory.for_in_flight_work())?;
     let located = locate(api, admin, &identity, input::call(&claim, content)).await?;
     let Located { record, store, subject, is_former } = located;
+    if let Subject::Call(call) = &subject
+        && matched.has_route()
+        && !is_former
+    {
+        call.check_reachable(&matched, &identity.credential)?;
+    }
     if record.name.is_too_long() {
         return Err(not_an_id());
     }

@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use protocol::Fingerprint;
 
 use super::body::{ClaimBody, RequestBody, base64_bytes};
+use crate::config::is_target;
 use crate::net::body::budget::Reservation;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
@@ -57,21 +58,13 @@ fn http_request(
 ) -> Result<HttpRequest, Problem> {
     let method = request.method.parse::<Method>();
     let method = method.map_err(|_| Problem::invalid("\"request.method\" is not a method"))?;
-    let target = Some(&request.target)
-        .filter(|target| target.starts_with('/'))
-        .filter(|target| target.bytes().all(|byte| byte.is_ascii_graphic()));
+    let target = Some(&request.target).filter(|target| is_target(target));
     let target = target.ok_or_else(|| {
         Problem::invalid("\"request.target\" must be a path, with its query if any")
     })?;
     let headers = headers(request)?;
     let content = Content::held(&headers, &bytes(request)?, DECODED_MAX, reservation)?;
-    Ok(HttpRequest {
-        method,
-        target: target.clone().into_owned(),
-        headers,
-        content,
-        route_path: None,
-    })
+    Ok(HttpRequest::new(method, target.clone().into_owned(), headers, content))
 }
 
 /// The request body before decompression.

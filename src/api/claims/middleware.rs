@@ -74,6 +74,8 @@ async fn serve_claim<B: Backend>(
     let mut incoming = Arc::new(Incoming {
         head,
         route_path: None,
+        framework: None,
+        is_former: false,
         body: decode_body(body.body_base64.as_deref())?,
         service: call.identity.clone(),
         caller: body.caller.filter(|caller| !caller.is_empty()),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use cluster::meta::PolicyDocument;
 
 use super::document::{ApiKeyChange, HomeChange};
+use super::isolation::Isolation;
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
     AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy, Protect, Route,
@@ -44,6 +45,7 @@ impl PolicyChange<'_> {
             || !naming.homes.is_empty()
             || !naming.raised.is_empty();
         history.0.push(naming);
+        self.record_isolation(history);
         needs_barrier
     }
 
@@ -77,20 +79,19 @@ impl PolicyChange<'_> {
         let is_kept = |operation: &OperationSettings| {
             let same_name = new.with_unlisted().find(|it| it.name == operation.name);
             let captures = |it: &&Operation| {
-                it.route
-                    .as_ref()
-                    .zip(operation.route.as_ref())
-                    .is_some_and(|(it, own)| it.may_capture(own))
+                it.route.as_ref().zip(operation.route.as_ref()).is_some_and(|(it, own)| {
+                    // Middleware may match the same request under either prefix.
+                    it.may_capture(own)
+                        || (it.resembles(own) && it.precedence() >= own.precedence())
+                })
             };
-            // Enforcement never consults shadow records.
-            let is_obsolete = |it: &OperationSettings| operation.is_observed() && !it.is_observed();
             let is_equal = |it: &OperationSettings| {
                 is_same_everywhere
                     && names_alike(operation, it)
                     && !added.iter().any(captures)
                     && (operation.route.is_some() || old.protect == new.protect)
             };
-            !same_name.is_some_and(|it| is_obsolete(it) || is_equal(it))
+            !same_name.is_some_and(is_equal)
         };
         let has_unlisted = old.protect == Protect::Keyed;
         let named = old.with_unlisted().filter(|it| has_unlisted || it.route.is_some());
@@ -105,6 +106,7 @@ impl PolicyChange<'_> {
             rest_routes: old.rest_routes().next().is_some(),
             operations,
             listed,
+            isolation: Isolation::default(),
         })
     }
 
@@ -174,7 +176,7 @@ impl PolicyChange<'_> {
         let unlisted = new.with_unlisted().filter(|it| !old.by_name.contains_key(&it.name));
         let unlisted = unlisted.filter(|_| old.protect == Protect::Keyed);
         let pairs = listed.chain(unlisted.map(|successor| (old.unlisted(), &successor.view)));
-        let raised = pairs.filter(|(old, new)| !old.is_observed() && new.retention > old.retention);
+        let raised = pairs.filter(|(old, new)| new.retention > old.retention);
         raised.map(|(_, new)| new.name.clone()).collect()
     }
 }
@@ -240,8 +242,9 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
     identity(old) == identity(new)
         && headers.iter().all(|header| new.headers.contains(header))
         && *key_max <= new.key_max
-        && (*quoted_keys, *isolate, *scope, *mode)
-            == (new.quoted_keys, new.isolate, new.scope, new.mode)
+        && (*quoted_keys, *isolate, *scope) == (new.quoted_keys, new.isolate, new.scope)
+        // In shadow mode, imports and workers already use the names that enforcement will.
+        && (*mode == new.mode || new.mode == Mode::Enforce)
         // Only a request that may be sent again needs the same upstream key.
         && (!idempotent_downstream
             || (new.idempotent_downstream && forward.derived_key == new.forward.derived_key))
@@ -277,14 +280,14 @@ fn identity(operation: &Operation) -> (&str, Option<(String, bool)>) {
 }
 
 /// The tenant and credential name of each API key.
-fn owners(policy: &Policy) -> BTreeMap<[u8; 32], (&str, &str)> {
+pub(super) fn owners(policy: &Policy) -> BTreeMap<[u8; 32], (&str, &str)> {
     let keys = policy.tenants.iter().flat_map(|tenant| {
         tenant.credentials.iter().map(|it| (it.api_key_sha256, (&*tenant.name, &*it.name)))
     });
     keys.collect()
 }
 
-fn owned((tenant, credential): &(&str, &str)) -> ApiKeyOwner {
+pub(super) fn owned((tenant, credential): &(&str, &str)) -> ApiKeyOwner {
     ApiKeyOwner { tenant: (*tenant).to_owned(), credential: (*credential).to_owned() }
 }
 

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use protocol::Fence;
 use serde::{Deserialize, Serialize};
 
+use super::isolation::Isolation;
+
 /// The most former namings with [`FormerRules`]. Each can cost every request a lookup, whereas a
 /// changed tenant or API key costs only its own requests.
 pub(crate) const RULES_MAX: usize = 16;
@@ -50,6 +52,9 @@ pub(crate) struct FormerRules {
     pub(crate) operations: BTreeSet<String>,
     /// The names and routes that the successor listed, which took over some unlisted operations.
     pub(crate) listed: BTreeSet<String>,
+    /// Release 0.3.0 ignores this member, and drops it when it rewrites the document.
+    #[serde(default, skip_serializing_if = "Isolation::is_empty")]
+    pub(super) isolation: Isolation,
 }
 
 /// An API key that was added, removed or given to another credential.

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use protocol::Fence;
 
 use super::document::ApiKeyChange;
+use super::isolation::Isolation;
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::keyring::KeyId;
+use crate::config::policy::lookup::is_custom_name;
+use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Policy, Route, RouteMatch, parse_unlisted};
 
 /// The boundary of a naming that has none yet, and of the active one: it admits every record.
@@ -49,6 +52,7 @@ pub(crate) struct FormerPolicy {
     pub(crate) id: u64,
     pub(crate) policy: Arc<Policy>,
     pub(crate) boundary: Fence,
+    pub(crate) isolation: Isolation,
     operations: BTreeSet<String>,
     /// The names and routes that took over unlisted operations.
     listed: Vec<(String, Option<Route>)>,
@@ -167,7 +171,7 @@ impl FormerPolicy {
 
     fn load(
         (id, boundary): (u64, Fence),
-        FormerRules { text, rest_routes, operations, listed }: FormerRules,
+        FormerRules { text, rest_routes, operations, listed, isolation }: FormerRules,
         active: &Policy,
         file: &Path,
     ) -> Result<Self, String> {
@@ -182,7 +186,24 @@ impl FormerPolicy {
         policy.encryption.required_key = active.encryption.required_key;
         policy.naming = active.naming;
         let listed = listed.into_iter().map(|text| (text.clone(), Route::parse(&text).ok()));
-        Ok(Self { id, policy: Arc::new(policy), boundary, operations, listed: listed.collect() })
+        let (policy, listed) = (Arc::new(policy), listed.collect());
+        Ok(Self { id, policy, boundary, isolation, operations, listed })
+    }
+
+    /// The entries of its [`FormerRules`] that a record with this operation name may need. A name
+    /// that this release cannot interpret may need any of them.
+    pub(crate) fn needed_by(&self, operation: &str) -> Vec<&str> {
+        let route = self.policy.of_record(operation);
+        if !route.has_route() && !is_custom_name(route.name_in_policy()) {
+            let listed = self.listed.iter().map(|(text, _)| text);
+            return self.operations.iter().chain(listed).map(String::as_str).collect();
+        }
+        // The received path finds such a record, but not its forwarded key or anonymous caller.
+        let mut routes = self.policy.framework_routes(&route);
+        routes.retain(|it| {
+            it.operation.idempotent_downstream || it.settings.callers != route.settings.callers
+        });
+        routes.iter().chain([&route]).filter_map(|it| self.kept_for(it)).collect()
     }
 
     /// The entry of its [`FormerRules`] that keeps it alive for an operation of its policy.
@@ -229,6 +250,24 @@ impl Policy {
         former.map_or(active, |former| {
             self.successor(&former).filter(|it| it.listed).unwrap_or(former)
         })
+    }
+
+    /// Like [`Self::of_stored`], for an operator's decision on a record of `credential`. If
+    /// middleware may have stored it for an operation that needs a second approval, it has that
+    /// operation's settings.
+    pub(crate) fn of_decided<'a>(&'a self, name: &str, credential: Option<&str>) -> RouteMatch<'a> {
+        let named = self.of_stored(name);
+        let is_user = credential.is_some_and(|it| it.starts_with(CALLER_PREFIX));
+        let is_stricter = |it: &RouteMatch<'_>| {
+            (it.settings.second_approval && !named.settings.second_approval)
+                && (is_user || it.settings.callers.tenant.is_some())
+        };
+        match self.framework_routes(&named).into_iter().find(is_stricter) {
+            Some(RouteMatch { operation, settings, .. }) => {
+                RouteMatch { operation, settings, ..named }
+            }
+            None => named,
+        }
     }
 
     /// The policy that started a generation, if it named the record's operation differently from

@@ -48,7 +48,7 @@ fn kept<'a>(before: &str, after: &str, operations: &[&'a str]) -> Vec<&'a str> {
     let active = active(&[before, after]);
     let is_kept = |name: &&str| {
         let mut former = active.former.policies().iter();
-        former.any(|it| it.kept_for(&it.policy.of_record(name)).is_some())
+        former.any(|it| !it.needed_by(name).is_empty())
     };
     operations.iter().copied().filter(is_kept).collect()
 }
@@ -201,4 +201,33 @@ fn swapped_api_keys_inherit_nothing_from_each_other() {
         let found = active.former.owners(digest, Some(&current)).into_iter();
         assert_eq!(Vec::from_iter(found.map(|it| it.owner.unwrap().tenant.as_str())), ["y", "x"]);
     }
+}
+
+#[test]
+fn record_whose_operation_cannot_be_interpreted_keeps_the_naming() {
+    let names = ["POST /a/josé", "", "POST /b c", "POST /b/josé", "job"];
+    assert_eq!(kept("", &operation("POST /a/{id}", ""), &names), names[..3]);
+}
+
+#[test]
+fn end_of_shadow_mode_keeps_a_naming_only_if_names_change() {
+    let [shadow, enforced, scoped] =
+        ["mode = 'shadow'", "", "scope = 'account'"].map(|it| operation("POST /a", it));
+    assert!(history(&[&shadow, &enforced]).0.encode().is_empty());
+    assert_eq!(kept(&shadow, &scoped, &["POST /a"]), ["POST /a"]);
+}
+
+#[test]
+fn new_credential_is_excluded_only_where_it_has_always_been_isolated() {
+    let step = |credential, [a, b]: [bool; 2]| {
+        let isolate = |is_on| if is_on { "isolate = 'credential'" } else { "" };
+        tenant("t", credential, credential)
+            + &operation("POST /a", isolate(a))
+            + &operation("POST /b", isolate(b))
+    };
+    let steps = [step("1", [false; 2]), step("2", [true, false]), step("2", [true; 2])];
+    let active = active(&steps.each_ref().map(String::as_str));
+    let oldest = &active.former.policies()[1].isolation;
+    let excludes = |name| oldest.excludes("t", "2", active.of_record(name).operation);
+    assert_eq!(["POST /a", "POST /b"].map(excludes), [true, false]);
 }

@@ -9,7 +9,7 @@ use http::{HeaderMap, Method};
 
 use crate::config::operation::lint;
 use crate::config::{
-    ForwardTenant, Operation, OperationSettings, Policy, Protect, RouteMatch, route,
+    ForwardTenant, Operation, OperationSettings, Policy, Protect, Route, RouteMatch, route,
 };
 
 /// Maximum operation name length in bytes: a method plus the longest request path.
@@ -93,8 +93,7 @@ impl Policy {
                 let service = service.or_else(|| self.services.select(path, &HeaderMap::new()));
                 self.matching_in(service, &method, path)
             }
-            // An invalid route must not be accepted as a custom name.
-            None if name.contains(" /") || !lint::is_name(name) => return None,
+            None if !is_custom_name(name) => return None,
             None => self.of_unlisted(name.to_owned()).within(service),
         };
         self.honours(&matched).then_some(matched)
@@ -111,6 +110,22 @@ impl Policy {
         let (service, rest) = self.services.split(name);
         let matched = self.named(name).filter(|matched| matched.service == service);
         matched.unwrap_or_else(|| self.of_unlisted(rest.to_owned()).within(service))
+    }
+
+    /// The other operations that records named after `named` may belong to. Middleware under a root
+    /// path or in a nested router names a header key after the path that it received, and the
+    /// record does not say which route the framework chose.
+    pub(crate) fn framework_routes<'a>(&'a self, named: &RouteMatch<'_>) -> Vec<RouteMatch<'a>> {
+        let request = route::parse_unlisted(named.name_in_policy());
+        let may_arrive = |route: &Route| match (&named.operation.route, &request) {
+            (Some(received), _) => route.may_arrive_within(received),
+            (None, Some((method, path))) => route.may_arrive_at(method, path),
+            (None, None) => false,
+        };
+        let keeps_name = |it: &&Arc<OperationSettings>| {
+            !it.is_exempt && it.keys.natural.is_empty() && it.route.as_ref().is_some_and(may_arrive)
+        };
+        self.operations.iter().filter(keeps_name).map(|it| self.of_listed(it)).collect()
     }
 
     /// The settings of every route that is not listed.
@@ -184,4 +199,10 @@ impl Policy {
         let observed = Quota { records: Some(OBSERVED_KEYS_MAX), bytes: None };
         limited.chain(observes.then(|| (String::new(), observed))).collect()
     }
+}
+
+/// Whether a worker may give this name to an operation without a route. An invalid route must not
+/// be accepted as such a name.
+pub(crate) fn is_custom_name(name: &str) -> bool {
+    lint::is_name(name) && !name.contains(" /")
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
+use http_body::Frame;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 
@@ -50,19 +51,14 @@ async fn collect(
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     let mut length: u64 = 0;
-    let mut deadline = Instant::now() + GRACE;
-    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())? {
-        let frame = frame.map_err(|error| match BodyFault::behind(&error) {
-            Some(BodyFault::Late) => too_slow(),
-            _ => Problem::invalid("the body is truncated or malformed"),
-        })?;
+    let began = Instant::now();
+    while let Some(frame) = next_frame(&mut body, began, length).await? {
         let Ok(data) = frame.into_data() else { continue };
         length += data.len() as u64;
         if length > limit {
             return Err(TooLarge { limit }.into());
         }
         reservation.grow(data.len())?;
-        deadline += TIME_PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
         if first.is_empty() {
             first = data;
         } else {
@@ -73,6 +69,20 @@ async fn collect(
         }
     }
     Ok(reservation.hold(if rest.is_empty() { first } else { rest.freeze() }))
+}
+
+/// The next frame of a body of which `length` bytes have been buffered since `began`.
+pub(super) async fn next_frame(
+    body: &mut Body,
+    began: Instant,
+    length: u64,
+) -> Result<Option<Frame<Bytes>>, Problem> {
+    let deadline = began + GRACE + TIME_PER_BYTE * u32::try_from(length).unwrap_or(u32::MAX);
+    let frame = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())?;
+    frame.transpose().map_err(|error| match BodyFault::behind(&error) {
+        Some(BodyFault::Late) => too_slow(),
+        _ => Problem::invalid("the body is truncated or malformed"),
+    })
 }
 
 fn too_slow() -> Problem {

@@ -87,7 +87,7 @@ impl Call {
         Some(policy.matching_in(service, &request.method, path))
     }
 
-    fn request(&self) -> Option<&HttpRequest> {
+    pub(super) fn request(&self) -> Option<&HttpRequest> {
         match &self.content {
             Some(ClaimContent::Request(request)) => Some(request),
             _ => None,

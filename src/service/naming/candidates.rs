@@ -6,13 +6,19 @@ use cluster::failpoint::is_armed;
 use protocol::Fence;
 
 use super::call::Call;
-use super::caller::Caller;
+use super::caller::{Caller, FormerIdentity};
 use super::record::{NamedRecord, RequestKey, Subject};
+use crate::auth::tenant::Identity;
 use crate::config::naming::NamingEnd;
 use crate::config::{Mode, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::ClaimStore;
+use crate::service::claim_input::HttpRequest;
+
+/// An operation that may have protected a request. If middleware received the request, it also has
+/// the request as that operation's policy spelled it.
+pub(super) type Reading<'a> = (RouteMatch<'a>, Option<HttpRequest>);
 
 /// A record that a former naming gives a request.
 pub(super) struct Candidate {
@@ -21,6 +27,8 @@ pub(super) struct Candidate {
     /// The policy that named it, which determines its stored name.
     pub(super) policy: Arc<Policy>,
     pub(super) service: Option<String>,
+    /// The target in its fingerprint, if the active policy spells that differently.
+    pub(super) target: Option<String>,
     /// The ends of the rules, the owner of the API key and the home that named it, oldest first.
     pub(super) ends: [NamingEnd; 3],
     /// Whether the API key may have got its owner only after that naming had ended. The record may
@@ -35,7 +43,15 @@ impl Candidate {
     /// no boundary.
     pub(super) fn current(record: NamedRecord, active: &Arc<Policy>) -> Self {
         let (policy, ends) = (Arc::clone(active), [NamingEnd::OPEN; 3]);
-        Self { record, policy, service: None, ends, predates_owner: false, is_revoked: false }
+        Self {
+            record,
+            policy,
+            service: None,
+            target: None,
+            ends,
+            predates_owner: false,
+            is_revoked: false,
+        }
     }
 
     pub(super) fn is_current(&self) -> bool {
@@ -60,39 +76,41 @@ pub(super) async fn candidates(
     mode: Mode,
     store: &impl ClaimStore,
 ) -> Result<Vec<Candidate>, Problem> {
-    let active_route = routes(active, subject, None).into_iter().next();
-    let former = active.former.policies().iter().enumerate();
-    let former = former.map(|(index, it)| (Some(index), &it.policy, it.end()));
+    let active_route = readings(active, None, subject).into_iter().next().map(|(route, _)| route);
+    let successor = subject.settings(active).ok();
+    let former = active.former.policies().iter().enumerate().map(Some);
     let mut candidates = Vec::new();
     // The active rules name former records too, for a former owner of the API key or a former home.
-    for (index, policy, end) in former.chain([(None, active, NamingEnd::OPEN)]) {
-        let predecessor_of = active_route.as_ref().filter(|_| index.is_some());
-        for (position, route) in routes(policy, subject, predecessor_of).iter().enumerate() {
-            let is_kept =
-                index.is_none_or(|it| active.former.policies()[it].kept_for(route).is_some());
-            if !is_kept || route.operation.mode != mode || is_skipped(active, index) {
+    for (index, former) in former.chain([None]).map(Option::unzip) {
+        let (policy, end) = former.map_or((active, NamingEnd::OPEN), |it| (&it.policy, it.end()));
+        for (position, (route, request)) in readings(active, index, subject).iter().enumerate() {
+            // An operation in shadow mode has real records too, from imports and workers.
+            let has_records = mode == Mode::Enforce || route.operation.mode == mode;
+            let is_kept = former.is_none_or(|it| it.kept_for(route).is_some());
+            if !is_kept || !has_records || is_skipped(active, index) {
                 continue;
             }
             let under = (&**active, active_route.as_ref());
-            let identities = caller.former_identities(under, (index, route), store).await?;
-            let mut callers = Vec::new();
-            for identity in &identities {
-                let tenant = &*identity.caller.identity.tenant;
-                let homes = [(active.home_of(tenant), NamingEnd::OPEN)].into_iter();
-                for (home, home_end) in homes.chain(active.former.homes(tenant)) {
-                    let mut ends = [end, identity.end, home_end];
-                    ends.sort_unstable();
-                    callers.extend((ends[0] != NamingEnd::OPEN).then_some((identity, home, ends)));
-                }
+            let mut identities = caller.former_identities(under, (index, route), store).await?;
+            if let Some((former, successor)) = former.zip(successor.as_ref()) {
+                identities.retain(|it| {
+                    let Identity { tenant, credential } = &it.caller.identity;
+                    route.key_space(credential).is_some()
+                        || !former.isolation.excludes(tenant, credential, successor.operation)
+                });
             }
+            let callers = with_homes(active, &identities, end);
             if callers.is_empty() {
                 continue;
             }
-            for key in keys((active, index), position, subject).await {
+            let is_own = |it: &str| matches!(&**subject, Subject::Request(own) if own.target == it);
+            let target = request.as_ref().map(|it| &it.target).filter(|it| !is_own(it));
+            for key in keys(active, index, position, subject).await {
                 candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
                     record: key.record(route, &identity.caller, active.sets.of_home(*home)),
                     policy: Arc::clone(policy),
                     service: route.service.map(str::to_owned),
+                    target: target.cloned(),
                     ends: *ends,
                     predates_owner:
                         identities.iter().any(|it| (ends[0]..identity.end).contains(&it.end)),
@@ -104,44 +122,72 @@ pub(super) async fn candidates(
     Ok(candidates)
 }
 
-/// The keys that route number `position` of a policy finds in the request.
+/// Pairs each identity with each home that its tenant has had, and with the ends of both and of the
+/// rules. Leaves out the pair that gives the current name.
+fn with_homes<'a>(
+    active: &'a Policy,
+    identities: &'a [FormerIdentity],
+    rules_end: NamingEnd,
+) -> Vec<(&'a FormerIdentity, Option<&'a str>, [NamingEnd; 3])> {
+    let mut callers = Vec::new();
+    for identity in identities {
+        let tenant = &*identity.caller.identity.tenant;
+        let homes = [(active.home_of(tenant), NamingEnd::OPEN)].into_iter();
+        for (home, home_end) in homes.chain(active.former.homes(tenant)) {
+            let mut ends = [rules_end, identity.end, home_end];
+            ends.sort_unstable();
+            callers.extend((ends[0] != NamingEnd::OPEN).then_some((identity, home, ends)));
+        }
+    }
+    callers
+}
+
+/// The keys that reading number `position` of a policy finds in the request.
 async fn keys(
-    (active, index): (&Arc<Policy>, Option<usize>),
+    active: &Arc<Policy>,
+    index: Option<usize>,
     position: usize,
     subject: &Arc<Subject>,
 ) -> Vec<RequestKey> {
     let (active, subject) = (Arc::clone(active), Arc::clone(subject));
     offload::run(subject.bytes(), move || {
-        let active_route = routes(&active, &subject, None).into_iter().next();
-        let policy = index.map_or(&active, |index| &active.former.policies()[index].policy);
-        let predecessor_of = active_route.as_ref().filter(|_| index.is_some());
-        let route = &routes(policy, &subject, predecessor_of)[position];
+        let (route, request) = &readings(&active, index, &subject)[position];
         match &*subject {
-            Subject::Request(_) => RequestKey::of(route, &subject).into_iter().collect(),
+            Subject::Request(own) => {
+                RequestKey::of_request(route, request.as_ref().unwrap_or(own)).into_iter().collect()
+            }
             Subject::Call(call) => {
-                let spellings = call.spellings(active_route.as_ref(), route).into_iter();
-                spellings.filter_map(|call| RequestKey::of_call(route, &call).ok()).collect()
+                let spellings = call.spellings(active.named(&call.operation).as_ref(), route);
+                spellings.iter().filter_map(|call| RequestKey::of_call(route, call).ok()).collect()
             }
         }
     })
     .await
 }
 
-/// The operations of `policy` that may have protected the request. A call may have been written for
-/// the operation `successor` of a later policy.
-fn routes<'a>(
-    policy: &'a Policy,
-    subject: &Subject,
-    successor: Option<&RouteMatch<'_>>,
-) -> Vec<RouteMatch<'a>> {
-    let mut routes = match subject {
-        Subject::Request(request) => vec![request.route(policy)],
-        Subject::Call(call) => call_routes(policy, call, successor),
+/// The readings of the request by the active policy, or by its former policy number `index`.
+fn readings<'a>(active: &'a Policy, index: Option<usize>, subject: &Subject) -> Vec<Reading<'a>> {
+    let policy = index.map_or(active, |index| &active.former.policies()[index].policy);
+    let mut readings = match subject {
+        Subject::Request(request) if index.is_none() => vec![(request.route(policy), None)],
+        Subject::Request(request) => request_readings(policy, request),
+        Subject::Call(call) => {
+            let successor = index.and_then(|_| active.named(&call.operation));
+            call_routes(policy, call, successor.as_ref()).into_iter().map(|it| (it, None)).collect()
+        }
     };
-    routes.retain(|route| policy.honours(route));
-    routes
+    readings.retain(|(route, _)| policy.honours(route));
+    readings
 }
 
+/// The readings of a request by a former policy, which chose among the framework's paths itself.
+pub(super) fn request_readings<'a>(policy: &'a Policy, request: &HttpRequest) -> Vec<Reading<'a>> {
+    let Some(framework) = &request.framework else { return vec![(request.route(policy), None)] };
+    framework.readings(policy, request).into_iter().map(|it| (it.route(policy), Some(it))).collect()
+}
+
+/// The operations of `policy` for a call that may have been written for the operation `successor`
+/// of a later policy.
 fn call_routes<'a>(
     policy: &'a Policy,
     call: &Call,

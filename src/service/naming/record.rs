@@ -120,7 +120,10 @@ impl RequestKey {
         Ok(Self { key, sub_account: call.sub_account(route)?, raw: None })
     }
 
-    fn of_request(route: &RouteMatch<'_>, request: &HttpRequest) -> Result<Self, Problem> {
+    pub(super) fn of_request(
+        route: &RouteMatch<'_>,
+        request: &HttpRequest,
+    ) -> Result<Self, Problem> {
         let (operation, natural) = (route.operation, &route.settings.keys.natural);
         let sent = header_key(&request.headers, route)?;
         let sub_account = request.sub_account(route.settings)?;

@@ -57,6 +57,7 @@ impl<B: ClaimStore> Search<'_, B> {
 
     fn is_current(&self, candidate: &Candidate, current: Option<&NamedRecord>) -> bool {
         current == Some(&candidate.record)
+            && candidate.target.is_none()
             && candidate.policy.encryption.digest_key == self.policy.encryption.digest_key
     }
 
@@ -111,7 +112,7 @@ impl<B: ClaimStore> Search<'_, B> {
         &self,
         ((found, set), floor): (Hit<'_>, Option<Fence>),
         current: Option<NamedRecord>,
-        subject: Subject,
+        mut subject: Subject,
     ) -> Result<Located<B>, Problem> {
         if let super::Caller::Client { identity: Err(rejection), .. } = self.caller {
             return Err(rejection.clone().may_have_executed());
@@ -126,6 +127,9 @@ impl<B: ClaimStore> Search<'_, B> {
         }
         let takeover =
             found.is_current() || self.may_take_over(found, current.as_ref(), &subject).await?;
+        if let (Subject::Request(request), Some(target)) = (&mut subject, &found.target) {
+            request.target.clone_from(target);
+        }
         let floor = floor.unwrap_or(Fence::new(0, 0));
         let qualifier = Qualifier::FormerName { boundary: found.boundary(), takeover, floor };
         let store = qualified(&self.store.under_policy(&found.policy), qualifier)?;

@@ -7,8 +7,8 @@ use cluster::{CensusGroup, CensusRequest, Client, RecordCount, SubmitError};
 use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
-use crate::config::Policy;
 use crate::config::naming::{FormerNaming, NO_BOUNDARY, NamingHistory};
+use crate::config::{Mode, Operation, Policy};
 
 /// The timeout for one page, including the retention changes in it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,13 +102,16 @@ impl<'a> Census<'a> {
 
     /// The retention that a group's records should have, if it is longer than theirs.
     fn raised(&self, group: &CensusGroup) -> Option<Retention> {
+        let raises = |it: &&FormerNaming| group.boundary <= boundary(it) && !it.raised.is_empty();
+        let namings = self.history.0.iter().filter(raises);
+        namings.clone().next().filter(|_| !group.is_shadow)?;
         let origin = self.policy.origin_of(&group.operation, group.boundary);
-        let operation = self.policy.successor(&origin.of_record(&group.operation))?.operation;
-        let raises = |it: &FormerNaming| {
-            group.boundary <= boundary(it) && it.raised.contains(&operation.name)
-        };
-        let is_longer = operation.retention > group.retention && !group.is_shadow;
-        (is_longer && self.history.0.iter().any(raises)).then_some(operation.retention)
+        let named = origin.of_record(&group.operation);
+        let routes = self.policy.framework_routes(&named).into_iter();
+        let operations = routes.chain(self.policy.successor(&named)).map(|it| it.operation);
+        let is_raised = |of: &&Operation| namings.clone().any(|it| it.raised.contains(&of.name));
+        let longest = operations.filter(is_raised).map(|it| it.retention).max();
+        longest.filter(|it| *it > group.retention)
     }
 
     /// A group's count as it will be once its retention is raised.
@@ -128,10 +131,15 @@ impl<'a> Census<'a> {
         for former in
             self.policy.former.policies().iter().filter(|it| group.boundary <= it.boundary)
         {
-            let route = former.policy.of_record(&group.operation);
-            if let Some(entry) = former.kept_for(&route) {
+            let successor = || self.policy.successor(&former.policy.of_record(&group.operation));
+            // Enforcement never consults shadow records.
+            if group.is_shadow && successor().is_none_or(|it| it.operation.mode != Mode::Shadow) {
+                continue;
+            }
+            let needed = former.needed_by(&group.operation);
+            if !needed.is_empty() {
                 let (entries, total) = self.rules.entry(former.id).or_default();
-                entries.insert(entry.to_owned());
+                entries.extend(needed.into_iter().map(str::to_owned));
                 total.add(count);
                 is_counted = true;
             }

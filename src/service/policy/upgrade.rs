@@ -89,7 +89,7 @@ pub(super) async fn refuse_live_keys<B: ClusterAdmin>(
         if tenants.contains(&None) || tenants.contains(&Some(&tenant)) {
             return Some(format!("tenant \"{tenant}\""));
         }
-        rules?.kept_for(&rules?.policy.of_record(&operation)).and(Some(operation))
+        (!rules?.needed_by(&operation).is_empty()).then_some(operation)
     };
     let until = Instant::now() + SCAN_TIMEOUT;
     let scan = |shard| async move {

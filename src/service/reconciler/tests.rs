@@ -154,6 +154,7 @@ impl Stored {
                 headers,
                 content,
                 route_path: None,
+                framework: None,
             }),
             upstream_key: Some(self.forwarded),
             references: &operation.references,

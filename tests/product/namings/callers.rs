@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::json;
 
-use super::{apply, call, start, with};
+use super::{apply, call, listed, start, with};
 use crate::support::cluster::Cluster;
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::{api_key, digest, policy};
@@ -110,6 +110,37 @@ fn callers_keep_their_responses_when_their_keys_are_swapped() {
                     assert_eq!(post(&cluster, secret, &[]).await.body, first.body, "{change}");
                 }
             }
+        }
+    });
+}
+
+#[test]
+fn only_credentials_that_once_shared_a_record_find_it_after_isolation() {
+    run(async {
+        let policy = |credentials: &[&str], name: &str, isolate: &str| {
+            let credentials = credentials.iter().map(|secret| {
+                let (name, digest) = (secret.trim_end_matches('2'), digest(secret));
+                format!("{{ name = '{name}', api_key_sha256 = '{digest}', use = ['gateway'] }},")
+            });
+            let credentials: String = credentials.collect();
+            listed(name, isolate)
+                + &format!("[[tenant]]\nname = 'b'\ncredentials = [{credentials}]")
+        };
+        let (upstream, isolate) = (Upstream::start().await, "isolate = 'credential'");
+        let cluster = start(1, &policy(&["old", "back"], "one", ""), &upstream).await;
+        let first = post(&cluster, "old", &[]).await;
+        let all = ["old2", "back", "shared", "with", "after"];
+        for next in [
+            policy(&["old", "shared"], "two", ""),
+            policy(&["old", "shared", "with"], "two", isolate),
+            policy(&all, "two", isolate),
+            policy(&all, "three", isolate),
+        ] {
+            apply(&cluster, &next).await;
+        }
+        for (secret, shares) in all.into_iter().zip([true, true, true, false, false]) {
+            let response = post(&cluster, secret, &[]).await;
+            assert_eq!((response.status, response.body == first.body), (first.status, shares));
         }
     });
 }

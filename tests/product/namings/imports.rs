@@ -97,3 +97,57 @@ fn import_does_not_hide_a_former_record() {
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.body, first.body);
     });
 }
+
+#[test]
+fn import_in_shadow_mode_is_replayed_once_its_route_is_enforced() {
+    let (shadow, unlisted) = ("mode = 'shadow'", with("[defaults]\nmode = 'shadow'\n"));
+    for (before, after) in [
+        (unlisted, listed("orders", "")),
+        (listed("orders", shadow), listed("orders", "isolate = 'credential'")),
+        (listed("orders", shadow), listed("orders", "headers = ['X-Key']")),
+    ] {
+        run(async {
+            let upstream = Upstream::start().await;
+            let cluster = start(1, &before, &upstream).await;
+            assert_eq!(import(&cluster, json!({ "request": request("POST") })).await.status, 200);
+            apply(&cluster, &after).await;
+            assert_eq!(
+                Order::new("k").post(cluster.gateway(0)).await.json(),
+                "imported",
+                "{after}"
+            );
+        });
+    }
+}
+
+#[test]
+fn import_with_a_value_that_no_request_gives_is_rejected() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = listed("orders", "scope_by = ['host', 'header:X-Shop']")
+            + "[[operation]]\nname = 'pay'\nmatch = 'POST /pay/{id}'\nnatural_key = ['path:id']\n";
+        let cluster = start(1, &policy, &upstream).await;
+        let sent = |headers| json!({ "method": "POST", "target": "/orders", "headers": headers });
+        let other_key = json!([["host", "a.test"], ["idempotency-key", "other"]]);
+        for (members, reason) in [
+            (json!({ "sub_account": ["A.test", ""] }), "a.test"),
+            (json!({ "sub_account": ["a.test:443", ""] }), "import that value"),
+            (json!({ "sub_account": ["a.test.", ""] }), "import that value"),
+            (json!({ "sub_account": ["a.test", " 7"] }), "import that value"),
+            (json!({ "sub_account": ["a.test", "é"] }), "cannot have"),
+            (json!({ "sub_account": ["a.test", ""], "key": "\"k\"" }), "quotes or spaces"),
+            (json!({ "request": sent(json!([])) }), "the header host"),
+            (json!({ "request": sent(other_key) }), "does not match"),
+            (json!({ "operation": "POST /é", "credential": "caller:a" }), "percent-encode"),
+            (json!({ "operation": "pay", "key": "[7]" }), "must be a string"),
+            (json!({ "operation": "pay", "key": "[\"jos%C3%A9\"]" }), "josé"),
+        ] {
+            let rejected = import(&cluster, members).await;
+            assert!(rejected.status == 400 && rejected.text().contains(reason), "{rejected:?}");
+        }
+        let host = cluster.gateway(0).ip().to_string();
+        let members = json!({ "sub_account": [host, ""], "any_request": true });
+        assert_eq!(import(&cluster, members).await.status, 200);
+        assert_eq!(Order::new("k").post(cluster.gateway(0)).await.json(), "imported");
+    });
+}

@@ -13,9 +13,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use self::clients::{Client, Outcome, Request, World};
+use self::clients::{Client, Outcome, Request, World, arbitrary_text};
 use self::policies::Settings;
-use super::metric;
+use super::{metric, wire};
 use crate::support::{run, until};
 
 const STEPS: usize = 7;
@@ -30,6 +30,8 @@ fn seeds() -> Range<u64> {
 /// What happened in one run.
 #[derive(Default)]
 struct Run {
+    /// The start of the path parameter of every request.
+    ledger: String,
     /// The first outcome of each request that has a record.
     first: Vec<(Request, Outcome)>,
     violations: Vec<String>,
@@ -60,8 +62,13 @@ impl Run {
     /// Sends a new request from every client.
     async fn new_requests(&mut self, world: &World, random: &mut StdRng) {
         let settings = self.log.last().unwrap().0.clone();
-        for client in Client::ALL {
-            let mut request = Request::new(client, &settings, random);
+        // The records of one entry point can keep a naming alive on behalf of another.
+        let is_idle = random.random_ratio(1, 4);
+        for client in Client::ALL.into_iter().filter(|it| !(is_idle && it.uses_middleware())) {
+            let mut request = Request::new(client, &settings, &self.ledger, random);
+            if settings.is_shadow && !request.ignores_mode() {
+                continue;
+            }
             if client == Client::Bob {
                 // He may or may not share Alice's keys.
                 let alice = self.first.iter().rev().find(|(it, _)| it.client == Client::Alice);
@@ -97,6 +104,24 @@ impl Run {
         }
     }
 
+    /// Sends the requests that no former naming may affect: those without a key, and Alice's with
+    /// an API key that has always been isolated from hers.
+    async fn unrelated_requests(&mut self, world: &World) {
+        let settings = &self.log.last().unwrap().0;
+        if !settings.has_natural_keys() {
+            let (gateway, path) =
+                (world.cluster.gateway(0), format!("/ledgers/{}1/pay", self.ledger));
+            self.violations.extend(wire::unserved_keyless(gateway, &path).await);
+        }
+        let of_alice = self.first.iter().filter(|(it, _)| it.client == Client::Alice);
+        for (request, _) in of_alice.filter(|_| settings.isolates_api_keys()) {
+            let credential = vec![("authorization", format!("Bearer {}", settings.newcomer))];
+            if let Outcome::Replayed(body) = world.gateway_with(request, credential).await {
+                self.violations.push(format!("a new API key got {body} of {request:?}"));
+            }
+        }
+    }
+
     async fn retry_all(&mut self, world: &World) {
         let settings = self.log.last().unwrap().0.clone();
         for (request, first) in self.first.clone() {
@@ -122,13 +147,15 @@ async fn enforce(seed: u64, arguments: &[&str]) -> Run {
     let mut layout_random = StdRng::seed_from_u64(!seed);
     let mut settings = Settings::draw(&mut random);
     let world = World::start(&settings, "enforce", arguments).await;
-    for _ in 0..STEPS {
+    run.ledger = arbitrary_text(&mut random);
+    for step in 0..STEPS {
         run.log.push((settings.clone(), Vec::new()));
         world.complete_open_claims(&mut run.violations).await;
         run.retry_all(&world).await;
         run.new_requests(&world, &mut random).await;
         run.impersonate(&world, &mut random).await;
-        if !run.violations.is_empty() {
+        run.unrelated_requests(&world).await;
+        if run.repeats > 0 {
             break;
         }
         let layout = settings.layout.changed(&mut layout_random);
@@ -136,7 +163,9 @@ async fn enforce(seed: u64, arguments: &[&str]) -> Run {
             true => run.log.choose(&mut random).unwrap().0.clone(),
             false => settings.changed(&mut random),
         };
-        settings.layout = layout;
+        // A return to shadow mode would give up the live keys.
+        (settings.layout, settings.is_shadow) = (layout, false);
+        settings.newcomer = format!("newcomer-{step}");
         world.change(&settings, "enforce").await;
     }
     run

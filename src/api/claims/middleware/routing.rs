@@ -10,17 +10,16 @@ use std::sync::Arc;
 use cluster::features::FRAMEWORK_ROUTES;
 use futures_util::future::try_join_all;
 use http::Uri;
-use http::request::Parts;
 use protocol::{Record, RecordName};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::api::Api;
 use crate::api::claims::Call;
-use crate::config::{Policy, Route};
 use crate::gateway::embedded::Incoming;
 use crate::problem::Problem;
 use crate::service::backend::Backend;
+use crate::service::naming::{Framework, Spellings};
 
 /// How the application routes the request.
 #[derive(Deserialize, IntoParams)]
@@ -40,6 +39,22 @@ struct Candidate {
     name: Option<RecordName>,
 }
 
+impl Candidate {
+    async fn of<B: Backend>(
+        api: &Api<B>,
+        call: &Call,
+        incoming: Incoming,
+    ) -> Result<Self, Problem> {
+        let mut incoming = Arc::new(incoming);
+        let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await {
+            Err(problem) if problem.status().is_server_error() => return Err(problem),
+            located => located.ok().flatten(),
+        };
+        Arc::make_mut(&mut incoming).is_former = located.as_ref().is_some_and(|it| it.is_former);
+        Ok(Self { incoming, name: located.map(|it| it.record.name) })
+    }
+}
+
 impl Routing {
     /// Replaces `incoming` with the interpretation to decide.
     pub(super) async fn apply<B: Backend>(
@@ -48,11 +63,23 @@ impl Routing {
         call: &Call,
         incoming: &mut Arc<Incoming>,
     ) -> Result<(), Problem> {
-        let Some(uri) = self.listed_target(&api.policy, &incoming.head) else { return Ok(()) };
         if api.backend.features().active < FRAMEWORK_ROUTES {
             return Ok(());
         }
-        let (preferred, mut others) = self.candidates(api, call, Arc::clone(incoming), uri).await?;
+        let Self { path, ignore_case, ignore_trailing_slash } = self;
+        let (head, received) = (&incoming.head, incoming.head.uri.clone());
+        let framework = Arc::new(Framework { received, path, ignore_case, ignore_trailing_slash });
+        let Spellings { listed, outranked } =
+            framework.spellings(&api.policy, &head.method, &head.headers);
+        Arc::make_mut(incoming).framework = Some(Arc::clone(&framework));
+        let (preferred, mut others) = match listed {
+            Some(uri) => candidates(api, call, &framework, incoming, uri).await?,
+            None if outranked.is_empty() => return Ok(()),
+            None => (Candidate::of(api, call, Incoming::clone(incoming)).await?, Vec::new()),
+        };
+        for uri in outranked {
+            others.push(Candidate::of(api, call, with_target(incoming, uri)).await?);
+        }
         *incoming = preferred.incoming;
         others.retain(|other| other.name != preferred.name);
         others.dedup_by(|left, right| left.name == right.name);
@@ -66,97 +93,39 @@ impl Routing {
         }
         Ok(())
     }
+}
 
-    /// The preferred interpretation of a request whose route is listed as `uri`, and the others.
-    async fn candidates<B: Backend>(
-        &self,
-        api: &Api<B>,
-        call: &Call,
-        sent: Arc<Incoming>,
-        uri: Uri,
-    ) -> Result<(Candidate, Vec<Candidate>), Problem> {
-        let candidate = |incoming: Arc<Incoming>| async move {
-            let name = match incoming.locate(&api.policy, &api.backend, call.deadline).await {
-                Err(problem) if problem.status().is_server_error() => return Err(problem),
-                located => located.ok().flatten().map(|located| located.record.name),
-            };
-            Ok(Candidate { incoming, name })
-        };
-        let (mut listed, mut unrenamed) = (Incoming::clone(&sent), Incoming::clone(&sent));
-        unrenamed.route_path = Some(uri.path().to_owned());
-        listed.head.uri = uri;
-        let (route, _) = listed.matched(&api.policy);
-        let (sent, listed) = (candidate(sent).await?, candidate(Arc::new(listed)).await?);
-        if self.is_guess() {
-            // Another instance of the application may have reported its routing for this key.
-            let others = Vec::from_iter(sent.name.is_some().then_some(listed));
-            return Ok((sent, others));
-        }
-        if self.path.is_none() || !route.operation.natural_key.is_empty() {
-            return Ok((listed, vec![sent]));
-        }
-        // Keeping the name lets instances that do not report the path find this record. The
-        // reconciler, however, knows a record only by its operation's name.
-        let unrenamed = candidate(Arc::new(unrenamed)).await?;
-        if sent.name.is_some() && sent.name == unrenamed.name && route.settings.reconcile.is_none()
-        {
-            return Ok((unrenamed, vec![listed]));
-        }
-        Ok((listed, vec![sent, unrenamed]))
+/// The preferred interpretation of a request whose route is listed as `uri`, and the others.
+async fn candidates<B: Backend>(
+    api: &Api<B>,
+    call: &Call,
+    framework: &Framework,
+    sent: &Incoming,
+    uri: Uri,
+) -> Result<(Candidate, Vec<Candidate>), Problem> {
+    let unrenamed = Incoming { route_path: Some(uri.path().to_owned()), ..sent.clone() };
+    let listed = Candidate::of(api, call, with_target(sent, uri)).await?;
+    let sent = Candidate::of(api, call, sent.clone()).await?;
+    let (route, _) = listed.incoming.matched(&api.policy);
+    if framework.is_guess() {
+        // Another instance of the application may have reported its routing for this key.
+        let others = Vec::from_iter(sent.name.is_some().then_some(listed));
+        return Ok((sent, others));
     }
+    if framework.path.is_none() || !route.operation.natural_key.is_empty() {
+        return Ok((listed, vec![sent]));
+    }
+    // Keeping the name lets instances that do not report the path find this record. The
+    // reconciler, however, knows a record only by its operation's name.
+    let unrenamed = Candidate::of(api, call, unrenamed).await?;
+    if sent.name.is_some() && sent.name == unrenamed.name && route.settings.reconcile.is_none() {
+        return Ok((unrenamed, vec![listed]));
+    }
+    Ok((listed, vec![sent, unrenamed]))
+}
 
-    /// Whether the middleware said nothing about its routing.
-    fn is_guess(&self) -> bool {
-        self.path.is_none() && self.ignore_case.is_none() && self.ignore_trailing_slash.is_none()
-    }
-
-    /// The target with the policy's spelling, if that selects a more specific route.
-    fn listed_target(&self, policy: &Policy, head: &Parts) -> Option<Uri> {
-        let precedence = |path: &str| {
-            let matched = policy.matching_request(&head.method, path, &head.headers);
-            matched.operation.route.as_ref().filter(|_| matched.listed).map(Route::precedence)
-        };
-        let path = self.path.as_deref().unwrap_or(head.uri.path());
-        let routes = policy.operations().iter().filter_map(|it| it.route.as_ref());
-        let spellings = routes.filter_map(|route| {
-            let spelling = self.respell(path, route.path())?;
-            let is_new = spelling != head.uri.path() && route.is_of(&head.method, &spelling);
-            Some((is_new.then(|| precedence(&spelling))??, spelling))
-        });
-        let (best, mut target) = spellings.max()?;
-        if Some(best) <= precedence(head.uri.path()) || target.contains(['?', '#']) {
-            return None;
-        }
-        target.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
-        target.parse().ok()
-    }
-
-    /// Gives the fixed parts of `path` the case and trailing slash of `pattern`, where the
-    /// application ignores those. Parameters keep their case.
-    fn respell(&self, path: &str, pattern: &str) -> Option<String> {
-        let ignores_case = self.ignore_case.unwrap_or(self.is_guess());
-        let (mut path, mut ending) = (path, "");
-        if self.ignore_trailing_slash.unwrap_or(self.is_guess()) {
-            path = path.strip_suffix('/').unwrap_or(path);
-            ending = if pattern.ends_with('/') { "/" } else { "" };
-        }
-        let (mut patterns, mut spelling) = (pattern.split('/').skip(1), String::new());
-        for segment in path.split('/').skip(1) {
-            let (parameter, fixed) = match patterns.next() {
-                None => (segment, ""),
-                Some(pattern) => match pattern.split_once('}') {
-                    Some((_, suffix)) => {
-                        (segment.get(..segment.len().checked_sub(suffix.len())?)?, suffix)
-                    }
-                    None => ("", pattern),
-                },
-            };
-            let sent = &segment[parameter.len()..];
-            if sent != fixed && !(ignores_case && sent.eq_ignore_ascii_case(fixed)) {
-                return None;
-            }
-            spelling.extend(["/", parameter, fixed]);
-        }
-        Some(spelling + ending)
-    }
+fn with_target(incoming: &Incoming, uri: Uri) -> Incoming {
+    let mut incoming = incoming.clone();
+    incoming.head.uri = uri;
+    incoming
 }

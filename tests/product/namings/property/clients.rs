@@ -2,26 +2,30 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::{HeaderMap, Method};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use rand::RngExt;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::policies::Settings;
 use crate::encryption::ENCRYPTION;
+use crate::namings::wire::{self, CONNECT, GRPC, GRPC_WEB, JSON};
 use crate::namings::{apply, imports, start_prepared};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::fresh_key;
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::digest;
 use crate::support::signer::Key;
-use crate::support::upstream::Upstream;
+
+const HOST: &str = "Shop.Test:8443";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Client {
@@ -33,9 +37,13 @@ pub(super) enum Client {
     Token,
     /// A client without a credential.
     Guest,
+    /// Carol again, who streams a request of any protocol over HTTP/2.
+    Streaming,
     /// Two users of an application with middleware.
     User,
     OtherUser,
+    /// A user of the same application under the root path `/api`.
+    MountedUser,
     /// A user whose key is imported first.
     ImportedUser,
     /// A worker that describes its HTTP request, and completes it under the next policy.
@@ -45,18 +53,24 @@ pub(super) enum Client {
 }
 
 impl Client {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Alice,
         Self::Bob,
         Self::Carol,
         Self::Token,
         Self::Guest,
+        Self::Streaming,
+        Self::MountedUser,
         Self::User,
         Self::OtherUser,
         Self::ImportedUser,
         Self::Worker,
         Self::Batch,
     ];
+
+    pub(super) fn uses_middleware(self) -> bool {
+        matches!(self, Self::User | Self::OtherUser | Self::MountedUser | Self::ImportedUser)
+    }
 
     pub(super) fn uses_gateway(self) -> bool {
         matches!(self, Self::Alice | Self::Bob | Self::Carol | Self::Token | Self::Guest)
@@ -73,6 +87,10 @@ pub(super) struct Request {
     operation: String,
     application: &'static str,
     has_plain_key: bool,
+    is_scoped_by_host: bool,
+    media_type: &'static str,
+    /// The value of the JSON member that may be its sub-account.
+    shop: String,
     /// Whether the upstream's response is lost.
     pub(super) is_lost: bool,
 }
@@ -105,18 +123,51 @@ impl Outcome {
     }
 }
 
+/// Draws a text that is valid in a path segment, with escapes, delimiters and raw UTF-8.
+pub(super) fn arbitrary_text(random: &mut StdRng) -> String {
+    let piece = |_| match random.random_range(0..4) {
+        0 => format!("%{:02x}", random.random_range(0..0x80)),
+        1 => char::from(*b"aZ.~!$&'()*+,;=:@[]|{}".choose(random).unwrap()).to_string(),
+        2 => "%C3%A9".to_owned(),
+        _ => random.random_range('\u{a0}'..'\u{d7ff}').to_string(),
+    };
+    (0..3).map(piece).collect()
+}
+
 impl Request {
-    pub(super) fn new(client: Client, settings: &Settings, random: &mut StdRng) -> Self {
-        let path = format!("/ledgers/{}/pay", random.random_range(1..3));
+    pub(super) fn new(
+        client: Client,
+        settings: &Settings,
+        ledger: &str,
+        random: &mut StdRng,
+    ) -> Self {
+        let formats = [JSON, GRPC, GRPC_WEB, CONNECT, "application/x-www-form-urlencoded"];
+        let is_json = client != Client::Streaming || settings.reads_json();
+        let encoded = utf8_percent_encode(ledger, CONTROLS).to_string();
+        let ledger = if client.uses_middleware() { &encoded } else { ledger };
+        let path = format!("/ledgers/{ledger}{}/pay", random.random_range(1..3));
         Self {
             client,
             key: format!("key-{:016x}", random.random::<u64>()),
             operation: settings.operation(&path),
             application: settings.application,
             has_plain_key: settings.has_plain_keys(),
+            is_scoped_by_host: settings.scopes_by_host(),
+            media_type: if is_json { JSON } else { formats.choose(random).unwrap() },
+            shop: arbitrary_text(random),
             is_lost: client == Client::Token && random.random_bool(0.3),
             path,
         }
+    }
+
+    fn is_importable(&self) -> bool {
+        self.has_plain_key || self.is_scoped_by_host
+    }
+
+    /// Whether it gets a real record in shadow mode.
+    pub(super) fn ignores_mode(&self) -> bool {
+        matches!(self.client, Client::Worker | Client::Batch)
+            || (self.client == Client::ImportedUser && self.is_importable())
     }
 
     pub(super) fn sent_by(&self, client: Client) -> Self {
@@ -129,7 +180,7 @@ impl Request {
     }
 
     fn body(&self) -> String {
-        json!({ "order": self.key, "shop": "main" }).to_string()
+        json!({ "query": "mutation { pay }", "order": self.key, "shop": self.shop }).to_string()
     }
 
     /// The headers other than `Host`, `Content-Type` and credentials.
@@ -145,7 +196,7 @@ impl Request {
     /// The `request` of a claim or an import.
     fn described(&self) -> Value {
         let mut headers = self.headers();
-        headers.push(("host", "shop.test".to_owned()));
+        headers.push(("host", HOST.to_owned()));
         json!({
             "method": "POST", "target": self.target(), "content_type": "application/json",
             "headers": headers, "body": self.body(),
@@ -156,7 +207,7 @@ impl Request {
 /// A cluster with its upstream and auth endpoint.
 pub(super) struct World {
     pub(super) cluster: Cluster,
-    upstream: Upstream,
+    upstream_executions: Arc<AtomicUsize>,
     auth_endpoint: SocketAddr,
     token: String,
     /// The number of grants to workers and middleware.
@@ -168,9 +219,9 @@ pub(super) struct World {
 
 impl World {
     pub(super) async fn start(settings: &Settings, mode: &str, arguments: &[&str]) -> Self {
-        let (upstream, auth_endpoint) = (Upstream::start().await, start_auth_endpoint().await);
-        let setup = Setup::single(settings.render(mode, auth_endpoint), upstream.address);
-        let address = upstream.address;
+        let (address, upstream_executions) = wire::start_upstream().await;
+        let auth_endpoint = start_auth_endpoint().await;
+        let setup = Setup::single(settings.render(mode, auth_endpoint), address);
         let services = ["ledgers", "books"].map(|name| {
             format!("[[gateway.service]]\nname = '{name}'\nupstream = 'http://{address}'\n")
         });
@@ -185,7 +236,7 @@ impl World {
         Self {
             token: key.sign(Some("1"), &claims),
             cluster: start_prepared(cluster, arguments).await,
-            upstream,
+            upstream_executions,
             auth_endpoint,
             grants: AtomicUsize::new(0),
             open: Mutex::default(),
@@ -203,13 +254,15 @@ impl World {
     }
 
     pub(super) fn executions(&self) -> usize {
-        self.upstream.ledger().len() + self.grants.load(Ordering::Relaxed)
+        self.upstream_executions.load(Ordering::Relaxed) + self.grants.load(Ordering::Relaxed)
     }
 
     pub(super) async fn send(&self, request: &Request) -> Outcome {
         match request.client {
-            Client::User | Client::OtherUser => self.middleware(request).await,
-            Client::ImportedUser if request.has_plain_key => self.import(request).await,
+            Client::User | Client::OtherUser | Client::MountedUser => {
+                self.middleware(request).await
+            }
+            Client::ImportedUser if request.is_importable() => self.import(request).await,
             Client::ImportedUser => self.middleware(request).await,
             Client::Worker | Client::Batch => self.worker(request).await,
             _ => self.gateway(request).await,
@@ -217,8 +270,9 @@ impl World {
     }
 
     async fn gateway(&self, request: &Request) -> Outcome {
-        let (mut headers, name) = (request.headers(), format!("{:?}", request.client));
-        headers.push(("content-type", "application/json".to_owned()));
+        let sender =
+            if request.client == Client::Streaming { Client::Carol } else { request.client };
+        let (mut headers, name) = (Vec::new(), format!("{sender:?}"));
         if request.client != Client::Guest {
             let secret = if request.client == Client::Token { &self.token } else { &name };
             let tenant = if request.client == Client::Bob { "Alice" } else { &name };
@@ -229,13 +283,33 @@ impl World {
                 ("x-secret", "proxy".to_owned()),
             ]);
         }
+        self.gateway_with(request, headers).await
+    }
+
+    /// Sends a request to the gateway, with the credentials in `headers`.
+    pub(super) async fn gateway_with(
+        &self,
+        request: &Request,
+        mut headers: Vec<(&str, String)>,
+    ) -> Outcome {
+        headers.extend(request.headers());
+        headers.push(("content-type", request.media_type.to_owned()));
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, &**value)).collect();
         let (gateway, target) = (self.cluster.gateway(0), request.target());
-        let response =
-            send(gateway, Method::POST, &target, &headers, request.body()).await.unwrap();
-        match (response.status.as_u16(), response.is_replay()) {
-            (201, false) => Outcome::Executed(response.json()),
-            (201, true) => Outcome::Replayed(response.json()),
+        let body = match request.media_type {
+            JSON => request.body().into_bytes(),
+            GRPC | GRPC_WEB | CONNECT => wire::frame(0, "{}"),
+            _ => format!("shop={}", request.shop).into_bytes(),
+        };
+        let response = match request.client {
+            Client::Streaming => wire::stream(gateway, &target, &headers, body).await.unwrap(),
+            _ => send(gateway, Method::POST, &target, &headers, body).await.unwrap(),
+        };
+        let text = response.text();
+        match (response.status.is_success(), text.contains("{\"n\":"), response.is_replay()) {
+            (true, true, false) => Outcome::Executed(text.into()),
+            (true, true, true) => Outcome::Replayed(text.into()),
+            _ if request.media_type != JSON => Outcome::Rejected(format!("{response:?}")),
             _ => Outcome::of_problem(&response.json()),
         }
     }
@@ -254,12 +328,17 @@ impl World {
     async fn middleware(&self, request: &Request) -> Outcome {
         let mut headers = request.described()["headers"].take();
         headers.as_array_mut().unwrap().push(json!(["content-type", "application/json"]));
+        let path: String = form_urlencoded::byte_serialize(request.path.as_bytes()).collect();
+        let (root, call) = match request.client {
+            Client::MountedUser => ("/api", format!("/http?path={path}")),
+            _ => ("", "/http".to_owned()),
+        };
         let claim = json!({
             "caller": format!("{:?}", request.client), "attempt": fresh_key(), "method": "POST",
-            "target": request.target(), "headers": headers,
+            "target": format!("{root}{}", request.target()), "headers": headers,
             "body_base64": BASE64_STANDARD.encode(request.body()),
         });
-        let decided = self.call("/http", &claim).await.json();
+        let decided = self.call(&call, &claim).await.json();
         if let Some(body) = decided["response"]["body_base64"].as_str() {
             let body = serde_json::from_slice(&BASE64_STANDARD.decode(body).unwrap()).unwrap();
             let is_replay = decided["response"]["status"] == 201;
@@ -269,6 +348,9 @@ impl World {
         let body = BASE64_STANDARD.encode(result.to_string());
         let response = json!({ "status": 201, "headers": [], "body_base64": body });
         let completion = json!({ "handle": decided["handle"], "response": response });
+        if decided["state"] == "pass" {
+            return Outcome::Rejected("not protected".to_owned());
+        }
         assert_eq!(
             self.call("/http/complete", &completion).await.json()["state"],
             "pass",
@@ -284,11 +366,20 @@ impl World {
         }
         self.imported.lock().unwrap().push(request.key.clone());
         let result = self.execute();
-        let import = json!({
+        let mut import = json!({
             "tenant": request.application, "credential": "caller:ImportedUser",
             "operation": request.operation, "key": request.key, "request": request.described(),
             "response": { "status": 201, "json": result },
         });
+        if request.is_scoped_by_host {
+            // The other store has the host as it was sent. If that is accepted, it must be found.
+            import["request"]["headers"] = Value::Null;
+            import["sub_account"] = json!([HOST, request.shop]);
+            if imports::post(&self.cluster, "records/import", &import).await.status == 200 {
+                return Outcome::Executed(result);
+            }
+            import["sub_account"][0] = json!("shop.test");
+        }
         let imported = imports::post(&self.cluster, "records/import", &import).await;
         match imported.status.as_u16() {
             200 => Outcome::Executed(result),

@@ -23,6 +23,9 @@ const AUTH: [Auth; 8] = [
 ];
 const TENANT_CLAIM: [&str; 3] = ["", "tid", "org"];
 const NAME: [&str; 3] = ["", "pay", "charge"];
+/// With a root path, the route matches only the requests of [`Client::MountedUser`].
+const ROOT: [&str; 3] = ["", "", "/api"];
+const PROFILE: [&str; 3] = ["", "", "profile = 'graphql'"];
 const ISOLATE: [&str; 2] = ["", "isolate = 'credential'"];
 const SCOPE: [&str; 2] = ["", "scope = 'account'"];
 const SCOPE_BY: [&str; 4] = ["", "'header:X-Account'", "'path:id'", "'host', 'json:/shop'"];
@@ -52,8 +55,10 @@ enum Auth {
 pub(super) struct Settings {
     auth: Auth,
     tenant_claim: &'static str,
-    /// The route's operation; empty if it is unlisted, and has none of the next four settings.
+    /// The route's operation; empty if it is unlisted, and has none of the next six settings.
     name: &'static str,
+    root: &'static str,
+    profile: &'static str,
     scope: &'static str,
     scope_by: &'static str,
     key: &'static str,
@@ -63,6 +68,10 @@ pub(super) struct Settings {
     /// The tenant of the workers and the middleware.
     pub(super) application: &'static str,
     digests: bool,
+    /// Only imports and workers have real records in shadow mode.
+    pub(super) is_shadow: bool,
+    /// The name and secret of a credential of Alice's tenant that no other policy has.
+    pub(super) newcomer: String,
     pub(super) layout: Layout,
 }
 
@@ -76,6 +85,8 @@ impl Settings {
             auth: pick(random, &AUTH),
             tenant_claim: pick(random, &TENANT_CLAIM),
             name: pick(random, &NAME),
+            root: pick(random, &ROOT),
+            profile: pick(random, &PROFILE),
             scope: pick(random, &SCOPE),
             scope_by: pick(random, &SCOPE_BY),
             key: pick(random, &KEY),
@@ -84,18 +95,25 @@ impl Settings {
             service: pick(random, &SERVICE),
             application: pick(random, &APPLICATION),
             digests: random.random(),
+            is_shadow: random.random(),
+            newcomer: "newcomer".to_owned(),
             layout: Layout::default(),
         }
     }
 
-    /// Draws about a third of the settings again.
+    /// Draws about a third of the settings again, or only the route.
     pub(super) fn changed(&self, random: &mut StdRng) -> Self {
         let other = Self::draw(random);
+        if random.random_ratio(1, 3) {
+            return Self { name: other.name, root: other.root, ..self.clone() };
+        }
         let mut either = |own, drawn| if random.random_ratio(1, 3) { drawn } else { own };
         Self {
             auth: either(self, &other).auth,
             tenant_claim: either(self, &other).tenant_claim,
             name: either(self, &other).name,
+            root: either(self, &other).root,
+            profile: either(self, &other).profile,
             scope: either(self, &other).scope,
             scope_by: either(self, &other).scope_by,
             key: either(self, &other).key,
@@ -104,19 +122,42 @@ impl Settings {
             service: either(self, &other).service,
             application: either(self, &other).application,
             digests: either(self, &other).digests,
-            layout: self.layout.clone(),
+            ..self.clone()
         }
     }
 
     /// Whether the client's credential is valid.
     pub(super) fn accepts(&self, client: Client) -> bool {
         match client {
-            Client::Guest => !self.name.is_empty() && !self.guests.is_empty(),
+            Client::Guest => self.is_listed() && !self.guests.is_empty(),
             Client::Token => {
                 !self.tenant_claim.is_empty() || !matches!(self.auth, Auth::Keys | Auth::MovedKeys)
             }
             _ => true,
         }
+    }
+
+    fn is_listed(&self) -> bool {
+        !self.name.is_empty() && self.root.is_empty()
+    }
+
+    pub(super) fn has_natural_keys(&self) -> bool {
+        self.is_listed() && self.key.starts_with("natural_key")
+    }
+
+    /// Whether a request needs a JSON body.
+    pub(super) fn reads_json(&self) -> bool {
+        let has_json = !self.profile.is_empty() || self.scope_by.contains("json:");
+        self.has_natural_keys() || (self.is_listed() && has_json)
+    }
+
+    /// Whether the host takes part in naming a key of the usual header.
+    pub(super) fn scopes_by_host(&self) -> bool {
+        self.is_listed() && self.key.is_empty() && self.scope_by.contains("host")
+    }
+
+    pub(super) fn isolates_api_keys(&self) -> bool {
+        matches!(self.auth, Auth::Keys | Auth::Proxy) && !self.isolate.is_empty()
     }
 
     pub(super) fn swaps_keys(&self) -> bool {
@@ -125,17 +166,19 @@ impl Settings {
 
     /// The route's operation, as a worker names it.
     pub(super) fn operation(&self, path: &str) -> String {
-        let name = if self.name.is_empty() { format!("POST {path}") } else { self.name.to_owned() };
+        let name = if self.is_listed() { self.name.to_owned() } else { format!("POST {path}") };
         if self.service.is_empty() { name } else { format!("{}:{name}", self.service) }
     }
 
     /// Whether a worker's key and sub-account are all that names its record.
     pub(super) fn has_plain_keys(&self) -> bool {
-        self.name.is_empty() || (self.key.is_empty() && self.scope_by.is_empty())
+        !self.is_listed() || (self.key.is_empty() && self.scope_by.is_empty())
     }
 
     pub(super) fn render(&self, mode: &str, auth_endpoint: SocketAddr) -> String {
         let Self { tenant_claim, name, scope, scope_by, key, guests, isolate, service, .. } = self;
+        let (root, profile) = (self.root, self.profile);
+        let mode = if self.is_shadow { "shadow" } else { mode };
         let mut text = admin("ops", "operator") + &self.auth(auth_endpoint);
         text += &tenant(self.application, "claims", &[("server", "application")]);
         text += &format!("[defaults]\nmode = '{mode}'\nlease = '30s'\n{isolate}\n");
@@ -155,15 +198,16 @@ impl Settings {
             let guests =
                 if guests.is_empty() { String::new() } else { format!("tenant = '{guests}'") };
             text += &format!(
-                "[[operation]]\nmatch = 'POST /ledgers/{{id}}/pay'\nname = '{name}'\n{scope}\n\
-                 scope_by = [{scope_by}]\n{key}\n{guests}\n"
+                "[[operation]]\nmatch = 'POST {root}/ledgers/{{id}}/pay'\nname = '{name}'\n\
+                 {scope}\nscope_by = [{scope_by}]\n{key}\n{guests}\n{profile}\n"
             );
         }
         self.layout.render(text)
     }
 
     fn auth(&self, endpoint: SocketAddr) -> String {
-        let keys = tenant("a", "gateway", &[("alice", "Alice"), ("bob", "Bob")])
+        let newcomer = (&*self.newcomer, &*self.newcomer);
+        let keys = tenant("a", "gateway", &[("alice", "Alice"), ("bob", "Bob"), newcomer])
             + &tenant("c", "gateway", &[("carol", "Carol")]);
         let proxy = format!(
             "[auth.trusted_header]\nname = 'X-Tenant'\nsecret_header = 'X-Secret'\n\

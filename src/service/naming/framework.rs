@@ -1,0 +1,126 @@
+//! The routes that a policy gives a request whose framework routes by another path than its target.
+
+use std::cmp::Reverse;
+
+use http::{HeaderMap, Method, Uri};
+
+use crate::config::{KeyScope, Policy, Route};
+use crate::service::claim_input::HttpRequest;
+
+/// How an application routes one request, as its middleware reports it.
+pub(crate) struct Framework {
+    /// The target that the middleware received.
+    pub(crate) received: Uri,
+    /// The path as the application's routes are written, if it is another one.
+    pub(crate) path: Option<String>,
+    pub(crate) ignore_case: Option<bool>,
+    pub(crate) ignore_trailing_slash: Option<bool>,
+}
+
+/// The target as the routes of one policy spell it.
+#[derive(Default)]
+pub(crate) struct Spellings {
+    /// The spelling of the most specific route, unless the received target has that route.
+    pub(crate) listed: Option<Uri>,
+    /// Spellings that may have been the listed one until a more specific route was added. A policy
+    /// change keeps a former naming for them only if the two routes resemble each other.
+    pub(crate) outranked: Vec<Uri>,
+}
+
+impl Framework {
+    /// Whether the middleware said nothing about its routing.
+    pub(crate) fn is_guess(&self) -> bool {
+        self.path.is_none() && self.ignore_case.is_none() && self.ignore_trailing_slash.is_none()
+    }
+
+    pub(crate) fn spellings(
+        &self,
+        policy: &Policy,
+        method: &Method,
+        headers: &HeaderMap,
+    ) -> Spellings {
+        let route_of =
+            |path: &str| policy.matching_request(method, path, headers).operation.route.as_ref();
+        let received = self.received.path();
+        let path = self.path.as_deref().unwrap_or(received);
+        let routes = policy.operations().iter().filter_map(|it| it.route.as_ref());
+        let all = routes.filter_map(|route| {
+            let spelling = self.respell(path, route.path())?;
+            let is_new = spelling != received && route.is_of(method, &spelling);
+            Some((is_new.then(|| route_of(&spelling))??, spelling))
+        });
+        let mut all: Vec<_> = all.collect();
+        all.sort_by_cached_key(|(route, path)| Reverse((route.precedence(), path.clone())));
+        all.dedup();
+        let Some((best, path)) = all.first() else { return Spellings::default() };
+        let own = route_of(received).filter(|own| own.precedence() >= best.precedence());
+        let winner: &Route = own.unwrap_or(best);
+        let outranked = all.iter().filter(|(it, _)| *it != winner && !it.resembles(winner));
+        Spellings {
+            listed: self.target(path).filter(|_| own.is_none()),
+            outranked: outranked.filter_map(|(_, path)| self.target(path)).collect(),
+        }
+    }
+
+    /// Every form in which `policy` may have stored `request`. If two of them name the same record,
+    /// the policy used the earlier one.
+    pub(super) fn readings(&self, policy: &Policy, request: &HttpRequest) -> Vec<HttpRequest> {
+        let reading = |uri: &Uri, routed: Option<&Uri>| HttpRequest {
+            target: uri.path_and_query().map_or("/", |it| it.as_str()).to_owned(),
+            route_path: routed.map(|it| it.path().to_owned()),
+            ..request.clone()
+        };
+        let spellings = self.spellings(policy, &request.method, &request.headers);
+        let (received, mut readings) = (reading(&self.received, None), Vec::new());
+        if let Some(uri) = &spellings.listed {
+            readings.push(reading(uri, None));
+            let (own, listed) =
+                (received.route(policy).settings, readings[0].route(policy).settings);
+            if self.path.is_some() && listed.keys.natural.is_empty() {
+                let is_first = own.scope == KeyScope::Account
+                    && own.scope_by == listed.scope_by
+                    && listed.reconcile.is_none();
+                readings.insert(usize::from(!is_first), reading(&self.received, Some(uri)));
+            }
+        }
+        readings.insert(if self.is_guess() { 0 } else { readings.len() }, received);
+        readings.extend(spellings.outranked.iter().map(|uri| reading(uri, None)));
+        readings
+    }
+
+    /// The received target with another path.
+    fn target(&self, path: &str) -> Option<Uri> {
+        let mut target = Some(path).filter(|it| !it.contains(['?', '#']))?.to_owned();
+        target.extend(self.received.query().into_iter().flat_map(|query| ["?", query]));
+        target.parse().ok()
+    }
+
+    /// Gives the fixed parts of `path` the case and trailing slash of `pattern`, where the
+    /// application ignores those. Parameters keep their case.
+    fn respell(&self, path: &str, pattern: &str) -> Option<String> {
+        let ignores_case = self.ignore_case.unwrap_or(self.is_guess());
+        let (mut path, mut ending) = (path, "");
+        if self.ignore_trailing_slash.unwrap_or(self.is_guess()) {
+            path = path.strip_suffix('/').unwrap_or(path);
+            ending = if pattern.ends_with('/') { "/" } else { "" };
+        }
+        let (mut patterns, mut spelling) = (pattern.split('/').skip(1), String::new());
+        for segment in path.split('/').skip(1) {
+            let (parameter, fixed) = match patterns.next() {
+                None => (segment, ""),
+                Some(pattern) => match pattern.split_once('}') {
+                    Some((_, suffix)) => {
+                        (segment.get(..segment.len().checked_sub(suffix.len())?)?, suffix)
+                    }
+                    None => ("", pattern),
+                },
+            };
+            let sent = &segment[parameter.len()..];
+            if sent != fixed && !(ignores_case && sent.eq_ignore_ascii_case(fixed)) {
+                return None;
+            }
+            spelling.extend(["/", parameter, fixed]);
+        }
+        Some(spelling + ending)
+    }
+}

@@ -1,0 +1,87 @@
+//! Decides whether a request that the active policy does not protect can have a former record.
+//!
+//! Most such requests have no key under any policy. They must not wait for their body, their
+//! authentication or the cluster because a naming is draining.
+
+use http::Method;
+
+use super::candidates::request_readings;
+use super::key::brings_key;
+use super::record::RequestKey;
+use crate::config::{Field, Mode, OperationSettings, Policy, RouteMatch, Source};
+use crate::service::claim_input::HttpRequest;
+use crate::service::field_key::may_be_in_body;
+use crate::service::graphql;
+
+/// How much of a request the former namings read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FormerInput {
+    Head,
+    /// The body too, if it is a JSON document.
+    Json,
+    Body,
+}
+
+/// What the former namings read of `request`, or `None` if its head shows that it has no key.
+pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<FormerInput> {
+    if !matches!(request.method, Method::POST | Method::PATCH) {
+        return None;
+    }
+    if policy.former.unreadable.is_some() {
+        return request.headers.contains_key("idempotency-key").then_some(FormerInput::Head);
+    }
+    let inputs = protecting(policy, request).filter_map(|(route, _)| {
+        let (settings, keys) = (route.settings, &route.settings.keys);
+        let is_possible = |field: &Field| {
+            input(field, settings, request) != FormerInput::Head
+                || request.fields().text(field, None) != Ok(None)
+        };
+        let natural = keys.natural.iter().filter_map(Source::field);
+        let may_have_key = if keys.natural.is_empty() {
+            brings_key(&request.headers, &settings.headers) || keys.client.iter().any(is_possible)
+        } else {
+            natural.clone().all(is_possible)
+        };
+        let scopes = settings.scope_by.iter().filter_map(Source::field);
+        let inputs =
+            natural.chain(&keys.client).chain(scopes).map(|it| input(it, settings, request));
+        may_have_key.then(|| inputs.max().unwrap_or(FormerInput::Head))
+    });
+    inputs.max()
+}
+
+/// Whether a former naming finds a key in `request`, whoever sent it.
+pub(crate) fn has_former_key(policy: &Policy, request: &HttpRequest) -> bool {
+    policy.former.unreadable.is_some()
+        || protecting(policy, request).any(|(route, reading)| {
+            RequestKey::of_request(&route, reading.as_ref().unwrap_or(request)).is_ok()
+        })
+}
+
+/// The former operations that may have a real record of the request. Those in shadow mode have the
+/// records of imports and workers, which take effect when shadow mode ends.
+fn protecting<'a>(
+    policy: &'a Policy,
+    request: &'a HttpRequest,
+) -> impl Iterator<Item = (RouteMatch<'a>, Option<HttpRequest>)> {
+    let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
+    policy.former.policies().iter().flat_map(move |former| {
+        request_readings(&former.policy, request).into_iter().filter(move |(route, _)| {
+            former.policy.honours(route)
+                && former.kept_for(route).is_some()
+                && (is_enforced(route) || is_enforced(&request.route(policy)))
+        })
+    })
+}
+
+fn input(field: &Field, settings: &OperationSettings, request: &HttpRequest) -> FormerInput {
+    let headers = &request.headers;
+    let is_wrapped = headers.contains_key(http::header::CONTENT_ENCODING)
+        || (settings.graphql && graphql::is_upload(headers));
+    match field {
+        Field::Json(_) if is_wrapped => FormerInput::Body,
+        Field::Json(_) => FormerInput::Json,
+        Field::Form(_) if may_be_in_body(field, settings, headers) => FormerInput::Body,
+        Field::Form(_) | Field::Header(_) | Field::Query(_) => FormerInput::Head,
+    }
+}
