@@ -63,8 +63,11 @@ pub const METADATA_ANNEX: u16 = 7;
 /// Adds searches, and backups to an object store.
 pub const LEADER_QUERIES: u16 = 7;
 
+/// Stores and sends records, commands and metadata as envelopes of tagged sections.
+pub const ENVELOPES: u16 = 8;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = 7;
+pub const SUPPORTED: u16 = 8;
 
 /// The progress of an upgrade, as one process sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
