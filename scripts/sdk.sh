@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
-# sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis and a
-# built server; also Go 1.22, Java 17, Maven and the Debian packages for Java that .ci/install lists.
+# sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
+# MariaDB and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Java that
+# .ci/install lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].

@@ -3,7 +3,9 @@ import uuid
 from contextlib import ExitStack, closing
 
 import pytest
+from databases import Servers
 from harness import Cluster, Driver, LossyProxy, Upstream
+from journal_harness import Control
 
 
 @pytest.fixture(scope="session")
@@ -37,6 +39,18 @@ def spawn(cluster, language):
         yield lambda endpoints=cluster.endpoints, **options: stack.enter_context(
             closing(Driver(language, endpoints, **options))
         )
+
+
+@pytest.fixture(scope="session")
+def databases():
+    with Servers() as servers:
+        yield servers
+
+
+@pytest.fixture(scope="session")
+def control():
+    with closing(Control()) as server:
+        yield server
 
 
 @pytest.fixture

@@ -5,8 +5,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from typing import TYPE_CHECKING
 
 from ._errors import LeaseLostError
+
+if TYPE_CHECKING:
+    from .journal._slot import Slot
 
 _current: ContextVar["Grant"] = ContextVar("oncegate.grant")
 
@@ -26,6 +30,9 @@ class Grant:
         """Exceeds every earlier fence of this key. Have your database reject lower ones."""
         self.attempt_no = attempt_no
         """1 for the first execution, higher after a takeover."""
+        self.journal: str | None = None
+        """The `Idempotency-Journal` value, if the operation resumes. See `Journal.begin`."""
+        self._slot: Slot | None = None
         self._valid_until = valid_until
         self._has_ended = False
 

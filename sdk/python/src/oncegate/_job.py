@@ -23,6 +23,9 @@ from ._keys import Key, spellings
 from ._protocol import Lease, Protocol
 from ._recovery import log
 from ._serializer import Inferred, Serializer
+from .journal._core import Core
+from .journal._errors import JournalError
+from .journal._slot import slot_of
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -73,8 +76,14 @@ class Job(Claim):
         name = {"operation": operation, "key": first, "sub_account": terms.pop("sub_account", None)}
         super().__init__(protocol, name, terms | {"payload": payload})
 
+    def status(self, error: BaseException) -> int:
+        """The status with which a journal's attempt ends. A final error is an outcome."""
+        return 200 if self._policy.classify(error) == "final" else 500
+
     def complete(self, lease: Lease, result: object) -> Future[Outcome[Any] | Exception]:
         """Complete the key, without the result if that cannot be stored."""
+        if attempt := _unfinished(lease):
+            return submit(_report_unknown(lease, _reason(attempt)))
         completions: list[JsonObject] = []
         outcome: Outcome[Any] | Exception
         try:
@@ -90,12 +99,20 @@ class Job(Claim):
 
     def fail(self, lease: Lease, error: BaseException) -> Future[Any]:
         """Report an exception from the work. The future has the exception to raise."""
-        match self._policy.classify(error):
-            case "release":
+        kind = self._policy.classify(error)
+        if attempt := _unfinished(lease):
+            # Earlier steps may have had effects, so the error neither releases nor is final.
+            cause = _reason(attempt) if kind == "final" else error
+            return submit(_report_unknown(lease, cause))
+        match kind:
+            case "release" if not _marker(lease):
                 self._is_started = False
                 return submit(self._release_after(error))
             case "final":
-                return submit(_store(lease, _failures.responses(error), error, error))
+                # Before its attempt has begun, the work knows nothing about earlier attempts.
+                # The status lets the server tell that rejection from a success.
+                status = 422 if lease.grant.journal and not _marker(lease) else 200
+                return submit(_store(lease, _failures.responses(error, status), error, error))
         return submit(_report_unknown(lease, error))
 
     def replay(self, body: JsonObject) -> Outcome[Any] | Exception:
@@ -127,6 +144,24 @@ class Job(Claim):
         return error
 
 
+def _marker(lease: Lease) -> JsonObject:
+    attempt = slot_of(lease.grant).core
+    return {"journal": attempt.marker} if attempt and attempt.marker else {}
+
+
+def _unfinished(lease: Lease) -> Core | None:
+    attempt = slot_of(lease.grant).core
+    return attempt if attempt and attempt.is_recorded and attempt.marker != "complete" else None
+
+
+def _reason(attempt: Core) -> Exception:
+    if isinstance(attempt.failure, JournalError):
+        return attempt.failure
+    error = JournalError("the work has no outcome, because its attempt could not finish")
+    error.__cause__ = attempt.failure
+    return error
+
+
 async def _store(
     lease: Lease, completions: list[JsonObject], result: object, outcome: T
 ) -> T | Exception:
@@ -134,7 +169,7 @@ async def _store(
     try:
         for completion in [*completions, _OMITTED]:
             try:
-                await lease.report("/complete", completion)
+                await lease.report("/complete", completion | _marker(lease))
                 break
             except OncegateError as error:
                 if error.code != "body-too-large" or completion is _OMITTED:
@@ -150,10 +185,10 @@ async def _store(
     return outcome
 
 
-async def _report_unknown(lease: Lease, cause: BaseException) -> BaseException:
+async def _report_unknown(lease: Lease, cause: T) -> T:
     lease.renewal.cancel()
     try:
-        await lease.report("/unknown", {})
+        await lease.report("/unknown", _marker(lease) if _unfinished(lease) else {})
     except LeaseLostError:
         pass
     except OncegateError as error:

@@ -84,6 +84,7 @@ class Lease:
     def __init__(self, protocol: Protocol, name: JsonObject, body: JsonObject, sent: float) -> None:
         self.body, self.proof = body, proof(name, body)
         self.grant = Grant(body["fence"], body["attempt_no"], _valid_until(body, sent))
+        self.grant.journal = body.get("journal")
         self._protocol = protocol
         self.renewal = asyncio.create_task(self._renew())
 

@@ -15,6 +15,7 @@ from ._grant import Grant
 from ._job import Job, Outcome, RunOptions
 from ._keys import Key
 from ._protocol import Lease, Protocol
+from .journal._slot import slot_of
 
 T = TypeVar("T")
 
@@ -121,10 +122,12 @@ class Runner:
                 result.close()
                 raise TypeError("the work returned a coroutine; use AsyncClient")
         except BaseException as error:
+            slot_of(lease.grant).finish_blocking(job.status(error))
             self._reports.append(report := job.fail(lease, error))
             if isinstance(error, Exception):
                 return report
             raise
+        slot_of(lease.grant).finish_blocking(200)
         self._reports.append(completion := job.complete(lease, result))
         return completion
 

@@ -18,8 +18,9 @@ from ._grant import as_current
 from ._json import encode
 from ._protocol import BODY_MAX, Lease
 from ._recovery import log
+from .journal._slot import HEADER, SLOT, Slot, effective_status, slot_of
 
-__all__ = ["IdempotencyMiddleware"]
+__all__ = ["IdempotencyMiddleware", "JournalMiddleware"]
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -29,12 +30,55 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
 Caller = str | int | UUID | None
 
-_GRANT_HEADERS = (b"idempotency-fence", b"idempotency-attempt")
+_JOURNAL = HEADER.encode()
+_GRANT_HEADERS = (b"idempotency-fence", b"idempotency-attempt", _JOURNAL)
 _NOTHING_SENT = {
     "status": 503,
     "headers": [("retry-after", "1"), ("idempotency-outcome", "retryable")],
     "body_base64": "",
 }
+
+
+class JournalMiddleware:
+    """Finishes the attempt that a handler began, and marks the response.
+
+    Use it behind the gateway. `IdempotencyMiddleware` does the same by itself.
+    """
+
+    def __init__(self, app: App) -> None:
+        self.app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http" or SLOT in scope:
+            return await self.app(scope, receive, send)
+        lines = [value.decode("latin-1") for name, value in scope["headers"] if name == _JOURNAL]
+        scope[SLOT] = Slot(", ".join(lines) if lines else None)
+        await _call_marking(self.app, scope, receive, send)
+
+
+async def _call_marking(
+    app: App, scope: Scope, receive: Receive, send: Send, has_error_page: bool = True
+) -> None:
+    slot, has_begun = slot_of(scope), False
+
+    async def mark(message: Message) -> None:
+        nonlocal has_begun
+        if message["type"] == "http.response.start":
+            has_begun, headers = True, list(message.get("headers", []))
+            if marker := await slot.finish(effective_status(message["status"], _to_text(headers))):
+                headers = [it for it in headers if it[0].lower() != _JOURNAL]
+                headers.append((_JOURNAL, marker.encode()))
+            message = {**message, "headers": headers}
+        await send(message)
+
+    try:
+        await app(scope, receive, mark)
+    except Exception:
+        # An outer layer's error page would have no marker. The exception still reaches its log.
+        if has_error_page and slot.is_recorded and not has_begun:
+            page = _message([(b"content-type", b"text/plain")], b"Internal Server Error")
+            await _respond(mark, page | {"status": 500})
+        raise
 
 
 class IdempotencyMiddleware:
@@ -60,14 +104,17 @@ class IdempotencyMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
+        # The server needs this header to tell whether a gateway in front waits for the marker.
+        incoming = [line for line in scope["headers"] if line[0] == _JOURNAL]
         scope["headers"] = [line for line in scope["headers"] if line[0] not in _GRANT_HEADERS]
+        scope[SLOT] = Slot(None)
         if scope["method"] in ("POST", "PATCH"):
-            return await self._protect(scope, receive, send)
+            return await self._protect(scope, incoming, receive, send)
         if scope["method"] in ("PUT", "DELETE") and b"idempotency-key" in dict(scope["headers"]):
             send = _adding(send, [(b"idempotency-status", b"ignored")])
         await self.app(scope, receive, send)
 
-    async def _protect(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _protect(self, scope: Scope, incoming: Headers, receive: Receive, send: Send) -> None:
         body, more = bytearray(), True
         while more and len(body) <= BODY_MAX:
             message = await receive()
@@ -76,22 +123,24 @@ class IdempotencyMiddleware:
             body += message.get("body", b"")
             more = message.get("more_body", False)
         buffered = {"type": "http.request", "body": bytes(body), "more_body": more}
-        with await self._claim(scope, body) as claim:
+        with await self._claim(scope, [*scope["headers"], *incoming], body) as claim:
             try:
                 claimed = await claim.begin()
             except UnavailableError as error:
                 return await _respond(send, _failure(error, 503, "shard-unavailable", "no"))
             if isinstance(claimed, Lease):
+                _set_journal(scope, slot_of(claimed.grant))
                 with as_current(claimed.grant):
                     execution = _Execution(claim, claimed, receive, send)
                     return await execution.run(self.app, scope, buffered)
         if claimed["state"] == "respond":
             await _respond(send, claimed["response"])
         else:
+            _set_journal(scope, Slot(claimed.get("journal")))
             send = _adding(send, _to_bytes(claimed["headers"]))
             await _call(self.app, scope, _starting_with(buffered, receive), send)
 
-    async def _claim(self, scope: Scope, body: bytearray) -> Claim:
+    async def _claim(self, scope: Scope, headers: Headers, body: bytearray) -> Claim:
         caller = self._caller(scope)
         if inspect.isawaitable(caller):
             caller = await caller
@@ -108,7 +157,13 @@ class IdempotencyMiddleware:
             "target": target.decode("latin-1"),
         }
         tag = hash(dict(scope["headers"]).get(b"idempotency-key") or bytes(body))
-        return Claim(self._protocol, name, _message(scope["headers"], body), tag, routing)
+        return Claim(self._protocol, name, _message(headers, body), tag, routing)
+
+
+def _set_journal(scope: Scope, slot: Slot) -> None:
+    scope[SLOT] = slot
+    if slot.header is not None:
+        scope["headers"].append((_JOURNAL, slot.header.encode()))
 
 
 def _routing(scope: Scope, path: str) -> dict[str, str]:
@@ -167,8 +222,11 @@ class _Execution:
                 await self._send({**message, "body": bytes(self._body)})
 
     async def _report(self, response: JsonObject | None) -> None:
+        outcome: JsonObject = {"response": response}
+        if response is None and (marker := await slot_of(self._lease.grant).finish(500)):
+            outcome["journal"] = marker
         try:
-            completion = submit(self._lease.report("/complete", {"response": response}))
+            completion = submit(self._lease.report("/complete", outcome))
             decision = await asyncio.wrap_future(completion)
         except OncegateError as error:
             decision = {"response": _failure(error, 504, "outcome-unknown", "unknown")}
@@ -192,16 +250,18 @@ async def _call(
     async def watch(message: Message) -> None:
         nonlocal has_begun
         # Starlette sends a 500 page while it handles an exception, and then raises that again.
-        is_error = not has_begun and message.get("status") == 500 and _is_unsent(sys.exception())
+        is_error = (
+            not has_begun and message.get("status") == 500 and _is_unsent(sys.exception(), scope)
+        )
         if error_page or is_error:
             return error_page.append(message)
         has_begun = True
         await send(message)
 
     try:
-        await app(scope, receive, watch)
+        await _call_marking(app, scope, receive, watch, has_error_page=not execution)
     except NothingSent as error:
-        if _is_unsent(error):
+        if _is_unsent(error, scope):
             error_page.clear()
             if execution:
                 await execution.release()
@@ -213,15 +273,20 @@ async def _call(
             await send(message)
 
 
-def _is_unsent(error: BaseException | None) -> bool:
-    return isinstance(error, NothingSent) and not error._consumed
+def _is_unsent(error: BaseException | None, scope: Scope) -> bool:
+    # With a journal, an earlier step or attempt may have had an effect.
+    return isinstance(error, NothingSent) and not (error._consumed or slot_of(scope).is_recorded)
 
 
 def _message(headers: Headers, body: bytes | bytearray) -> JsonObject:
     return {
-        "headers": [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers],
+        "headers": _to_text(headers),
         "body_base64": base64.b64encode(body).decode() if len(body) <= BODY_MAX else None,
     }
+
+
+def _to_text(headers: Headers) -> list[tuple[str, str]]:
+    return [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers]
 
 
 def _to_bytes(headers: Iterable[tuple[str, str]]) -> Headers:

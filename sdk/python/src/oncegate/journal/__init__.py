@@ -1,0 +1,19 @@
+"""Records a handler's steps in the application's database, so that a retry resumes them."""
+
+from ._admin import Entry, Step
+from ._api import AsyncAttempt, AsyncJournal, Attempt, Journal
+from ._errors import BlockedError, JournalError, SupersededError
+from ._sql import schema
+
+__all__ = [
+    "AsyncAttempt",
+    "AsyncJournal",
+    "Attempt",
+    "BlockedError",
+    "Entry",
+    "Journal",
+    "JournalError",
+    "Step",
+    "SupersededError",
+    "schema",
+]

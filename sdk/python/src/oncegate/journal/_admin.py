@@ -1,0 +1,111 @@
+"""Reads, repairs and prunes journals."""
+
+import json
+import secrets
+from dataclasses import dataclass
+from typing import Literal
+
+from .._json import json_form
+from ._connection import Connect, run_alone
+from ._errors import JournalError
+from ._header import Header, provider_key
+from ._sql import schema
+
+Kind = Literal["call", "call_once", "transaction"]
+
+
+@dataclass(frozen=True)
+class Step:
+    """A step that has started."""
+
+    kind: Kind
+    result: str | None
+    """JSON text, or None if the step's outcome is unknown."""
+    age_ms: int
+    provider_key: str | None
+    """The key that a `call` gave its provider."""
+
+
+@dataclass(frozen=True)
+class Entry:
+    """The journal of one request. Its steps are in the order in which they started."""
+
+    key: str
+    holder: str | None
+    state: Literal["open", "finished", "closed"]
+    began: int
+    since: int
+    digest: str
+    steps: dict[str, Step]
+
+
+def to_text(result: object) -> str:
+    """The text is ASCII, so that it survives any connection's character set."""
+    return json.dumps(json_form(result), separators=(",", ":"))
+
+
+async def load(connect: Connect, key: str) -> Entry | None:
+    if not (rows := (await run_alone(connect, "load", {"key": key})).rows):
+        return None
+    holder, state, began, since, digest = rows[0][:5]
+    steps = {
+        name: Step(kind, result, age, provider_key(key, began, name) if kind == "call" else None)
+        for *_, name, kind, result, age in rows
+        if name is not None
+    }
+    return Entry(key, holder, state, began, since, digest, steps)
+
+
+async def unfinished(connect: Connect, limit: int) -> list[Entry]:
+    keys = (await run_alone(connect, "unfinished", {"limit": limit})).rows
+    return [entry for (key,) in keys if (entry := await load(connect, key))]
+
+
+async def create_tables(connect: Connect) -> None:
+    async with connect() as connection:
+        is_postgresql = connection.dialect == "postgresql"
+        async with connection.transaction() if is_postgresql else connection.autocommit():
+            if is_postgresql:
+                # Even with IF NOT EXISTS, creation races, and waits for running transactions.
+                if (await connection.run("has_tables", {})).rows:
+                    return
+                await connection.run("lock_schema", {})
+            for statement in schema(connection.dialect):
+                await connection.send(statement, ())
+
+
+async def prune(connect: Connect) -> int:
+    [(now,)], total = (await run_alone(connect, "now", {})).rows, 0
+    while deleted := (await run_alone(connect, "prune", {"now": now})).changed:
+        total += deleted
+    return total
+
+
+def key_of(journal: str) -> str:
+    return Header.parse(journal).key if '"' in journal else journal
+
+
+async def close(connect: Connect, journal: str) -> Entry:
+    if (key := key_of(journal)) != journal:
+        values = Header.parse(journal).parameters() | {"attempt": secrets.token_hex(16)}
+        await run_alone(connect, "create", values)
+        await run_alone(connect, "replace", values)
+    await run_alone(connect, "close", {"key": key})
+    if not (entry := await load(connect, key)):
+        raise JournalError(f"there is no journal {key!r}")
+    return entry
+
+
+async def reopen(connect: Connect, journal: str) -> None:
+    if not (await run_alone(connect, "reopen", {"key": key_of(journal)})).changed:
+        raise JournalError(f"there is no closed journal {key_of(journal)!r}")
+
+
+async def settle(connect: Connect, journal: str, step: str, result: str | None) -> None:
+    """Record the result of a started step, or discard the step if there is none."""
+    entry = await load(connect, key_of(journal))
+    if not entry or entry.state != "closed":
+        raise JournalError("close the journal before you change its steps")
+    values = {"key": entry.key, "began": entry.began, "name": step, "result": result}
+    if not (await run_alone(connect, "discard" if result is None else "record", values)).changed:
+        raise JournalError(f"step {step!r} has not started, or already has a result")

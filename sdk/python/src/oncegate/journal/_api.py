@@ -1,0 +1,213 @@
+"""The blocking and asyncio interfaces to the same rules."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, ClassVar, TypeVar, cast
+
+from .._serializer import Serializer
+from . import _admin
+from ._admin import Entry
+from ._connection import run_blocking
+from ._core import Core
+from ._drivers import connector
+from ._slot import slot_of
+
+T = TypeVar("T")
+
+
+class Attempt:
+    """One run of a handler. A step that an earlier attempt recorded returns its result at once.
+
+    A result is stored as JSON, and restored by `serializer` or to the work's return annotation.
+    An exception from a step ends the attempt even if it is caught, so return a decline as a value.
+    """
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+
+    def call(
+        self,
+        name: str,
+        work: Callable[[str], T],
+        *,
+        serializer: Serializer | None = None,
+        fallback_key: str | None = None,
+    ) -> T:
+        """Call a provider that deduplicates by the key that `work` receives.
+
+        Every attempt gets the same key. A request without a journal gets `fallback_key`, or a
+        random key.
+        """
+        return cast(T, run_blocking(self._core.step("call", name, work, serializer, fallback_key)))
+
+    def call_once(
+        self, name: str, work: Callable[[], T], *, serializer: Serializer | None = None
+    ) -> T:
+        """Call a provider without keys. If the outcome is lost, the request is blocked.
+
+        If `work` raises `NothingSent`, the next attempt calls it again.
+        """
+        return cast(T, run_blocking(self._core.step("call_once", name, work, serializer)))
+
+    def transaction(
+        self, name: str, work: Callable[[Any], T], *, serializer: Serializer | None = None
+    ) -> T:
+        """Commit the step together with what `work` writes through the connection it receives."""
+        return cast(T, run_blocking(self._core.step("transaction", name, work, serializer)))
+
+    def finish(self, status: int) -> str | None:
+        """Return the response's `Idempotency-Journal` value. Middleware and `run` call this."""
+        return run_blocking(self._core.finish(status))
+
+
+class AsyncAttempt:
+    """Like `Attempt`, for asyncio. Await each step before you start the next."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+
+    async def call(
+        self,
+        name: str,
+        work: Callable[[str], Awaitable[T]],
+        *,
+        serializer: Serializer | None = None,
+        fallback_key: str | None = None,
+    ) -> T:
+        """Like `Attempt.call`."""
+        return cast(T, await self._core.step("call", name, work, serializer, fallback_key))
+
+    async def call_once(
+        self, name: str, work: Callable[[], Awaitable[T]], *, serializer: Serializer | None = None
+    ) -> T:
+        """Like `Attempt.call_once`."""
+        return cast(T, await self._core.step("call_once", name, work, serializer))
+
+    async def transaction(
+        self,
+        name: str,
+        work: Callable[[Any], Awaitable[T]],
+        *,
+        serializer: Serializer | None = None,
+    ) -> T:
+        """Like `Attempt.transaction`."""
+        return cast(T, await self._core.step("transaction", name, work, serializer))
+
+    async def finish(self, status: int) -> str | None:
+        """Like `Attempt.finish`."""
+        return await self._core.finish(status)
+
+
+class _Base:
+    _is_async: ClassVar[bool]
+
+    def __init__(self, database: object, *, idle_timeout: float = 10) -> None:
+        if not 0 < idle_timeout <= 86_400:
+            raise ValueError("idle_timeout must be positive, and at most 86,400 seconds")
+        self._connect, self._idle_timeout = connector(database, self._is_async), idle_timeout
+
+    async def _begin(self, source: object) -> Core:
+        slot = slot_of(source)
+        slot.fill(core := Core(self._connect, slot.header, self._idle_timeout, self._is_async))
+        try:
+            await core.begin()
+        except Exception:
+            # With only a header, the caller needs the attempt to get its marker.
+            if not isinstance(source, str):
+                raise
+        return core
+
+
+class Journal(_Base):
+    """Keeps journals in the application's primary database. Threads can share it.
+
+    `database` is a psycopg pool, a SQLAlchemy engine or sessionmaker, `django.db.connection`, or a
+    function. The function returns a new psycopg, PyMySQL or sqlite3 connection, or a context
+    manager that lends one. The database ends a transaction step that is idle for `idle_timeout`
+    seconds, so that a frozen handler cannot keep its locks.
+
+    A `journal` argument is a journal key, or the whole value of the request header.
+    """
+
+    _is_async = False
+
+    def begin(self, source: object) -> Attempt:
+        """Take over the journal of a request or of a worker's grant.
+
+        Without middleware, pass the `Idempotency-Journal` header's value or None, and call
+        `finish` yourself. A failure to begin is then raised by the first step.
+        """
+        return Attempt(run_blocking(self._begin(source)))
+
+    def create_tables(self) -> None:
+        """Create the tables unless they exist. `schema` has the statements for a migration."""
+        run_blocking(_admin.create_tables(self._connect))
+
+    def prune(self) -> int:
+        """Delete the finished and closed journals whose retention is over, and count them."""
+        return run_blocking(_admin.prune(self._connect))
+
+    def inspect(self, journal: str) -> Entry | None:
+        """Read a journal with its steps."""
+        return run_blocking(_admin.load(self._connect, _admin.key_of(journal)))
+
+    def unfinished(self, limit: int = 100) -> list[Entry]:
+        """Read the oldest open journals. This scans the table."""
+        return run_blocking(_admin.unfinished(self._connect, limit))
+
+    def close(self, journal: str) -> Entry:
+        """Stop every attempt from starting a step or finishing, and return the journal."""
+        return run_blocking(_admin.close(self._connect, journal))
+
+    def resolve(self, journal: str, step: str, result: object) -> None:
+        """In a closed journal, record the result of a started step that took effect."""
+        run_blocking(_admin.settle(self._connect, journal, step, _admin.to_text(result)))
+
+    def discard(self, journal: str, step: str) -> None:
+        """In a closed journal, forget a started step that can no longer take effect."""
+        run_blocking(_admin.settle(self._connect, journal, step, None))
+
+    def reopen(self, journal: str) -> None:
+        """Let the next attempt continue a closed journal."""
+        run_blocking(_admin.reopen(self._connect, journal))
+
+
+class AsyncJournal(_Base):
+    """Like `Journal`, over asyncpg or the asyncio variants of psycopg and SQLAlchemy."""
+
+    _is_async = True
+
+    async def begin(self, source: object) -> AsyncAttempt:
+        """Like `Journal.begin`."""
+        return AsyncAttempt(await self._begin(source))
+
+    async def create_tables(self) -> None:
+        """Like `Journal.create_tables`."""
+        await _admin.create_tables(self._connect)
+
+    async def prune(self) -> int:
+        """Like `Journal.prune`."""
+        return await _admin.prune(self._connect)
+
+    async def inspect(self, journal: str) -> Entry | None:
+        """Like `Journal.inspect`."""
+        return await _admin.load(self._connect, _admin.key_of(journal))
+
+    async def unfinished(self, limit: int = 100) -> list[Entry]:
+        """Like `Journal.unfinished`."""
+        return await _admin.unfinished(self._connect, limit)
+
+    async def close(self, journal: str) -> Entry:
+        """Like `Journal.close`."""
+        return await _admin.close(self._connect, journal)
+
+    async def resolve(self, journal: str, step: str, result: object) -> None:
+        """Like `Journal.resolve`."""
+        await _admin.settle(self._connect, journal, step, _admin.to_text(result))
+
+    async def discard(self, journal: str, step: str) -> None:
+        """Like `Journal.discard`."""
+        await _admin.settle(self._connect, journal, step, None)
+
+    async def reopen(self, journal: str) -> None:
+        """Like `Journal.reopen`."""
+        await _admin.reopen(self._connect, journal)

@@ -1,0 +1,75 @@
+"""What the journal needs from a database driver.
+
+The journal's logic is written once, as coroutines. With a blocking driver they never suspend, so
+`run_blocking` completes them on the caller's thread, without an event loop.
+"""
+
+import inspect
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any, NamedTuple, TypeVar, cast
+
+from ._sql import Dialect, translate
+
+T = TypeVar("T")
+
+
+class Result(NamedTuple):
+    changed: int
+    rows: list[tuple[Any, ...]]
+
+
+class Connection(ABC):
+    dialect: Dialect
+    placeholder = "%s"
+
+    async def run(self, statement: str, values: Mapping[str, object]) -> Result:
+        text, names = translate(statement, self.dialect, self.placeholder)
+        return await self.send(text, tuple(values[name] for name in names))
+
+    @abstractmethod
+    async def send(self, text: str, values: tuple[object, ...]) -> Result:
+        """Execute SQL that has this driver's placeholders."""
+
+    @abstractmethod
+    def autocommit(self) -> AbstractAsyncContextManager[None]:
+        """Each statement in the block commits by itself."""
+
+    @abstractmethod
+    def transaction(self) -> AbstractAsyncContextManager[Any]:
+        """The block is one transaction. Yields the object that the application works with."""
+
+
+Connect = Callable[[], AbstractAsyncContextManager[Connection]]
+
+
+async def run_alone(connect: Connect, statement: str, values: Mapping[str, object]) -> Result:
+    """Run and commit one statement. No connection is held while a provider is called."""
+    async with connect() as connection, connection.autocommit():
+        return await connection.run(statement, values)
+
+
+def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    coroutine.close()
+    raise TypeError("an asynchronous database needs AsyncJournal")
+
+
+async def resolved(value: Any) -> Any:
+    """The result of a method that is a coroutine function in the driver's asyncio variant."""
+    return await value if inspect.isawaitable(value) else value
+
+
+@asynccontextmanager
+async def entered(manager: Any) -> AsyncIterator[Any]:
+    """Enter a context manager of either kind."""
+    if hasattr(manager, "__aenter__"):
+        async with manager as value:
+            yield value
+    else:
+        with manager as value:
+            yield value

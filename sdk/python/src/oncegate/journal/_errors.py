@@ -1,0 +1,20 @@
+"""The reasons for which an attempt stops."""
+
+from .._errors import OncegateError
+
+
+class JournalError(OncegateError):
+    """The journal refused a step or a change. A handler should let this propagate."""
+
+
+class SupersededError(JournalError):
+    """A later attempt holds the journal, or an operator has closed it."""
+
+
+class BlockedError(JournalError):
+    """Going on could repeat an effect, so an operator must resolve the request."""
+
+    def __init__(self, message: str, step: str | None = None) -> None:
+        super().__init__(f"step {step!r} {message}" if step else message)
+        self.step = step
+        """The step to resolve, or None if the attempt could not begin."""

@@ -1,0 +1,56 @@
+"""The request header, and the provider keys that are derived from it."""
+
+import hashlib
+import re
+from dataclasses import dataclass
+from typing import Self
+from uuid import UUID
+
+from ._errors import JournalError
+
+# These characters need no escape in a header's string.
+NAME = re.compile(r"[!#-\[\]-~]{1,128}")
+_STRING = re.compile(f'"({NAME.pattern})"')
+_INTEGER = re.compile("([0-9]{1,15})")
+_BOOLEAN = re.compile(r"\?([01])")
+_PARAMETER = re.compile(r'; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;,"\s]+))?')
+_ITEM = re.compile(f"{_STRING.pattern}((?:{_PARAMETER.pattern})*)")
+
+
+@dataclass(frozen=True)
+class Header:
+    key: str
+    since: int
+    digest: str
+    retention_ms: int
+    provider_ms: int
+    restored: int
+
+    @classmethod
+    def parse(cls, value: str) -> Self:
+        if not (item := _ITEM.fullmatch(value.strip(" \t"))):
+            raise JournalError("the Idempotency-Journal header is malformed")
+        parameters = {"restored": "?0"} | {k: v or "?1" for k, v in _PARAMETER.findall(item[2])}
+
+        def read(name: str, syntax: re.Pattern[str]) -> str:
+            if not (found := syntax.fullmatch(parameters.get(name, ""))):
+                raise JournalError(f"the Idempotency-Journal header has no valid {name!r}")
+            return found[1]
+
+        return cls(
+            key=item[1],
+            since=int(read("since", _INTEGER)),
+            digest=read("digest", _STRING),
+            retention_ms=1000 * int(read("retention", _INTEGER)),
+            provider_ms=1000 * int(read("provider", _INTEGER)),
+            restored=int(read("restored", _BOOLEAN)),
+        )
+
+    def parameters(self) -> dict[str, object]:
+        return vars(self) | {"expires_at": self.since + self.retention_ms}
+
+
+def provider_key(journal_key: str, began: int, step: str) -> str:
+    """Has the form of a random UUID, which some providers require."""
+    digest = hashlib.sha256(f"{journal_key}\n{began}\n{step}".encode()).digest()
+    return str(UUID(bytes=digest[:16], version=4))

@@ -1,0 +1,51 @@
+"""WSGI middleware for handlers that keep a journal."""
+
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+from .journal._slot import ENVIRON_HEADER, HEADER, SLOT, Slot, effective_status
+
+__all__ = ["JournalMiddleware"]
+
+
+class JournalMiddleware:
+    """Finishes the attempt that a handler began, and marks the response."""
+
+    def __init__(self, app: WSGIApplication) -> None:
+        self.app = app
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        slot = environ[SLOT] = Slot(environ.get(ENVIRON_HEADER))
+        if slot.header is None:
+            return self.app(environ, start_response)
+        return self._marked(slot, environ, start_response)
+
+    def _marked(
+        self, slot: Slot, environ: WSGIEnvironment, start_response: StartResponse
+    ) -> Iterator[bytes]:
+        def start(
+            status: str, headers: list[tuple[str, str]], exc_info: Any = None
+        ) -> Callable[[bytes], object]:
+            if marker := slot.finish_blocking(effective_status(int(status[:3]), headers)):
+                # An error page that replaces the real response must not be stored.
+                marker = "incomplete" if exc_info and marker == "complete" else marker
+                headers = [*(it for it in headers if it[0].lower() != HEADER), (HEADER, marker)]
+            return start_response(status, headers, exc_info)
+
+        body: Iterable[bytes] = ()
+        try:
+            for chunk in (body := self.app(environ, start)):  # noqa: UP028 (it would close twice)
+                yield chunk
+        except Exception:
+            if not slot.is_recorded:
+                raise
+            # The server's own error page would have no marker.
+            start("500 Internal Server Error", [("content-type", "text/plain")], sys.exc_info())
+            traceback.print_exc(file=environ["wsgi.errors"])
+            yield b"Internal Server Error"
+        finally:
+            if hasattr(body, "close"):
+                body.close()

@@ -1,0 +1,128 @@
+"""Throwaway PostgreSQL and MariaDB servers on loopback, and a relay that watches their traffic."""
+
+import os
+import shutil
+import signal
+import socket
+import sqlite3
+import subprocess
+import tempfile
+import threading
+import time
+import uuid
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from select import select
+from typing import Any
+from urllib.parse import urlsplit
+
+import psycopg
+import pymysql  # type: ignore[import-untyped]
+
+
+def connect(url: str) -> Any:
+    parts = urlsplit(url)
+    if parts.scheme == "sqlite":
+        return sqlite3.connect(parts.path[1:], timeout=60)
+    if parts.scheme == "mysql":
+        address = {"host": parts.hostname, "port": parts.port, "ssl_disabled": True}
+        return pymysql.connect(**address, user="test", database=parts.path[1:] or None)
+    return psycopg.connect(url, autocommit=True)
+
+
+def query(url: str, text: str) -> list[tuple[Any, ...]]:
+    with closing(connect(url)) as connection:
+        cursor = connection.cursor()
+        cursor.execute(text)
+        rows = list(cursor.fetchall()) if cursor.description else []
+        connection.commit()
+        return rows
+
+
+class Servers(ExitStack):
+    """Starts each server when its first database is created."""
+
+    def __init__(self, is_durable: bool = False) -> None:
+        super().__init__()
+        self._is_durable = is_durable
+        self._urls: dict[str, str] = {}
+
+    def create(self, kind: str) -> str:
+        """Return the URL of an empty "postgresql", "mysql" or "sqlite" database."""
+        name = f"test_{uuid.uuid4().hex}"
+        if kind == "sqlite":
+            return f"sqlite:///{self.enter_context(tempfile.TemporaryDirectory())}/{name}"
+        if kind not in self._urls:
+            self._urls[kind] = self._start(kind)
+        query(self._urls[kind], f"CREATE DATABASE {name}")
+        return f"{self._urls[kind].rpartition('/')[0]}/{name}"
+
+    def _start(self, kind: str) -> str:
+        directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        log = self.enter_context((directory / "log").open("w"))
+        options: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log}
+        if os.geteuid() == 0:  # Both servers refuse to run as root.
+            options["user"] = "nobody"
+            shutil.chown(directory, "nobody")
+        if kind == "postgresql":
+            programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
+            setup = f"{programs}/initdb -D data -U test -A trust -E UTF8 --no-locale --no-sync"
+            subprocess.run(setup.split(), check=True, **options)
+            command = f"{programs}/postgres -D data -h 127.0.0.1 -N 200 --fsync={self._is_durable}"
+            command += " --unix_socket_directories="
+        else:
+            command = f"/usr/sbin/mariadbd --no-defaults --datadir={directory} --socket=socket"
+            command += " --bind-address=127.0.0.1 --skip-grant-tables --innodb-log-file-size=8M"
+            command += f" --skip-name-resolve --innodb-flush-log-at-trx-commit={self._is_durable:d}"
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        server = subprocess.Popen([*command.split(), f"--port={port}"], **options)
+        self.callback(server.wait)
+        self.callback(server.send_signal, signal.SIGKILL if kind == "mysql" else signal.SIGQUIT)
+        url = f"{kind}://test@127.0.0.1:{port}/{'' if kind == 'mysql' else 'postgres'}"
+        deadline = time.monotonic() + 90
+        while server.poll() is None and time.monotonic() < deadline:
+            with suppress(psycopg.OperationalError, pymysql.OperationalError):
+                connect(url).close()
+                return url
+            time.sleep(0.1)
+        raise RuntimeError((directory / "log").read_text())
+
+
+class Relay:
+    """Forwards TCP connections to the loopback port `target`, and counts their round trips.
+
+    It closes the connection instead of delivering the reply to the round trip number `cut_at`.
+    """
+
+    def __init__(self, target: int = 0) -> None:
+        self.target, self.round_trips, self.cut_at = target, 0, 0
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port: int = self._listener.getsockname()[1]
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def in_front_of(self, url: str) -> str:
+        self.target = urlsplit(url).port or 0
+        return url.replace(f":{self.target}/", f":{self.port}/")
+
+    def close(self) -> None:
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while client := self._listener.accept()[0]:
+                threading.Thread(target=self._forward, args=(client,), daemon=True).start()
+
+    def _forward(self, client: socket.socket) -> None:
+        address, is_asked = ("127.0.0.1", self.target), False
+        with suppress(OSError), client, socket.create_connection(address) as server:
+            for end in (client, server):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := (source := select([client, server], [], [])[0][0]).recv(1 << 16):
+                if source is server and is_asked:
+                    self.round_trips += 1
+                    if self.round_trips == self.cut_at:
+                        return
+                is_asked = source is client
+                (server if is_asked else client).sendall(data)

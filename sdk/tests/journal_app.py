@@ -1,0 +1,258 @@
+"""The Python journal applications. README.md describes their interface.
+
+usage: journal_app.py FRAMEWORK DRIVER
+"""
+
+import asyncio
+import json
+import os
+import socket
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+from urllib.parse import urlsplit
+
+import httpx
+import oncegate
+from oncegate import asgi, wsgi
+from oncegate.journal import AsyncJournal, Journal
+
+FRAMEWORK, DRIVER = sys.argv[1:]
+URL, IDLE = os.environ["DATABASE_URL"], int(os.environ["IDLE_SECONDS"])
+KIND = URL.partition(":")[0]
+CLUSTER = os.environ["ONCEGATE_URL"], "dev"
+CONTROL: Any = {"base_url": os.environ["CONTROL_URL"], "timeout": None, "trust_env": False}
+Json = dict[str, Any]
+
+
+def database() -> Any:
+    if DRIVER == "psycopg":
+        from psycopg.rows import dict_row
+        from psycopg_pool import ConnectionPool
+
+        rows = {"row_factory": dict_row}
+        return ConnectionPool(URL, min_size=1, max_size=20, open=True, kwargs=rows)
+    if DRIVER == "sqlalchemy":
+        from sqlalchemy import create_engine, orm
+
+        if KIND == "mysql":
+            url = URL.replace(":", "+pymysql:", 1) + "?ssl_disabled=true"
+            options: Any = {"isolation_level": "AUTOCOMMIT", "skip_autocommit_rollback": True}
+            return create_engine(url, pool_size=20, **options)
+        return orm.sessionmaker(create_engine(URL.replace(":", "+psycopg:", 1)))
+    if DRIVER == "django":
+        from django.db import connection
+
+        return connection
+    from databases import connect
+
+    return partial(connect, URL)
+
+
+async def async_database() -> Any:
+    if DRIVER == "asyncpg":
+        import asyncpg
+
+        async def keep(connection: object) -> None:
+            """Replaces the query with which the pool resets each returned connection."""
+
+        return await asyncpg.create_pool(URL, min_size=1, max_size=20, reset=keep)
+    if DRIVER == "psycopg":
+        from psycopg_pool import AsyncConnectionPool
+
+        pool = AsyncConnectionPool(URL, min_size=1, max_size=20, open=False)
+        await pool.open()
+        return pool
+    from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+
+    if KIND == "sqlite":
+        return create_async_engine(URL.replace(":", "+aiosqlite:", 1) + "?timeout=60")
+    return async_sessionmaker(create_async_engine(URL.replace(":", "+asyncpg:", 1)))
+
+
+def insert(db: Any, payment: str, run: str) -> Any:
+    # The drivers' placeholders differ, and the tests' IDs are hexadecimal.
+    assert (payment + run).isalnum()
+    statement = f"INSERT INTO payments (id, run) VALUES ('{payment}', '{run}')"
+    if DRIVER == "sqlalchemy":
+        from sqlalchemy import text
+
+        return db.execute(text(statement))
+    return (db if hasattr(db, "execute") else db.cursor()).execute(statement)
+
+
+def answer(response: httpx.Response) -> Any:
+    if response.status_code == 503:
+        raise oncegate.NothingSent
+    return response.raise_for_status().json()
+
+
+def administer(journal: Journal | AsyncJournal, body: Json) -> Any:
+    arguments = [body[name] for name in ("journal", "step", "result") if name in body]
+    return getattr(journal, body["action"])(*arguments)
+
+
+class Blocking:
+    def __init__(self) -> None:
+        self.journal = Journal(database(), idle_timeout=IDLE)
+        self.journal.create_tables()
+        self.http, self.client = httpx.Client(**CONTROL), oncegate.Client(*CLUSTER)
+
+    def control(self, path: str, **body: object) -> Any:
+        return answer(self.http.post(path, json=body))
+
+    def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
+        if path == "admin":
+            administer(self.journal, body)
+            return {}, 200
+        pay = partial(self.pay, key := body["id"])
+        if path == "worker/pay":
+            return self.client.run("resumed", key, key, pay)[0], 200
+        return pay(request)
+
+    def pay(self, payment: str, source: object) -> tuple[Any, int]:
+        plan = self.control("/plan", id=payment)
+        if plan["reject"]:
+            return {}, plan["reject"]
+        attempt, run, results = self.journal.begin(source), plan["run"], {}
+
+        def work(argument: Any = None) -> Any:
+            if kind == "transaction":
+                insert(argument, payment, run)
+            key = argument if kind == "call" else None
+            return self.control("/effect", run=run, name=name, key=key)
+
+        for step in plan["steps"]:
+            kind, name = step["kind"], step["name"]
+            self.control("/at", run=run, point=f"before:{name}")
+            results[name] = None
+            with suppress(*[Exception] * plan["catch"]):
+                results[name] = getattr(attempt, kind)(name, work)
+        self.control("/at", run=run, point="end")
+        if plan["throw"]:
+            raise RuntimeError("the handler failed")
+        return results, plan["status"]
+
+
+class Asynchronous:
+    def __init__(self, journal: AsyncJournal) -> None:
+        self.journal = journal
+        self.http, self.client = httpx.AsyncClient(**CONTROL), oncegate.AsyncClient(*CLUSTER)
+
+    async def control(self, path: str, **body: object) -> Any:
+        return answer(await self.http.post(path, json=body))
+
+    async def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
+        if path == "admin":
+            await administer(self.journal, body)
+            return {}, 200
+        pay = partial(self.pay, key := body["id"])
+        if path == "worker/pay":
+            return (await self.client.run("resumed", key, key, pay))[0], 200
+        return await pay(request)
+
+    async def pay(self, payment: str, source: object) -> tuple[Any, int]:
+        plan = await self.control("/plan", id=payment)
+        if plan["reject"]:
+            return {}, plan["reject"]
+        attempt, run, results = await self.journal.begin(source), plan["run"], {}
+
+        async def work(argument: Any = None) -> Any:
+            if kind == "transaction":
+                await insert(argument, payment, run)
+            key = argument if kind == "call" else None
+            return await self.control("/effect", run=run, name=name, key=key)
+
+        for step in plan["steps"]:
+            kind, name = step["kind"], step["name"]
+            await self.control("/at", run=run, point=f"before:{name}")
+            results[name] = None
+            with suppress(*[Exception] * plan["catch"]):
+                results[name] = await getattr(attempt, kind)(name, work)
+        await self.control("/at", run=run, point="end")
+        if plan["throw"]:
+            raise RuntimeError("the handler failed")
+        return results, plan["status"]
+
+
+async def serve_starlette() -> None:
+    import uvicorn
+    from anyio import CapacityLimiter, to_thread
+    from starlette.applications import Starlette
+    from starlette.requests import Request
+    from starlette.responses import JSONResponse
+    from starlette.routing import Route
+
+    handle: Callable[..., Any]
+    if FRAMEWORK == "asyncio":
+        journal = AsyncJournal(await async_database(), idle_timeout=IDLE)
+        await journal.create_tables()
+        handle = Asynchronous(journal).handle
+    else:
+        handle = partial(to_thread.run_sync, Blocking().handle, limiter=CapacityLimiter(200))
+
+    async def endpoint(request: Request) -> JSONResponse:
+        return JSONResponse(*await handle(request.url.path[1:], await request.json(), request))
+
+    routes = [Route("/{path:path}", endpoint, methods=["POST"])]
+    plain, guarded = Starlette(routes=routes), Starlette(routes=routes)
+    plain.add_middleware(asgi.JournalMiddleware)
+    client = oncegate.AsyncClient(*CLUSTER)
+    guarded.add_middleware(asgi.IdempotencyMiddleware, client=client, caller=lambda _: "alice")
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        await (guarded if scope["path"].startswith("/guarded") else plain)(scope, receive, send)
+
+    listener = socket.create_server(("127.0.0.1", 0))
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    print(listener.getsockname()[1], flush=True)
+    await uvicorn.Server(uvicorn.Config(app, lifespan="off", log_level="error")).serve([listener])
+
+
+def flask_app() -> Any:
+    from flask import Flask, request
+
+    app, handler = Flask(__name__), Blocking()
+    # One application makes its own error pages, and the other leaves them to the server.
+    app.config["PROPAGATE_EXCEPTIONS"] = KIND == "sqlite"
+    app.post("/<path:path>")(lambda path: handler.handle(path, request.json, request))
+    return wsgi.JournalMiddleware(app)
+
+
+def django_app() -> Any:
+    import pymysql
+    from django.conf import settings
+    from django.core.wsgi import get_wsgi_application
+    from django.http import JsonResponse
+    from django.urls import path
+
+    def view(request: Any, route: str) -> JsonResponse:
+        body, status = handler.handle(route, json.loads(request.body), request)
+        return JsonResponse(body, status=status)
+
+    pymysql.install_as_MySQLdb()
+    url = urlsplit(URL)
+    address = {"HOST": url.hostname, "PORT": url.port, "USER": "test", "NAME": url.path[1:]}
+    options = {"ssl_disabled": True} if KIND == "mysql" else {}
+    settings.configure(
+        DATABASES={
+            "default": {"ENGINE": f"django.db.backends.{KIND}", "OPTIONS": options} | address
+        },
+        MIDDLEWARE=["oncegate.django.JournalMiddleware"],
+        ROOT_URLCONF=(path("<path:route>", view),),
+    )
+    app, handler = get_wsgi_application(), Blocking()
+    return app
+
+
+if FRAMEWORK in ("asyncio", "threads"):
+    asyncio.run(serve_starlette())
+else:
+    from werkzeug.serving import make_server
+
+    application = flask_app() if FRAMEWORK == "flask" else django_app()
+    server = make_server("127.0.0.1", 0, application, threaded=True)
+    print(server.port, flush=True)
+    server.serve_forever()
