@@ -20,7 +20,7 @@ use crate::config::terms::{self, TermsPage};
 use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
-use crate::service::backend::{Backend, boot_clock};
+use crate::service::backend::Store;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
 
@@ -34,14 +34,16 @@ mod openapi;
 pub(crate) mod record_view;
 mod sso;
 
+pub use crate::compat::backend::router;
+
 pub(crate) use admin::responses;
 
 /// The media type of all responses except problems and metrics.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// State shared by the handlers.
-pub(crate) struct Api<B> {
-    backend: B,
+pub(crate) struct Api {
+    backend: Store,
     policy: Arc<Policy>,
     tenants: Tenants,
     admins: Admins,
@@ -69,21 +71,10 @@ impl ProcessState {
     }
 }
 
-/// The router of the API, for [`listener::serve`](crate::net::listener::serve). Bodies take their
-/// memory from `memory`.
-pub fn router<B: Backend>(
-    backend: B,
-    policy: Arc<Policy>,
-    metrics: PrometheusHandle,
-    memory: BodyMemory,
-) -> Router {
-    next_router(&mut ProcessState::default(), backend, policy, metrics, memory)
-}
-
 /// Like [`router`], for the next policy of a running process.
-pub(crate) fn next_router<B: Backend>(
+pub(crate) fn next_router(
     process: &mut ProcessState,
-    backend: B,
+    backend: Store,
     policy: Arc<Policy>,
     metrics: PrometheusHandle,
     memory: BodyMemory,
@@ -92,7 +83,7 @@ pub(crate) fn next_router<B: Backend>(
     admins.inherit(&process.admins);
     process.admins = admins.clone();
     let backend = backend.under_policy(&policy);
-    let clock = boot_clock(&backend);
+    let clock = backend.boot_clock();
     let rates = RateLimits::new(&policy, Arc::clone(&clock));
     let lease_stats = LeaseStats::new(&policy, &clock);
     let traffic = Traffic::new(&policy);
@@ -116,53 +107,53 @@ pub(crate) fn next_router<B: Backend>(
         .merge(console::router())
         .merge(sso::routes())
         .route(health::PATH, get(health::alive))
-        .route("/readyz", get(health::ready::<B>))
-        .route("/readyz/traffic", get(health::traffic::<B>))
+        .route("/readyz", get(health::ready))
+        .route("/readyz/traffic", get(health::traffic))
         .route("/openapi.json", get(openapi::serve))
-        .route(terms::PATH, get(published::<B>))
-        .route("/metrics", get(metrics::render::<B>))
+        .route(terms::PATH, get(published))
+        .route("/metrics", get(metrics::render))
         .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
         .with_state(api)
 }
 
-fn admin_routes<B: Backend>() -> Router<Arc<Api<B>>> {
+fn admin_routes() -> Router<Arc<Api>> {
     Router::new()
-        .route("/v1/admin/record", get(admin::get::<B>))
-        .route("/v1/admin/records", get(admin::list::<B>))
-        .route("/v1/admin/records/resolve", post(admin::resolve::<B>))
-        .route("/v1/admin/records/reject", post(admin::reject::<B>))
-        .route("/v1/admin/records/forget", post(admin::forget::<B>))
-        .route("/v1/admin/records/erase", post(admin::erase::<B>))
-        .route("/v1/admin/records/import", post(admin::import::<B>))
-        .route("/v1/admin/audit", get(admin::list_audit::<B>))
-        .route("/v1/admin/credential", post(admin::name_credential::<B>))
-        .route("/v1/admin/cluster", get(admin::status::<B>))
-        .route("/v1/admin/cluster/digest", get(admin::digest::<B>))
-        .route("/v1/admin/cluster/replicas", get(admin::replicas::<B>))
-        .route("/v1/admin/cluster/safe-to-stop", get(admin::safe_to_stop::<B>))
-        .route("/v1/admin/cluster/transfer", post(admin::transfer::<B>))
-        .route("/v1/admin/cluster/end-quarantine", post(admin::end_quarantine::<B>))
-        .route("/v1/admin/cluster/accept-clock", post(admin::accept_clock::<B>))
-        .route("/v1/admin/cluster/set-address", post(admin::set_address::<B>))
-        .route("/v1/admin/cluster/add-node", post(admin::add_node::<B>))
-        .route("/v1/admin/cluster/remove-node", post(admin::remove_node::<B>))
-        .route("/v1/admin/cluster/drain", post(admin::drain::<B>))
-        .route("/v1/admin/cluster/undrain", post(admin::undrain::<B>))
-        .route("/v1/admin/cluster/set-dead-after", post(admin::set_dead_after::<B>))
-        .route("/v1/admin/cluster/reshard", post(admin::reshard::<B>))
-        .route("/v1/admin/cluster/move-shard", post(admin::move_shard::<B>))
-        .route("/v1/admin/policy", get(admin::show_policy::<B>).post(admin::apply_policy::<B>))
-        .route("/v1/admin/policy/history", get(admin::policy_history::<B>))
-        .route("/v1/admin/policy/abandon", post(admin::abandon_naming::<B>))
-        .route("/v1/admin/operations", get(admin::operations::<B>))
-        .route("/v1/admin/stats", get(admin::stats::<B>))
-        .route("/v1/admin/whoami", get(admin::whoami::<B>))
+        .route("/v1/admin/record", get(admin::get))
+        .route("/v1/admin/records", get(admin::list))
+        .route("/v1/admin/records/resolve", post(admin::resolve))
+        .route("/v1/admin/records/reject", post(admin::reject))
+        .route("/v1/admin/records/forget", post(admin::forget))
+        .route("/v1/admin/records/erase", post(admin::erase))
+        .route("/v1/admin/records/import", post(admin::import))
+        .route("/v1/admin/audit", get(admin::list_audit))
+        .route("/v1/admin/credential", post(admin::name_credential))
+        .route("/v1/admin/cluster", get(admin::status))
+        .route("/v1/admin/cluster/digest", get(admin::digest))
+        .route("/v1/admin/cluster/replicas", get(admin::replicas))
+        .route("/v1/admin/cluster/safe-to-stop", get(admin::safe_to_stop))
+        .route("/v1/admin/cluster/transfer", post(admin::transfer))
+        .route("/v1/admin/cluster/end-quarantine", post(admin::end_quarantine))
+        .route("/v1/admin/cluster/accept-clock", post(admin::accept_clock))
+        .route("/v1/admin/cluster/set-address", post(admin::set_address))
+        .route("/v1/admin/cluster/add-node", post(admin::add_node))
+        .route("/v1/admin/cluster/remove-node", post(admin::remove_node))
+        .route("/v1/admin/cluster/drain", post(admin::drain))
+        .route("/v1/admin/cluster/undrain", post(admin::undrain))
+        .route("/v1/admin/cluster/set-dead-after", post(admin::set_dead_after))
+        .route("/v1/admin/cluster/reshard", post(admin::reshard))
+        .route("/v1/admin/cluster/move-shard", post(admin::move_shard))
+        .route("/v1/admin/policy", get(admin::show_policy).post(admin::apply_policy))
+        .route("/v1/admin/policy/history", get(admin::policy_history))
+        .route("/v1/admin/policy/abandon", post(admin::abandon_naming))
+        .route("/v1/admin/operations", get(admin::operations))
+        .route("/v1/admin/stats", get(admin::stats))
+        .route("/v1/admin/whoami", get(admin::whoami))
         .route_layer(axum::middleware::from_fn(admin::audit_trail::complete))
 }
 
 /// The router used until a policy is loaded. It serves only health and metrics.
-pub(crate) fn without_policy<B: Backend>(backend: B, metrics: PrometheusHandle) -> Router {
+pub(crate) fn without_policy(backend: Store, metrics: PrometheusHandle) -> Router {
     let unready = get(move || std::future::ready(health::unready(backend.readiness())));
     Router::new()
         .route(health::PATH, get(health::alive))
@@ -179,7 +170,7 @@ pub(crate) fn after_removal(reason: String) -> Router {
 }
 
 /// Serves the published terms, which also apply to claims.
-async fn published<B: Backend>(State(api): State<Arc<Api<B>>>, request: Request) -> Response {
+async fn published(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (method, headers) = (request.method(), request.headers());
     match api.terms.answer(&api.policy, method, request.uri().path(), headers) {
         Some(terms) => terms,

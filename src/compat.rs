@@ -1,8 +1,8 @@
-//! Public paths of release 0.1.0 that have since moved or been renamed.
+//! Released items that the crate no longer uses: moved paths and the generic backend traits.
 //!
-//! They are hidden from the documentation and unused inside the crate. `tests/released_api.rs`
-//! checks that all of them still compile.
+//! `tests/released_api.rs` checks that all of them still compile.
 
+pub(crate) mod backend;
 pub mod judge;
 
 /// Re-exported from the crate root.

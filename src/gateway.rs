@@ -34,6 +34,7 @@ mod websocket;
 #[cfg(test)]
 mod tests;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::net::fair_share::FairShares;
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
-use crate::service::backend::{ClaimStore, boot_clock};
+use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
@@ -82,13 +83,16 @@ struct Resources {
 }
 
 /// The gateway of one process. Clones share it.
+///
+/// `B` only records the type of backend that [`Gateway::new`] was given.
 #[derive(Clone)]
-pub struct Gateway<B> {
-    shared: Arc<Shared<B>>,
+pub struct Gateway<B = ()> {
+    shared: Arc<Shared>,
+    backend: PhantomData<B>,
 }
 
-struct Shared<B> {
-    backend: B,
+struct Shared {
+    backend: Store,
     policy: Arc<Policy>,
     tenants: Tenants,
     rates: RateLimits,
@@ -99,23 +103,23 @@ struct Shared<B> {
     traffic: Traffic,
 }
 
-impl<B: ClaimStore> Gateway<B> {
+impl<B> Gateway<B> {
     /// Creates a gateway that submits claims to `backend` and charges bodies to `memory`.
-    pub fn new(
-        backend: B,
+    pub(crate) fn with_store(
+        backend: Store,
         policy: Arc<Policy>,
         tenants: Tenants,
         settings: GatewaySettings,
         memory: BodyMemory,
     ) -> Self {
         let (options, unlimited) = (GatewayOptions::default(), Semaphore::MAX_PERMITS);
-        let upstreams = Upstreams::new(&settings, &options, unlimited, 0, boot_clock(&backend));
+        let upstreams = Upstreams::new(&settings, &options, unlimited, 0, backend.boot_clock());
         Self::with_upstreams(backend, policy, tenants, settings, memory, Arc::new(upstreams))
     }
 
-    /// Like [`Self::new`], with `upstreams` in place of the one in `settings`.
+    /// Like [`Self::with_store`], with `upstreams` in place of the one in `settings`.
     pub(crate) fn with_upstreams(
-        backend: B,
+        backend: Store,
         policy: Arc<Policy>,
         tenants: Tenants,
         settings: GatewaySettings,
@@ -147,14 +151,14 @@ impl<B: ClaimStore> Gateway<B> {
     }
 
     fn over(
-        backend: B,
+        backend: Store,
         policy: Arc<Policy>,
         tenants: Tenants,
         settings: GatewaySettings,
         resources: Resources,
     ) -> Self {
         let backend = backend.under_policy(&policy);
-        let clock = boot_clock(&backend);
+        let clock = backend.boot_clock();
         let rates = RateLimits::new(&policy, Arc::clone(&clock));
         let latencies = LatencyTrackers::new(&policy, &clock, &EXECUTIONS);
         let traffic = Traffic::new(&policy);
@@ -172,12 +176,13 @@ impl<B: ClaimStore> Gateway<B> {
             latencies,
             traffic,
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(shared), backend: PhantomData }
     }
 
     /// The router to serve on a [listener](crate::net::listener).
     pub fn router(&self) -> Router {
-        let router = Router::new().fallback(serve::<B>).with_state(self.clone());
+        let gateway = Gateway { shared: Arc::clone(&self.shared), backend: PhantomData };
+        let router = Router::new().fallback(serve).with_state(gateway);
         match &self.shared.policy.cors {
             Some(cors) => cors::rendered(router, cors, &self.shared.policy),
             None => router,
@@ -199,8 +204,8 @@ pub(crate) fn without_policy() -> Router {
     })
 }
 
-async fn serve<B: ClaimStore>(
-    State(gateway): State<Gateway<B>>,
+async fn serve(
+    State(gateway): State<Gateway>,
     Extension(client): Extension<Client>,
     request: Request,
 ) -> Response {

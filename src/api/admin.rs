@@ -29,7 +29,7 @@ use crate::config::{KEY_MAX, Mode, Policy, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
 use crate::service::audit::{active, check_reason};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
 
@@ -106,7 +106,7 @@ pub(crate) mod responses {
     pub(crate) use crate::api::claims::outcome::StateResponse;
 }
 
-impl<B: Backend> Api<B> {
+impl Api {
     /// Authenticates an admin who has the `needed` role for the whole cluster.
     async fn admin(&self, headers: &HeaderMap, needed: Role) -> Result<Principal, Problem> {
         self.tenant_admin(headers, needed).await?.unrestricted()
@@ -132,18 +132,14 @@ struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// Accepts the admins of [`Api::admin`].
-    async fn receive<B: Backend>(
-        api: &'a Api<B>,
-        request: Request,
-        needed: Role,
-    ) -> Result<Self, Problem> {
+    async fn receive(api: &'a Api, request: Request, needed: Role) -> Result<Self, Problem> {
         let admin = api.admin(request.headers(), needed).await?;
         Self::read(api, request, admin).await
     }
 
     /// Accepts the admins of [`Api::tenant_admin`].
-    async fn receive_for_tenants<B: Backend>(
-        api: &'a Api<B>,
+    async fn receive_for_tenants(
+        api: &'a Api,
         request: Request,
         needed: Role,
     ) -> Result<Self, Problem> {
@@ -151,11 +147,7 @@ impl<'a> Call<'a> {
         Self::read(api, request, admin).await
     }
 
-    async fn read<B: Backend>(
-        api: &'a Api<B>,
-        request: Request,
-        admin: Principal,
-    ) -> Result<Self, Problem> {
+    async fn read(api: &'a Api, request: Request, admin: Principal) -> Result<Self, Problem> {
         let trail = request.extensions().get::<Trail>().cloned().unwrap_or_default();
         let reservation = api.memory.for_in_flight_work();
         let body = buffer::read(request.into_body(), BODY_MAX, reservation).await?;
@@ -190,11 +182,7 @@ struct Target<'a> {
 
 impl RecordSelector {
     /// Fails for a tenant that `admin` may not access, whether or not the record exists.
-    async fn find<'a, B: Backend>(
-        &self,
-        api: &'a Api<B>,
-        admin: &Principal,
-    ) -> Result<Target<'a>, Problem> {
+    async fn find<'a>(&self, api: &'a Api, admin: &Principal) -> Result<Target<'a>, Problem> {
         match (&self.record, &self.tenant, &self.operation, &self.key) {
             (Some(id), None, None, None)
                 if self.credential.is_none() && self.sub_account.is_none() =>
@@ -244,12 +232,12 @@ impl RecordSelector {
 }
 
 /// Finds the record that a request of this caller would find.
-async fn locate<B: Backend>(
-    api: &Api<B>,
+async fn locate(
+    api: &Api,
     admin: &Principal,
     identity: &Identity,
     call: naming::Call,
-) -> Result<Located<B>, Problem> {
+) -> Result<Located, Problem> {
     admin.require_tenant(&identity.tenant)?;
     let search = Search {
         policy: &api.policy,
@@ -268,10 +256,10 @@ async fn locate<B: Backend>(
 impl<'a> Target<'a> {
     /// Reads the operation from the record if the name omits it, so that the response is validated
     /// against the right settings.
-    async fn learn_operation<B: Backend>(
+    async fn learn_operation(
         &mut self,
         policy: &'a Policy,
-        backend: &B,
+        backend: &Store,
         deadline: Instant,
     ) -> Result<(), Problem> {
         if self.scope.operation.is_none() {

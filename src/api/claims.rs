@@ -23,7 +23,6 @@ use crate::config::Mode;
 use crate::net::body::buffer;
 use crate::net::listener::Client;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 use crate::service::details::Origin;
 use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::policy::retry::{self, BufferedRequest};
@@ -42,28 +41,28 @@ pub(super) mod response;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(super) fn routes<B: Backend>() -> Router<Arc<Api<B>>> {
+pub(super) fn routes() -> Router<Arc<Api>> {
     Router::new()
-        .route("/v1/claims", post(claim::claim::<B>).get(lookup::read::<B>))
-        .route("/v1/claims/renew", post(after_claim(grant::renew::<B>)))
-        .route("/v1/claims/complete", post(after_claim(grant::complete::<B>)))
-        .route("/v1/claims/release", post(after_claim(grant::release::<B>)))
-        .route("/v1/claims/unknown", post(after_claim(grant::unknown::<B>)))
-        .route("/v1/claims/revise", post(after_claim(grant::revise::<B>)))
-        .route("/v1/claims/batch", post(batch::claim::<B>))
-        .route("/v1/claims/batch/renew", post(after_claim(batch::renew::<B>)))
-        .route("/v1/claims/batch/complete", post(after_claim(batch::complete::<B>)))
-        .route("/v1/claims/http", post(middleware::claim::<B>))
-        .route("/v1/claims/http/renew", post(after_claim(middleware::renew::<B>)))
-        .route("/v1/claims/http/complete", post(after_claim(middleware::complete::<B>)))
-        .route("/v1/claims/http/release", post(after_claim(middleware::release::<B>)))
+        .route("/v1/claims", post(claim::claim).get(lookup::read))
+        .route("/v1/claims/renew", post(after_claim(grant::renew)))
+        .route("/v1/claims/complete", post(after_claim(grant::complete)))
+        .route("/v1/claims/release", post(after_claim(grant::release)))
+        .route("/v1/claims/unknown", post(after_claim(grant::unknown)))
+        .route("/v1/claims/revise", post(after_claim(grant::revise)))
+        .route("/v1/claims/batch", post(batch::claim))
+        .route("/v1/claims/batch/renew", post(after_claim(batch::renew)))
+        .route("/v1/claims/batch/complete", post(after_claim(batch::complete)))
+        .route("/v1/claims/http", post(middleware::claim))
+        .route("/v1/claims/http/renew", post(after_claim(middleware::renew)))
+        .route("/v1/claims/http/complete", post(after_claim(middleware::complete)))
+        .route("/v1/claims/http/release", post(after_claim(middleware::release)))
 }
 
 /// Serves a call that follows a grant. Whatever makes it fail, the work may have been done. It is
 /// not rate limited, because finished work must be recorded.
-fn after_claim<B: Backend, F>(
-    handler: fn(Arc<Api<B>>, Call) -> F,
-) -> impl Fn(State<Arc<Api<B>>>, Request) -> BoxFuture<'static, Response> + Copy
+fn after_claim<F>(
+    handler: fn(Arc<Api>, Call) -> F,
+) -> impl Fn(State<Arc<Api>>, Request) -> BoxFuture<'static, Response> + Copy
 where
     F: Future<Output = Result<Response, Problem>> + Send + 'static,
 {
@@ -126,8 +125,8 @@ struct Call {
 impl Call {
     /// Reads a request that can create records. Also returns the buffered request, for a retry if
     /// the policy changes meanwhile.
-    async fn receive_new_work<B: Backend>(
-        api: &Api<B>,
+    async fn receive_new_work(
+        api: &Api,
         request: Request,
     ) -> Result<(Self, BufferedRequest), Problem> {
         let (head, body) = request.into_parts();
@@ -142,10 +141,7 @@ impl Call {
     }
 
     /// Like [`Self::receive_new_work`], for any other request.
-    async fn receive<B: Backend>(
-        api: &Api<B>,
-        request: Request,
-    ) -> Result<(Self, BufferedRequest), Problem> {
+    async fn receive(api: &Api, request: Request) -> Result<(Self, BufferedRequest), Problem> {
         let (head, body) = request.into_parts();
         let identity = caller(api, &head.headers, &head.extensions).await?;
         let memory = api.memory.for_tenant(&identity.tenant);
@@ -157,7 +153,7 @@ impl Call {
     }
 
     /// Counts one claim against the tenant's rate limit.
-    fn admit<B: Backend>(&self, api: &Api<B>) -> Result<(), Problem> {
+    fn admit(&self, api: &Api) -> Result<(), Problem> {
         if self.is_retry || self.recipient.recovers() {
             return Ok(());
         }
@@ -166,20 +162,20 @@ impl Call {
 }
 
 /// Finds the record that a worker refers to.
-async fn locate<B: Backend>(
-    api: &Api<B>,
+async fn locate(
+    api: &Api,
     identity: &Identity,
     call: naming::Call,
     (is_linearizable, deadline): (bool, Instant),
-) -> Result<Located<B>, Problem> {
+) -> Result<Located, Problem> {
     let (policy, store, caller) = (&api.policy, &api.backend, Caller::Worker(identity));
     let search = Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
     search.locate(Subject::Call(call)).await
 }
 
 /// Authenticates the caller.
-async fn caller<B: Backend>(
-    api: &Api<B>,
+async fn caller(
+    api: &Api,
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Identity, Problem> {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Api, json};
 use crate::config::Policy;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 
 /// The unauthenticated liveness endpoint.
 pub(crate) const PATH: &str = "/healthz";
@@ -26,7 +26,7 @@ pub(super) async fn alive() -> Response {
 }
 
 /// `GET /readyz`: 200 while claims can be decided, else 503 with the reason.
-pub(super) async fn ready<B: Backend>(State(api): State<Arc<Api<B>>>) -> Response {
+pub(super) async fn ready(State(api): State<Arc<Api>>) -> Response {
     if let Some(reason) = api.backend.missing_key(&api.policy) {
         return not_ready(&reason);
     }
@@ -42,12 +42,12 @@ pub(super) async fn ready<B: Backend>(State(api): State<Arc<Api<B>>>) -> Respons
 }
 
 /// `GET /readyz/traffic`: 503 only while another process would serve better.
-pub(super) async fn traffic<B: Backend>(State(api): State<Arc<Api<B>>>) -> Response {
+pub(super) async fn traffic(State(api): State<Arc<Api>>) -> Response {
     respond(api.backend.traffic_readiness(policy_fault(&api.backend, &api.policy)))
 }
 
 /// Why this process cannot serve claims under `policy`, whatever the state of the cluster.
-pub(crate) fn policy_fault(backend: &impl Backend, policy: &Policy) -> Option<String> {
+pub(crate) fn policy_fault(backend: &Store, policy: &Policy) -> Option<String> {
     let unreadable = || policy.disabled.all_operations().then(|| UNREADABLE_POLICY.to_owned());
     backend.missing_key(policy).or_else(unreadable)
 }

@@ -14,7 +14,6 @@ use metrics_exporter_prometheus::formatting::{
 
 use super::Api;
 use crate::net::tls::expiry;
-use crate::service::backend::Backend;
 use crate::service::request_log;
 use crate::telemetry::metrics::cached;
 use crate::telemetry::metrics::process::CERTIFICATE_EXPIRY;
@@ -44,7 +43,7 @@ pub(super) fn replayed() {
 }
 
 /// `GET /metrics`.
-pub(super) async fn render<B: Backend>(State(api): State<Arc<Api<B>>>) -> Response {
+pub(super) async fn render(State(api): State<Arc<Api>>) -> Response {
     gauge!(BODY_MEMORY).set(api.memory.taken() as f64);
     rendered(&api.metrics)
 }

@@ -15,7 +15,6 @@ use super::claims::outcome::rendered;
 use super::{Api, extract};
 use crate::auth::admin::{Authorization, Provider, TokenRequest, Tokens, require_same_origin};
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
 
 const BODY_BYTES_MAX: usize = 32 << 10;
 
@@ -27,38 +26,32 @@ struct StartBody {
     reauthenticate: bool,
 }
 
-pub(super) fn routes<B: Backend>() -> Router<Arc<Api<B>>> {
+pub(super) fn routes() -> Router<Arc<Api>> {
     Router::new()
-        .route("/console/sso", get(describe::<B>))
-        .route("/console/sso/start", post(start::<B>))
-        .route("/console/sso/token", post(token::<B>))
+        .route("/console/sso", get(describe))
+        .route("/console/sso/start", post(start))
+        .route("/console/sso/token", post(token))
 }
 
-async fn describe<B: Backend>(State(api): State<Arc<Api<B>>>) -> Response {
+async fn describe(State(api): State<Arc<Api>>) -> Response {
     uncached(rendered(&json!({ "issuer": api.admins.provider().map(Provider::issuer) })))
 }
 
-async fn start<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
-    request: Request,
-) -> Result<Response, Problem> {
+async fn start(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
     let (provider, body): (_, StartBody) = receive(&api, request).await?;
     let started: Authorization =
         provider.authorize(&body.redirect_uri, body.reauthenticate).await?;
     Ok(uncached(rendered(&started)))
 }
 
-async fn token<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
-    request: Request,
-) -> Result<Response, Problem> {
+async fn token(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
     let (provider, body): (_, TokenRequest) = receive(&api, request).await?;
     let tokens: Tokens = provider.exchange(&body, api.backend.wall()).await?;
     Ok(uncached(rendered(&tokens)))
 }
 
-async fn receive<B, T: DeserializeOwned>(
-    api: &Api<B>,
+async fn receive<T: DeserializeOwned>(
+    api: &Api,
     request: Request,
 ) -> Result<(&Provider, T), Problem> {
     require_same_origin(request.headers())?;

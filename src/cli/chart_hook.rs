@@ -25,7 +25,7 @@ use self::release::{Pod, Release};
 use self::rollout::Rollout;
 use super::{CliError, by_secret, folder, print_warnings, read_policy};
 use crate::config::Process;
-use crate::service::backend::{ClusterBackend, latest_metadata};
+use crate::service::backend::{Store, latest_metadata};
 
 /// The author of policies and audit entries.
 const AUTHOR: &str = "Helm chart";
@@ -181,8 +181,8 @@ impl Hook<'_> {
         Ok(latest_metadata(&self.backend(), Instant::now() + TIMEOUT).await?)
     }
 
-    fn backend(&self) -> ClusterBackend {
-        ClusterBackend::from(self.client.clone())
+    fn backend(&self) -> Store {
+        Store::from(self.client.clone())
     }
 }
 

@@ -37,7 +37,7 @@ use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
-use crate::service::backend::{ClusterBackend, latest_metadata};
+use crate::service::backend::{Store, latest_metadata};
 use crate::service::policy::{self, ApplyError, PolicyUpdate};
 use crate::telemetry::{self, LogFormat};
 
@@ -196,7 +196,7 @@ async fn apply_changed(
     if previous.as_ref() == Some(&policy.text) {
         return Ok(());
     }
-    let (backend, text) = (ClusterBackend::from(client.clone()), policy.text.clone());
+    let (backend, text) = (Store::from(client.clone()), policy.text.clone());
     let metadata = latest_metadata(&backend, Instant::now() + READY_TIMEOUT).await;
     let metadata = metadata.map_err(|error| CliError::Message(error.to_string()))?;
     let active = metadata.policy.as_ref().map(|it| &it.text);

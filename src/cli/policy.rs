@@ -15,7 +15,7 @@ use super::{CliError, by_secret, folder, former_namings, print_warnings, read_te
 use crate::api::responses::{ApplyPolicyResponse, WarningView};
 use crate::cli::response::decode;
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
-use crate::service::backend::ClusterBackend;
+use crate::service::backend::Store;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
 use crate::telemetry::text::printable;
 
@@ -187,7 +187,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
     let applied = runtime.block_on(async {
         let remote = by_secret::reach(process, &options).await?;
-        let applied = policy::apply(&ClusterBackend::from(remote.client().clone()), update).await;
+        let applied = policy::apply(&Store::from(remote.client().clone()), update).await;
         remote.stop().await;
         applied.map_err(|error| match error {
             ApplyError::Refused(refused) => {

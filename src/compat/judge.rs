@@ -1,4 +1,4 @@
-//! The 0.1.0 backend trait. It is frozen: new capabilities go into the role traits.
+//! The 0.1.0 backend trait. It is frozen.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

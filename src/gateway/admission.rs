@@ -17,7 +17,6 @@ use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
 use crate::telemetry::metrics::process::executions_exhausted;
 
 /// Unprotected requests do not wait longer than this for an issuer's keys.
@@ -27,7 +26,7 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 /// otherwise take the CPU from other tenants.
 const OVER_SHARE_DELAY: Duration = Duration::from_millis(500);
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Identifies the caller of a protected request.
     pub(super) async fn identity(
         &self,

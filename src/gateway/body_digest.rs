@@ -11,7 +11,7 @@ use protocol::{Command, Outcome, RecordName};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 
 /// How long to retry: enough for a brief outage. Giving up loses only the summary.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,8 +51,8 @@ impl BodyDigester {
 }
 
 /// Waits for the body summary and adds it to the stored `marker`.
-pub(crate) async fn record<B: ClaimStore>(
-    backend: B,
+pub(crate) async fn record(
+    backend: Store,
     name: RecordName,
     grant: Grant,
     marker: StoredResponse,

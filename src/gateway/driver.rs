@@ -41,7 +41,7 @@ use crate::config::{ReplayMode, ResponseTiming};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::submit;
 use crate::telemetry::trace;
@@ -60,9 +60,9 @@ const CLAIM_WAIT_MIN: Millis = Millis::new(10);
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The inputs of one execution.
-pub(crate) struct Job<B> {
+pub(crate) struct Job {
     /// Decides commands.
-    pub(crate) backend: B,
+    pub(crate) backend: Store,
     /// The user's API.
     pub(crate) upstream: Upstream,
     /// The claim, with `seen` set to the backend's current position.
@@ -86,8 +86,8 @@ pub(crate) struct Job<B> {
 }
 
 /// A running job.
-struct Driver<B> {
-    job: Job<B>,
+struct Driver {
+    job: Job,
     execution: Execution,
     /// `None` once the response is dispatched.
     client: Option<oneshot::Sender<Response>>,
@@ -121,7 +121,7 @@ enum Exchange {
     Ready(Box<Connection>),
 }
 
-impl<B: ClaimStore> Job<B> {
+impl Job {
     /// Runs the job to completion while holding `in_flight`. Sends one response to `client`.
     ///
     /// The future is boxed, because spawning would copy its kilobytes of state several times.
@@ -153,7 +153,7 @@ impl<B: ClaimStore> Job<B> {
     }
 }
 
-impl<B: ClaimStore> Driver<B> {
+impl Driver {
     async fn drive(&mut self, mut actions: Vec<Action>) {
         loop {
             for action in actions {
@@ -382,7 +382,7 @@ impl<B: ClaimStore> Driver<B> {
     fn refresh(
         &self,
         client: oneshot::Sender<Response>,
-        refresh: Refresh<B>,
+        refresh: Refresh,
         replay: Replay,
         reservation: Option<Reservation>,
     ) {
@@ -488,7 +488,7 @@ fn held(response: Response, reservation: Option<Reservation>) -> Response {
 }
 
 /// The boot clock in milliseconds.
-fn now<B: ClaimStore>(backend: &B) -> Millis {
+fn now(backend: &Store) -> Millis {
     Millis::new(u64::try_from(backend.boot().as_millis()).unwrap_or(u64::MAX))
 }
 

@@ -33,7 +33,7 @@ use crate::net::body::decompress::Content;
 use crate::net::listener::validate;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
@@ -100,12 +100,12 @@ impl Incoming {
     }
 
     /// Finds the request's record, or returns `None` if the request is not protected.
-    pub(crate) async fn locate<B: ClaimStore>(
+    pub(crate) async fn locate(
         self: &Arc<Self>,
         policy: &Arc<Policy>,
-        store: &B,
+        store: &Store,
         deadline: Instant,
-    ) -> Result<Option<Located<B>>, Problem> {
+    ) -> Result<Option<Located>, Problem> {
         let (incoming, active) = (Arc::clone(self), Arc::clone(policy));
         let bytes = self.body.as_ref().map_or(0, Bytes::len);
         let decoded = offload::run(bytes, move || incoming.subject(&active)).await?;
@@ -146,11 +146,11 @@ impl Incoming {
     }
 
     /// Builds the claim of the request's record.
-    pub(crate) fn prepare<B: ClaimStore>(
+    pub(crate) fn prepare(
         &self,
         policy: &Policy,
-        Located { mut record, store, subject, .. }: Located<B>,
-    ) -> Result<(PreparedClaim, B, Forwarding), Problem> {
+        Located { mut record, store, subject, .. }: Located,
+    ) -> Result<(PreparedClaim, Store, Forwarding), Problem> {
         let (route, origin) = (self.classify(policy).0, Origin::of(&self.head.headers));
         let claim = ClaimBuilder::new(policy, &route, &record)
             .attempt(&self.attempt)
@@ -237,7 +237,7 @@ pub(crate) enum Delivery {
 
 impl Finished<'_> {
     /// The command that records the outcome.
-    pub(crate) fn command(&self, store: &impl ClaimStore, memory: BodyMemory) -> Command {
+    pub(crate) fn command(&self, store: &Store, memory: BodyMemory) -> Command {
         let (name, grant) = (self.name.clone(), self.grant);
         let status = self.response.as_ref().map(|(head, _)| head.status.as_u16());
         match self.disposition(memory) {

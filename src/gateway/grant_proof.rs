@@ -14,7 +14,7 @@ use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 
 /// Carries the proof to the upstream.
 pub(super) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");
@@ -34,7 +34,7 @@ pub(super) fn of(token: &Token) -> HeaderValue {
 ///
 /// If the record cannot be read.
 pub(crate) async fn is_from_holder(
-    store: &impl ClaimStore,
+    store: &Store,
     name: &RecordName,
     headers: &HeaderMap,
     deadline: Instant,

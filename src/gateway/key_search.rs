@@ -13,11 +13,10 @@ use crate::config::{Field, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
 use crate::service::field_key::may_be_in_body;
 use crate::service::graphql;
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Refines `action`, which was chosen from the headers, and returns the unchanged body.
     ///
     /// # Errors

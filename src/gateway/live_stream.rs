@@ -57,7 +57,7 @@ pub(crate) struct StreamReader {
 /// # Errors
 ///
 /// If there is no memory for the copy of the body.
-pub(crate) fn attach<B>(job: &mut Job<B>) -> Result<StreamReader, MemoryFull> {
+pub(crate) fn attach(job: &mut Job) -> Result<StreamReader, MemoryFull> {
     let mut reservation = job.store_policy.memory.for_new_work();
     reservation.grow(job.store_policy.max_snapshot as usize)?;
     let (sender, received) = watch::channel(Received::default());

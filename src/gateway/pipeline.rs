@@ -42,7 +42,6 @@ use crate::config::{Mode, Operation, RouteMatch};
 use crate::net::listener::{Client, validate};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
 use crate::service::naming::Subject;
@@ -52,7 +51,7 @@ use crate::service::request_log;
 use crate::service::traffic::Traffic;
 use crate::telemetry::trace;
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Stage 3: matches a request to its operation.
     pub(super) async fn handle(&self, request: Request, client: &Client) -> Response {
         let (head, body) = request.into_parts();
@@ -225,7 +224,7 @@ impl<B: ClaimStore> Gateway<B> {
             reservation: Some(reservation),
         };
         let response = execute(job, matched, slot)?.await?;
-        Ok(waiting::keep_request::<B>(response, buffered, identity))
+        Ok(waiting::keep_request(response, buffered, identity))
     }
 
     /// Stages 4 and 5: everything that can reject a request before its body is read.
@@ -265,11 +264,11 @@ impl<B: ClaimStore> Gateway<B> {
 }
 
 /// Starts stages 8 to 11, and returns their response.
-fn execute<B: ClaimStore>(
-    mut job: Job<B>,
+fn execute(
+    mut job: Job,
     matched: &RouteMatch<'_>,
     in_flight: InFlight,
-) -> Result<impl Future<Output = Result<Response, Problem>> + use<B>, Problem> {
+) -> Result<impl Future<Output = Result<Response, Problem>> + use<>, Problem> {
     let stream = matched.settings.stream.then(|| live_stream::attach(&mut job)).transpose()?;
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();

@@ -18,7 +18,7 @@ use crate::net::body::peek::{self, JsonEnd};
 use crate::net::offload;
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
@@ -28,15 +28,15 @@ use crate::service::naming::{
 use crate::service::policy::retry;
 
 /// A claim, the store to submit it to, and the key to send upstream.
-pub(super) type Prepared<B> = (PreparedClaim, B, ForwardedKey);
+pub(super) type Prepared = (PreparedClaim, Store, ForwardedKey);
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Builds the claim for the record that decides a request.
     pub(super) async fn prepare(
         &self,
-        Located { mut record, store, subject, .. }: Located<B>,
+        Located { mut record, store, subject, .. }: Located,
         origin: &Origin,
-    ) -> Result<Prepared<B>, Problem> {
+    ) -> Result<Prepared, Problem> {
         let (policy, origin) = (Arc::clone(&self.shared.policy), origin.clone());
         offload::run(subject.bytes(), move || {
             let route = subject.settings(&policy)?;
@@ -53,7 +53,7 @@ impl<B: ClaimStore> Gateway<B> {
         head: &'a Parts,
         identity: Result<&'a Identity, &'a Problem>,
         mode: Mode,
-    ) -> Search<'a, B> {
+    ) -> Search<'a> {
         Search {
             policy: &self.shared.policy,
             store: &self.shared.backend,

@@ -26,7 +26,7 @@ use super::store_policy::StorePolicy;
 use super::upstream::Upstream;
 use crate::config::ReplayMode;
 use crate::net::listener::validate::same_authority;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::replay;
 
 /// Timeout for fetching the resource, similar to that of a claim.
@@ -36,8 +36,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A refresh on behalf of one retry.
-pub(crate) struct Refresh<B> {
-    backend: B,
+pub(crate) struct Refresh {
+    backend: Store,
     upstream: Upstream,
     mode: ReplayMode,
     name: RecordName,
@@ -59,9 +59,9 @@ enum RefreshedResource {
     Nothing,
 }
 
-impl<B: ClaimStore> Refresh<B> {
+impl Refresh {
     /// Prepares a refresh if the job's replay mode needs one.
-    pub(crate) fn wanted(job: &Job<B>) -> Option<Self> {
+    pub(crate) fn wanted(job: &Job) -> Option<Self> {
         let wanted = matches!(job.terms.replay, ReplayMode::Latest | ReplayMode::SnapshotFreshness);
         wanted.then(|| Self {
             backend: job.backend.clone(),

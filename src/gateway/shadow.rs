@@ -38,7 +38,7 @@ use crate::net::listener::validate;
 use crate::net::offload;
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::{ClaimInput, HttpRequest};
 use crate::service::naming::key::brings_key;
@@ -94,15 +94,15 @@ struct Granted {
 }
 
 /// Evaluates one request.
-struct Observer<B> {
-    gateway: Gateway<B>,
+struct Observer {
+    gateway: Gateway,
     head: Parts,
 }
 
 /// The claim for an observed request.
-struct ShadowRequest<B> {
+struct ShadowRequest {
     prepared: PreparedClaim,
-    store: B,
+    store: Store,
     keyed: bool,
 }
 
@@ -119,8 +119,8 @@ pub(crate) fn is_on(operation: &Operation) -> bool {
 
 /// Starts observing a request. Returns the body to forward and the outcome reporter, which is
 /// `None` if the concurrency limit is reached.
-pub(crate) fn observe<B: ClaimStore>(
-    gateway: &Gateway<B>,
+pub(crate) fn observe(
+    gateway: &Gateway,
     head: &Parts,
     body: Body,
     matched: &RouteMatch<'_>,
@@ -187,7 +187,7 @@ impl UpstreamOutcome {
     }
 }
 
-impl<B: ClaimStore> Observer<B> {
+impl Observer {
     async fn run(
         self: Arc<Self>,
         copied: oneshot::Receiver<BodyCopy>,
@@ -262,7 +262,7 @@ impl<B: ClaimStore> Observer<B> {
         self: Arc<Self>,
         body: &Bytes,
         identity: Identity,
-    ) -> Result<ShadowRequest<B>, Problem> {
+    ) -> Result<ShadowRequest, Problem> {
         request::reject_duplicate_content_type(&self.head.headers)?;
         let memory = self.gateway.shared.resources.memory.for_tenant(&identity.tenant);
         let request = self.gateway.decode(&self.head, body, &memory).await?;
@@ -288,10 +288,10 @@ impl<B: ClaimStore> Observer<B> {
     /// Builds the claim of the `located` record, or else of the `keyless` request.
     fn build(
         &self,
-        located: Option<Located<B>>,
+        located: Option<Located>,
         keyless: Option<HttpRequest>,
         identity: &Identity,
-    ) -> Result<ShadowRequest<B>, Problem> {
+    ) -> Result<ShadowRequest, Problem> {
         let (matched, shared) = (self.matched(), &self.gateway.shared);
         let (record, scope, store, subject) = match (located, keyless) {
             (Some(Located { record, store, subject, .. }), _) => (record, None, store, subject),
@@ -312,8 +312,8 @@ impl<B: ClaimStore> Observer<B> {
     }
 }
 
-async fn decide<B: ClaimStore>(
-    backend: &B,
+async fn decide(
+    backend: &Store,
     claim: &mut Claim,
     input: &Arc<ClaimInput>,
 ) -> Result<CommandOutput, Problem> {

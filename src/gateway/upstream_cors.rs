@@ -21,13 +21,12 @@ use super::cors::MARKERS;
 use super::headers::{STATUS, append, elements};
 use crate::net::listener::Client;
 use crate::problem::PROBLEM;
-use crate::service::backend::ClaimStore;
 use crate::service::replay::{EXPIRES, REPLAYED};
 
 /// After this, the response is sent without CORS headers.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Handles a request, and adds the CORS headers that the upstream would have sent.
     pub(super) async fn handle_with_cors(&self, request: Request, client: &Client) -> Response {
         let preflight = self.preflight_for(&request);

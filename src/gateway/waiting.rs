@@ -22,7 +22,7 @@ use crate::auth::tenant::Identity;
 use crate::config::RouteMatch;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::latency;
 use crate::service::policy::retry::BufferedRequest;
 
@@ -44,9 +44,9 @@ pub(super) struct Resumed {
 
 /// Response extension for a `key-in-progress` that has not been rendered or counted yet.
 #[derive(Clone)]
-struct Conflict<B> {
+struct Conflict {
     problem: Problem,
-    backend: B,
+    backend: Store,
     name: RecordName,
 }
 
@@ -55,7 +55,7 @@ struct Conflict<B> {
 struct Duplicate(BufferedRequest, Identity);
 
 /// The response of a job whose key is in progress. If the operation waits, it is a placeholder.
-pub(super) fn conflict<B: ClaimStore>(job: &Job<B>, lease_left: Millis) -> Response {
+pub(super) fn conflict(job: &Job, lease_left: Millis) -> Response {
     let problem = latency::in_progress(job.store_policy.latency.as_deref(), lease_left);
     if job.timing.wait == Millis::ZERO {
         return job.terms.style.render(problem);
@@ -67,19 +67,19 @@ pub(super) fn conflict<B: ClaimStore>(job: &Job<B>, lease_left: Millis) -> Respo
 }
 
 /// Attaches the request to a response after which it may be served again.
-pub(super) fn keep_request<B: ClaimStore>(
+pub(super) fn keep_request(
     mut response: Response,
     request: BufferedRequest,
     identity: Identity,
 ) -> Response {
-    if response.extensions().get::<Conflict<B>>().is_none() {
+    if response.extensions().get::<Conflict>().is_none() {
         return request.attach_if_retryable(response);
     }
     response.extensions_mut().insert(Duplicate(request, identity));
     response
 }
 
-impl<B: ClaimStore> Gateway<B> {
+impl Gateway {
     /// Serves a protected request, again if it has waited for another one with its key.
     pub(super) async fn protect_or_wait(
         &self,
@@ -104,8 +104,7 @@ impl<B: ClaimStore> Gateway<B> {
         let (settings, started) = (route.0.settings, Instant::now());
         let deadline = started + settings.timing.wait.to_std();
         while let Some(Duplicate(request, identity)) = response.extensions_mut().remove()
-            && let Some(Conflict::<B> { problem, backend, name }) =
-                response.extensions_mut().remove()
+            && let Some(Conflict { problem, backend, name }) = response.extensions_mut().remove()
         {
             let finished = until_finished(backend, name.clone());
             let Some(waiter) = self.shared.resources.waiters.join(&identity.tenant, name, finished)
@@ -133,7 +132,7 @@ impl<B: ClaimStore> Gateway<B> {
 }
 
 /// Reads a record until it is no longer in progress.
-async fn until_finished<B: ClaimStore>(backend: B, name: RecordName) {
+async fn until_finished(backend: Store, name: RecordName) {
     let started = Instant::now();
     loop {
         sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;

@@ -7,14 +7,14 @@ use tokio::sync::watch;
 
 use crate::config::Policy;
 use crate::net::shutdown::Stop;
-use crate::service::backend::{ClaimStore, ClusterBackend};
+use crate::service::backend::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The key is created as soon as a policy needs it. That takes the metadata group, which may have
 /// no quorum by the time of the first request.
 pub(super) async fn maintain(
-    backend: ClusterBackend,
+    backend: Store,
     mut policies: watch::Receiver<Option<Arc<Policy>>>,
     mut edge: Stop,
 ) {

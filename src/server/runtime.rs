@@ -25,7 +25,7 @@ use crate::net::listener;
 use crate::net::listener::{Port, Routes};
 use crate::net::shutdown::{self, Stop, Stopper};
 use crate::net::tls::ServerFiles;
-use crate::service::backend::{ClaimStore, ClusterAdmin, ClusterBackend, boot_clock};
+use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
 use crate::service::policy::{ReloadableRouter, drain, watch_policy};
 use crate::service::request_log::{self, Listener};
@@ -92,8 +92,8 @@ pub(crate) struct ProcessContext {
 
 impl ProcessContext {
     /// The backend through which this process's edge reaches the cluster.
-    pub(crate) fn backend(&self, client: Client) -> ClusterBackend {
-        ClusterBackend::new(client, self.encryption.clone())
+    pub(crate) fn backend(&self, client: Client) -> Store {
+        Store::Cluster(client, self.encryption.clone())
     }
 }
 
@@ -206,7 +206,7 @@ impl HostedNode {
 /// A running gateway.
 pub(crate) struct HostedGateway {
     /// The gateway for the latest policy, or `None` until one is loaded.
-    gateway: watch::Receiver<Option<Gateway<ClusterBackend>>>,
+    gateway: watch::Receiver<Option<Gateway>>,
     served: tokio::task::JoinHandle<bool>,
     finish_within: Duration,
 }
@@ -227,7 +227,7 @@ impl HostedGateway {
             port(listener, limits.clients)?.proxy(context.options.gateway.client_timeouts);
         let backend = context.backend(client);
         let reloadable = ReloadableRouter::new(gateway::without_policy());
-        let (options, clock) = (&context.options.gateway, boot_clock(&backend));
+        let (options, clock) = (&context.options.gateway, backend.boot_clock());
         let upstreams = Arc::new(Upstreams::new(
             &settings,
             options,

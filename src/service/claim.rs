@@ -8,7 +8,7 @@ use protocol::fingerprint::OutlineKey;
 use protocol::record::RecordPolicy;
 use protocol::{Claim, Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
-use super::backend::ClaimStore;
+use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};
 use super::details::{Details, NewDetails, Origin, UpstreamKey};
 use super::naming::{ForwardedKey, NamedRecord};
@@ -72,7 +72,7 @@ impl<'a> ClaimBuilder<'a> {
     /// If this process must not submit claims, for example because its clock is not trusted.
     pub(crate) fn build(
         self,
-        store: &impl ClaimStore,
+        store: &Store,
         content: ClaimContent,
     ) -> Result<PreparedClaim, Problem> {
         let name = self.record.name.clone();
@@ -94,7 +94,7 @@ impl<'a> ClaimBuilder<'a> {
         Ok(prepared)
     }
 
-    fn quarantine_rule(&self, store: &impl ClaimStore) -> Option<QuarantineRule> {
+    fn quarantine_rule(&self, store: &Store) -> Option<QuarantineRule> {
         let mut rule = store.quarantine_rule(&self.record.identity.tenant, &self.route.name)?;
         if let QuarantineRule::Hold { lookup_max_age, .. } = &mut rule {
             *lookup_max_age = self.route.settings.quarantine_max_age();
@@ -123,7 +123,7 @@ impl<'a> ClaimBuilder<'a> {
     /// key is named after its fingerprint, within the scope `keyless`.
     pub(crate) fn build_shadow(
         self,
-        store: &impl ClaimStore,
+        store: &Store,
         content: ClaimContent,
         keyless: Option<&Scope>,
     ) -> Result<PreparedClaim, Problem> {
@@ -143,7 +143,7 @@ impl<'a> ClaimBuilder<'a> {
 
     fn finish(
         self,
-        store: &impl ClaimStore,
+        store: &Store,
         input: ClaimInput,
         name: impl FnOnce(&Fingerprint) -> RecordName,
     ) -> Result<PreparedClaim, Problem> {
@@ -176,7 +176,7 @@ impl<'a> ClaimBuilder<'a> {
 }
 
 /// Refuses to create records if this process lacks an encryption key that the policy requires.
-pub(crate) fn require_keys(store: &impl ClaimStore, policy: &Policy) -> Result<(), Problem> {
+pub(crate) fn require_keys(store: &Store, policy: &Policy) -> Result<(), Problem> {
     let Some(reason) = store.missing_key(policy) else { return Ok(()) };
     Err(Problem::new(Code::ConfigMismatch, reason).retry_after(Millis::from_secs(1)))
 }

@@ -87,7 +87,7 @@ impl Encryption {
     }
 
     /// Explains why this process must not store claims or responses under `policy`.
-    pub(super) fn mismatch(&self, policy: EncryptionPolicy) -> Option<String> {
+    pub(crate) fn mismatch(&self, policy: EncryptionPolicy) -> Option<String> {
         let usable = |id: &KeyId| self.encrypting().is_some_and(|keys| keys.get(*id).is_some());
         let id = policy.required_key.into_iter().chain(policy.digest_key).find(|id| !usable(id))?;
         Some(format!(

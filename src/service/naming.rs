@@ -28,14 +28,14 @@ pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 use crate::config::{Mode, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 
 /// A search for one request's record.
 #[derive(Clone, Copy)]
-pub(crate) struct Search<'a, B> {
+pub(crate) struct Search<'a> {
     /// The active policy.
     pub(crate) policy: &'a Arc<Policy>,
-    pub(crate) store: &'a B,
+    pub(crate) store: &'a Store,
     pub(crate) caller: Caller<'a>,
     /// Selects real records, or those of shadow mode.
     pub(crate) mode: Mode,
@@ -46,23 +46,23 @@ pub(crate) struct Search<'a, B> {
 }
 
 /// A request's record.
-pub(crate) struct Located<B> {
+pub(crate) struct Located {
     pub(crate) record: NamedRecord,
     /// The store for every command on the record.
-    pub(crate) store: B,
+    pub(crate) store: Store,
     pub(crate) subject: Subject,
     /// Whether a former naming or a draining shard set gave the name. The record then exists.
     pub(crate) is_former: bool,
 }
 
-impl<B: ClaimStore> Search<'_, B> {
+impl Search<'_> {
     /// Finds the record that decides the request: a former one, or else the current one.
     ///
     /// # Errors
     ///
     /// If the active policy rejects the request and it has no former record, or if a former name
     /// cannot be computed or looked up.
-    pub(crate) async fn locate(&self, subject: Subject) -> Result<Located<B>, Problem> {
+    pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
         let (current, subject) = self.current(subject).await;
         let has_one_set = |it: &NamedRecord| self.policy.sets.draining(it.name.home()).is_empty();
         if self.policy.former.is_empty() && current.as_ref().map_or(true, has_one_set) {
@@ -81,7 +81,7 @@ impl<B: ClaimStore> Search<'_, B> {
         &self,
         is_protected: bool,
         subject: Subject,
-    ) -> Result<Option<Located<B>>, Problem> {
+    ) -> Result<Option<Located>, Problem> {
         if is_protected {
             return self.locate(subject).await.map(Some);
         }

@@ -28,7 +28,7 @@ use self::attempt::Worker;
 use self::client::LookupClient;
 use self::queue::Candidates;
 use self::targets::Targets;
-use super::backend::Backend;
+use super::backend::Store;
 use crate::config::Policy;
 use crate::config::encryption::EncryptionPolicy;
 use crate::config::reconcile::ReconcilerSettings;
@@ -48,16 +48,16 @@ const CANDIDATES_MAX: usize = 10_000;
 
 /// What the reconciler takes from the active policy.
 #[derive(Clone)]
-struct Active<B> {
-    backend: B,
+struct Active {
+    backend: Store,
     encryption: EncryptionPolicy,
     targets: Targets,
 }
 
 /// Configures a running reconciler.
-pub(crate) struct Reconciler<B>(watch::Sender<Active<B>>);
+pub(crate) struct Reconciler(watch::Sender<Active>);
 
-impl<B: Backend> Reconciler<B> {
+impl Reconciler {
     /// Applies a policy. If the reconciler's settings changed, all progress is discarded: a miss
     /// under an earlier lookup must not count towards a release.
     pub(crate) fn configure(&self, policy: &Arc<Policy>) {
@@ -71,11 +71,7 @@ impl<B: Backend> Reconciler<B> {
 }
 
 /// Runs a reconciler on the current runtime until `stop`. It is idle until it is configured.
-pub(crate) fn spawn<B: Backend>(
-    backend: B,
-    settings: &ReconcilerSettings,
-    mut stop: Stop,
-) -> Reconciler<B> {
+pub(crate) fn spawn(backend: Store, settings: &ReconcilerSettings, mut stop: Stop) -> Reconciler {
     let idle =
         Active { backend, encryption: EncryptionPolicy::default(), targets: Targets::default() };
     let (sender, mut updates) = watch::channel(idle);
@@ -94,7 +90,7 @@ pub(crate) fn spawn<B: Backend>(
 }
 
 /// Feeds one queue per operation, so that a slow API delays only its own records.
-async fn run<B: Backend>(backend: &B, client: &LookupClient, targets: &Targets) {
+async fn run(backend: &Store, client: &LookupClient, targets: &Targets) {
     let Some(policy) = targets.policy.as_deref() else { return };
     let precedents = &OnceCell::new();
     let (mut feeds, mut queues) = (Vec::new(), Vec::new());
@@ -110,8 +106,8 @@ async fn run<B: Backend>(backend: &B, client: &LookupClient, targets: &Targets) 
 }
 
 /// Scans the whole queue as often as its length allows, and in between only its newest records.
-async fn keep_scanning<B: Backend>(
-    backend: &B,
+async fn keep_scanning(
+    backend: &Store,
     targets: &Targets,
     feeds: &[watch::Sender<Candidates>],
 ) -> Infallible {
@@ -142,8 +138,8 @@ async fn keep_scanning<B: Backend>(
 
 /// Lists, for each target, the records that this node should reconcile among those that have become
 /// indeterminate `since`. Leaves out the ones that the reconciler gave up after `began_at`.
-async fn scan<B: Backend>(
-    backend: &B,
+async fn scan(
+    backend: &Store,
     targets: &Targets,
     since: Timestamp,
     began_at: Timestamp,

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tracing::{Instrument, Span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use super::backend::{ClaimStore, ClusterBackend};
+use super::backend::Store;
 use super::details::Details;
 use super::replay::REPLAYED;
 use crate::config::RouteMatch;
@@ -81,7 +81,7 @@ struct Notes {
 }
 
 /// Adds the access log and server spans to `router`, if either is enabled.
-pub(crate) fn wrap(router: Routes, listener: Listener, backend: ClusterBackend) -> Routes {
+pub(crate) fn wrap(router: Routes, listener: Listener, backend: Store) -> Routes {
     if !logs::is_access_log_enabled() && !trace::is_enabled() {
         return router;
     }
@@ -103,7 +103,7 @@ pub(crate) fn note_route(matched: &RouteMatch<'_>, headers: &HeaderMap) {
 }
 
 /// Takes the handler's backend, because the stored name depends on the request's policy.
-pub(crate) fn note_record(backend: &impl ClaimStore, name: &RecordName) {
+pub(crate) fn note_record(backend: &Store, name: &RecordName) {
     note(|notes| {
         notes.key = name.parts().map(|(_, key)| key);
         notes.id_is_key |= notes.key.is_some() && notes.key == notes.request_id;
@@ -127,12 +127,7 @@ fn note(change: impl FnOnce(&mut Notes)) {
     let _ = ENTRY.try_with(|entry| change(&mut entry.borrow_mut().notes));
 }
 
-async fn serve(
-    listener: Listener,
-    backend: ClusterBackend,
-    mut request: Request,
-    next: Routes,
-) -> Response {
+async fn serve(listener: Listener, backend: Store, mut request: Request, next: Routes) -> Response {
     let is_polled = listener == Listener::Api && UNLOGGED.contains(&request.uri().path());
     if is_polled || HeaderProbe::reply(&request).is_some() {
         return next.call(request).await;
@@ -170,7 +165,7 @@ async fn serve(
 }
 
 /// Holding `span` delays its export, but does not extend it.
-async fn link_first_execution(backend: ClusterBackend, name: RecordName, span: Span) {
+async fn link_first_execution(backend: Store, name: RecordName, span: Span) {
     let Ok(_permit) = LINK_READS.try_acquire() else { return };
     if let Ok(found) = backend.read(&name, Instant::now() + LINK_TIMEOUT).await
         && let Some(Record::Live(generation)) = found.record

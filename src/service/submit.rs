@@ -10,7 +10,7 @@ use protocol::{Claim, Command, CommandOutput, Fingerprint, Outcome, ShardPositio
 use crate::config::ReplayMode;
 use crate::net::offload;
 use crate::problem::{Executed, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::request_log;
 
@@ -30,8 +30,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 ///
 /// `shard-unavailable` if it is undecided at `deadline`; `config-mismatch` if this process's policy
 /// does not match the shard's.
-pub(crate) async fn claim<B: ClaimStore>(
-    backend: &B,
+pub(crate) async fn claim(
+    backend: &Store,
     claim: &mut Claim,
     input: &Arc<ClaimInput>,
     replay: ReplayMode,
@@ -83,8 +83,8 @@ pub(crate) async fn claim<B: ClaimStore>(
 ///
 /// `shard-unavailable` if it is undecided at `deadline`. The caller held a grant, so the request
 /// may have executed.
-pub(crate) async fn command<B: ClaimStore>(
-    backend: &B,
+pub(crate) async fn command(
+    backend: &Store,
     command: Command,
     deadline: Instant,
 ) -> Result<CommandOutput, Problem> {
@@ -106,8 +106,8 @@ pub(crate) async fn command<B: ClaimStore>(
 /// # Errors
 ///
 /// If the record cannot be looked up.
-pub(crate) async fn withhold_unmatched<B: ClaimStore>(
-    backend: &B,
+pub(crate) async fn withhold_unmatched(
+    backend: &Store,
     claim: &Claim,
     input: &ClaimInput,
     decided: CommandOutput,

@@ -30,7 +30,7 @@ use crate::auth::admin::ProviderUser;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
 use crate::service::audit::Entry;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::submit;
 
 /// How long a request can be approved.
@@ -103,9 +103,9 @@ struct RejectBody {
 
 impl Proposal<'_> {
     /// Stores the proposal, or approves it if another operator made it first.
-    pub(super) async fn review<B: Backend>(
+    pub(super) async fn review(
         &self,
-        api: &Api<B>,
+        api: &Api,
         call: &Call<'_>,
         target: &Target<'_>,
     ) -> Result<Review, Problem> {
@@ -149,9 +149,9 @@ impl Proposal<'_> {
         Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason), Some(by)))
     }
 
-    async fn store<B: Backend>(
+    async fn store(
         &self,
-        backend: &B,
+        backend: &Store,
         call: &Call<'_>,
         target: &Target<'_>,
         slot: &Slot,
@@ -225,8 +225,8 @@ impl Slot {
         entry.detail("request", json!(self.action)).detail("fence", self.fence)
     }
 
-    async fn read<B: Backend>(
-        backend: &B,
+    async fn read(
+        backend: &Store,
         target: &Target<'_>,
         deadline: Instant,
     ) -> Result<Option<Self>, Problem> {
@@ -237,9 +237,9 @@ impl Slot {
     }
 
     /// Reads the unexpired request and the fence of the record that holds it.
-    async fn load<B: Backend>(
+    async fn load(
         &self,
-        backend: &B,
+        backend: &Store,
         deadline: Instant,
     ) -> Result<Option<(Fence, StoredRequest)>, Problem> {
         let found = backend.read(&self.name, deadline).await?;
@@ -256,8 +256,8 @@ impl Slot {
 
 /// The request that awaits approval for a record, if any. A request that this node cannot decrypt
 /// is omitted, so that the record and the rest of its page remain visible.
-pub(super) async fn pending<B: Backend>(
-    api: &Api<B>,
+pub(super) async fn pending(
+    api: &Api,
     target: &Target<'_>,
     now: Timestamp,
     record: &Record,
@@ -284,8 +284,8 @@ pub(super) async fn pending<B: Backend>(
     request_body = RejectBody,
     responses((status = 200, description = "The request was removed", body = ApprovalState))
 )]
-pub(in crate::api) async fn reject<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn reject(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;

@@ -20,7 +20,7 @@ use crate::auth::admin::Principal;
 use crate::config::{Role, parse_duration, parse_time};
 use crate::problem::Problem;
 use crate::service::audit::{self, Entry};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -85,8 +85,8 @@ struct Scan<'a> {
     params(AuditQuery),
     responses((status = 200, description = "A page of the audit log", body = AuditPage))
 )]
-pub(in crate::api) async fn list_audit<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn list_audit(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
@@ -99,11 +99,7 @@ pub(in crate::api) async fn list_audit<B: Backend>(
 }
 
 impl<'a> Scan<'a> {
-    fn new<B: Backend>(
-        backend: &B,
-        query: &'a AuditQuery,
-        admin: &'a Principal,
-    ) -> Result<Self, Problem> {
+    fn new(backend: &Store, query: &'a AuditQuery, admin: &'a Principal) -> Result<Self, Problem> {
         let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
         if !(1..=LIMIT_MAX).contains(&limit) {
             return Err(Problem::invalid(format!("\"limit\" must be 1 to {LIMIT_MAX}")));

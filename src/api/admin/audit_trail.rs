@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use super::{Call, Target, reason_of};
 use crate::problem::{Code, Problem, Summary};
 use crate::service::audit::{Ending, Entry, OpenEntry};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 
 /// A request extension that holds the request's entry, if it gets one.
 #[derive(Clone, Default)]
@@ -27,9 +27,9 @@ impl Call<'_> {
     }
 
     /// An entry for an action on a record.
-    pub(super) async fn record_entry<B: Backend>(
+    pub(super) async fn record_entry(
         &self,
-        backend: &B,
+        backend: &Store,
         target: &Target<'_>,
         (action, reason): (&str, &str),
     ) -> Result<Entry, Problem> {

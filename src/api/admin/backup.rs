@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 
 /// The state of the continuous backup.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -22,7 +22,7 @@ pub(crate) struct BackupView {
 
 impl BackupView {
     /// `None` if the cluster has no continuous backup.
-    pub(super) async fn load<B: Backend>(backend: &B) -> Option<Self> {
+    pub(super) async fn load(backend: &Store) -> Option<Self> {
         let status = backend.client()?.backup_status().await?;
         Some(Self {
             lag_ms: u64::try_from(status.lag(backend.time()).as_millis()).unwrap_or(u64::MAX),

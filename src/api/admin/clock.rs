@@ -15,7 +15,6 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Executed, Problem};
-use crate::service::backend::Backend;
 
 /// The clocks as one process sees them.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -74,8 +73,8 @@ pub(crate) struct AcceptClockResponse {
     request_body = AcceptClockBody,
     responses((status = 200, description = "The clocks agree", body = AcceptClockResponse))
 )]
-pub(in crate::api) async fn accept_clock<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn accept_clock(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;

@@ -24,7 +24,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::policy::NamingProgress;
 
 /// How long a newly started node may take to announce that it can lead.
@@ -135,8 +135,8 @@ pub(crate) struct TransferResponse {
     operation_id = "get_cluster",
     responses((status = 200, description = "The cluster status", body = ClusterView))
 )]
-pub(in crate::api) async fn status<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn status(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;
@@ -164,8 +164,8 @@ pub(in crate::api) async fn status<B: Backend>(
     request_body = TransferBody,
     responses((status = 200, description = "Leadership moved", body = TransferResponse))
 )]
-pub(in crate::api) async fn transfer<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn transfer(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -185,7 +185,7 @@ pub(in crate::api) async fn transfer<B: Backend>(
 /// # Errors
 ///
 /// Fails if the node is a member that does not report that it can lead.
-pub(super) async fn able<B: Backend>(backend: &B, node: u64) -> Result<(), Problem> {
+pub(super) async fn able(backend: &Store, node: u64) -> Result<(), Problem> {
     let is_unfit = || {
         let members = backend.status().members;
         members.iter().any(|member| member.peer.id.0 == node && !member.fit)

@@ -15,7 +15,6 @@ use crate::api::{Api, extract};
 use crate::auth::tenant::Credentials;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -39,8 +38,8 @@ struct CredentialName {
     request_body = CredentialBody,
     responses((status = 200, description = "The credential's name", body = CredentialName))
 )]
-pub(in crate::api) async fn name_credential<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn name_credential(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     // Viewers could otherwise test guessed credentials against record names.

@@ -14,7 +14,6 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
 
 /// Selects a shard.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -41,8 +40,8 @@ struct DigestResponse {
     params(DigestQuery),
     responses((status = 200, description = "The digest", body = DigestResponse))
 )]
-pub(in crate::api) async fn digest<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn digest(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;

@@ -20,7 +20,6 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Backend;
 use crate::service::submit;
 
 /// Commands in flight. They share one shard's mailbox with claims.
@@ -57,8 +56,8 @@ pub(crate) struct EraseStep {
     request_body = EraseBody,
     responses((status = 200, description = "The step is durable", body = EraseStep)),
 )]
-pub(in crate::api) async fn erase<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn erase(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;

@@ -18,7 +18,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{Backend, metadata_at_least};
+use crate::service::backend::{Store, metadata_at_least};
 
 /// From about the time that it takes to notice a silent peer, to a year.
 const DEAD_AFTER_MS: RangeInclusive<u64> = 5000..=365 * 86_400_000;
@@ -85,8 +85,8 @@ struct DeadAfter {
     request_body = DrainBody,
     responses((status = 200, description = "Its leaders are moving", body = DrainResponse))
 )]
-pub(in crate::api) async fn drain<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn drain(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     set_drained(&api, request, true).await
@@ -100,18 +100,14 @@ pub(in crate::api) async fn drain<B: Backend>(
     request_body = DrainBody,
     responses((status = 200, description = "The node may lead", body = DrainResponse))
 )]
-pub(in crate::api) async fn undrain<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn undrain(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     set_drained(&api, request, false).await
 }
 
-async fn set_drained<B: Backend>(
-    api: &Api<B>,
-    request: Request,
-    drained: bool,
-) -> Result<Response, Problem> {
+async fn set_drained(api: &Api, request: Request, drained: bool) -> Result<Response, Problem> {
     let call = Call::receive(api, request, Role::Operator).await?;
     let DrainBody { id, reason } = extract::body(&call.body)?;
     let action = if drained { "cluster.drain" } else { "cluster.undrain" };
@@ -132,8 +128,8 @@ async fn set_drained<B: Backend>(
     request_body = DeadAfter,
     responses((status = 200, description = "The time is committed", body = DeadAfter))
 )]
-pub(in crate::api) async fn set_dead_after<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn set_dead_after(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -151,7 +147,7 @@ pub(in crate::api) async fn set_dead_after<B: Backend>(
 }
 
 /// Refuses to move a leader to a node that would hand it back.
-pub(super) fn require_undrained<B: Backend>(backend: &B, node: u64) -> Result<(), Problem> {
+pub(super) fn require_undrained(backend: &Store, node: u64) -> Result<(), Problem> {
     if backend.client().is_some_and(|client| client.healing().drained.contains(&NodeId(node))) {
         return Err(conflict(format!(
             "node {node} is drained; first run `oncegate cluster undrain --id {node}`"
@@ -160,7 +156,7 @@ pub(super) fn require_undrained<B: Backend>(backend: &B, node: u64) -> Result<()
     Ok(())
 }
 
-fn client<B: Backend>(api: &Api<B>) -> Result<&Client, Problem> {
+fn client(api: &Api) -> Result<&Client, Problem> {
     api.backend.client().ok_or_else(|| refused(Refusal::State))
 }
 

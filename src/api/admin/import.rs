@@ -31,7 +31,7 @@ use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
 use crate::net::body::budget::Reservation;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::{AuditOutcome, ImportKey};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
 use crate::service::naming::{Located, Subject};
@@ -81,8 +81,8 @@ struct ImportBody<'a> {
     request_body = ImportBody,
     responses((status = 200, description = "Completed or expired", body = StateResponse))
 )]
-pub(in crate::api) async fn import<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn import(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
@@ -93,7 +93,7 @@ pub(in crate::api) async fn import<B: Backend>(
     Ok(BufferedRequest::new(head, call.body).attach_if_retryable(response))
 }
 
-async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Problem> {
+async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
     let body: ImportBody<'_> = extract::body(&call.body)?;
     call.admin.require_tenant(&body.tenant)?;
     let reason = body.reason.as_deref().map(reason_of).transpose()?.map(str::to_owned);
@@ -118,8 +118,8 @@ async fn store<B: Backend>(api: &Api<B>, call: &Call<'_>) -> Result<Response, Pr
     result
 }
 
-async fn commit<B: Backend>(
-    store: &B,
+async fn commit(
+    store: &Store,
     import: Import,
     now: Timestamp,
     deadline: Instant,
@@ -137,13 +137,13 @@ async fn commit<B: Backend>(
 }
 
 /// Validates the body and builds the import command. Also returns the store to submit it to.
-async fn build_import<B: Backend>(
-    api: &Api<B>,
+async fn build_import(
+    api: &Api,
     admin: &Principal,
     body: ImportBody<'_>,
     until: Option<Timestamp>,
     now: Timestamp,
-) -> Result<(Import, B), Problem> {
+) -> Result<(Import, Store), Problem> {
     let (policy, tenant) = (&*api.policy, body.tenant.as_str());
     let matched = operation(policy, &body.operation, body.unrouted)?;
     let credential = credential(policy, &matched, &body)?;

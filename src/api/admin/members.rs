@@ -21,7 +21,7 @@ use crate::api::extract;
 use crate::config::syntax::limits::{NODE_IDS, invalid_region, invalid_zone};
 use crate::config::{Role, parse_peer_address};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{Backend, latest_metadata, metadata_at_least};
+use crate::service::backend::{latest_metadata, metadata_at_least};
 
 /// The retry delay after a concurrent metadata change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -76,8 +76,8 @@ struct MemberResponse {
     request_body = AddNodeBody,
     responses((status = 200, description = "The node is joining", body = MemberResponse))
 )]
-pub(in crate::api) async fn add_node<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn add_node(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -123,8 +123,8 @@ pub(in crate::api) async fn add_node<B: Backend>(
     request_body = RemoveNodeBody,
     responses((status = 200, description = "The node is leaving", body = MemberResponse))
 )]
-pub(in crate::api) async fn remove_node<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn remove_node(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -149,8 +149,8 @@ pub(in crate::api) async fn remove_node<B: Backend>(
     request_body = MoveShardBody,
     responses((status = 200, description = "The replica is moving", body = MoveShardBody))
 )]
-pub(in crate::api) async fn move_shard<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn move_shard(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -190,8 +190,8 @@ struct NodeAddress {
     request_body = NodeAddress,
     responses((status = 200, description = "The address is committed", body = NodeAddress))
 )]
-pub(in crate::api) async fn set_address<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn set_address(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -224,8 +224,8 @@ enum Step {
 
 /// Derives a change from the latest metadata and commits it. `address` is that of the node which
 /// the change adds or moves.
-async fn execute<B: Backend>(
-    api: &Api<B>,
+async fn execute(
+    api: &Api,
     call: &Call<'_>,
     address: Option<&Address>,
     wanted: impl Fn(&Meta, &BTreeSet<NodeId>) -> Result<Option<Step>, PlacementError>,

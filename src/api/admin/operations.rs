@@ -12,7 +12,6 @@ use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::config::{Mode, OperationSettings, Protect, Role, terms};
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 
 #[derive(Serialize, ToSchema)]
 struct OperationList {
@@ -40,8 +39,8 @@ struct OperationSummary {
     get, path = "/v1/admin/operations", operation_id = "list_operations",
     responses((status = 200, description = "The operations", body = OperationList))
 )]
-pub(in crate::api) async fn operations<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn operations(
+    State(api): State<Arc<Api>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(&headers, Role::Viewer).await?;

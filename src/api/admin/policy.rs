@@ -23,7 +23,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::policy::{self, ApplyError, NamingProgress, PolicyUpdate, Purpose};
 
 /// The body of a policy update.
@@ -54,11 +54,7 @@ impl PolicyBody {
         Ok(body)
     }
 
-    async fn purpose<B: Backend>(
-        &self,
-        backend: &B,
-        admin: &Principal,
-    ) -> Result<Purpose, Problem> {
+    async fn purpose(&self, backend: &Store, admin: &Principal) -> Result<Purpose, Problem> {
         let rollback_to = self.rollback_to;
         if rollback_to.is_some()
             && policy_history::find(backend, rollback_to).await?.text != self.policy
@@ -140,8 +136,8 @@ static UPLOADS: LazyLock<BodyMemory> =
     params(PolicyQuery),
     responses((status = 200, description = "The policy", body = PolicyResponse))
 )]
-pub(in crate::api) async fn show_policy<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn show_policy(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;
@@ -170,8 +166,8 @@ fn render_policy(policy: &PolicyDocument, renaming: bool) -> Response {
     request_body = PolicyBody,
     responses((status = 200, description = "Applied or checked", body = ApplyPolicyResponse))
 )]
-pub(in crate::api) async fn apply_policy<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn apply_policy(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
@@ -222,7 +218,7 @@ pub(in crate::api) async fn apply_policy<B: Backend>(
 }
 
 /// Warns of the secrets of lookups that this node cannot read.
-async fn check_secrets<B: Backend>(api: &Api<B>, text: &str) -> Vec<Diagnostic> {
+async fn check_secrets(api: &Api, text: &str) -> Vec<Diagnostic> {
     let (settings, node) = (api.reconciler.clone(), api.backend.status().id);
     let (file, text) = (policy::place(api.policy.folder()), text.to_owned());
     let check = move || settings.check_secrets(node, &file, &text);

@@ -14,7 +14,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::policy::NamingProgress;
 use crate::service::policy::drain::{self, DrainError};
 
@@ -49,8 +49,8 @@ struct AbandonBody {
     operation_id = "list_policy_versions",
     responses((status = 200, description = "The versions", body = PolicyHistory))
 )]
-pub(in crate::api) async fn policy_history<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn policy_history(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;
@@ -68,10 +68,7 @@ pub(in crate::api) async fn policy_history<B: Backend>(
 }
 
 /// The policy with this version, or the active one.
-pub(super) async fn find<B: Backend>(
-    backend: &B,
-    version: Option<u64>,
-) -> Result<PolicyDocument, Problem> {
+pub(super) async fn find(backend: &Store, version: Option<u64>) -> Result<PolicyDocument, Problem> {
     let metadata = backend.meta().borrow().clone();
     let active = metadata.policy.as_ref();
     let active =
@@ -96,8 +93,8 @@ pub(super) async fn find<B: Backend>(
     request_body = AbandonBody,
     responses((status = 200, description = "The remaining former namings", body = NamingProgress))
 )]
-pub(in crate::api) async fn abandon_naming<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn abandon_naming(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;

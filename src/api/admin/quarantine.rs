@@ -21,7 +21,7 @@ use crate::api::extract;
 use crate::api::record_view::time;
 use crate::config::{Policy, Role};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{Backend, latest_metadata};
+use crate::service::backend::{Store, latest_metadata};
 use crate::service::quarantine::restored_at;
 
 const NAME_BYTES_MAX: usize = 1024;
@@ -98,7 +98,7 @@ impl From<EndedScope> for EndedScopeView {
 }
 
 impl<'a> QuarantineView<'a> {
-    pub(super) async fn load<B: Backend>(backend: &B, quarantine: &'a Quarantine) -> Self {
+    pub(super) async fn load(backend: &Store, quarantine: &'a Quarantine) -> Self {
         let ended = quarantine.ended.as_ref();
         let scopes =
             backend.client().and_then(|it| it.with_quarantine(|_, scopes| scopes.to_vec()));
@@ -123,8 +123,8 @@ impl<'a> QuarantineView<'a> {
     request_body = EndQuarantineBody,
     responses((status = 200, description = "The quarantine ended", body = EndQuarantineResponse))
 )]
-pub(in crate::api) async fn end_quarantine<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn end_quarantine(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;
@@ -169,7 +169,7 @@ pub(in crate::api) async fn end_quarantine<B: Backend>(
 
 /// The `known_until` field: a time, or `null` if keys of any age may be absent. `None` if the
 /// quarantine has ended or the cluster does not respond.
-async fn known_until<B: Backend>(backend: &B) -> Option<Option<String>> {
+async fn known_until(backend: &Store) -> Option<Option<String>> {
     let until = backend.known_until(Instant::now() + KNOWN_UNTIL_TIMEOUT).await.ok()??;
     Some((until > Timestamp::ZERO).then(|| time(until)))
 }
@@ -180,8 +180,8 @@ fn nullable<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>
 }
 
 /// Records who ended the quarantine, unless it has already ended, and returns its epoch.
-async fn note<B: Backend>(
-    backend: &B,
+async fn note(
+    backend: &Store,
     call: &Call<'_>,
     force: bool,
     by: &str,
@@ -212,8 +212,8 @@ async fn note<B: Backend>(
 }
 
 /// Ends the quarantine for the body's tenant or operation. Gateways then exempt their claims.
-async fn end_scope<B: Backend>(
-    backend: &B,
+async fn end_scope(
+    backend: &Store,
     call: &Call<'_>,
     body: &EndQuarantineBody<'_>,
     reason: &str,
@@ -249,8 +249,8 @@ async fn end_scope<B: Backend>(
 }
 
 /// Fails until every execution that started before the restore has ended.
-fn require_drained<B: Backend>(
-    backend: &B,
+fn require_drained(
+    backend: &Store,
     policy: &Policy,
     quarantine: &Quarantine,
 ) -> Result<(), Problem> {

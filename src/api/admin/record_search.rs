@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::details::{Details, Kind, term};
 
 /// How long one call searches before it returns a partial page: with records to show, and without.
@@ -49,15 +49,15 @@ type Needle<'a> = (&'static [Kind], &'a str);
 /// The records of one step, and the position after it unless its stage has ended.
 type Step = (Vec<(RecordName, Record)>, Option<(Timestamp, RecordName)>);
 
-pub(super) struct Search<'a, B> {
-    backend: &'a B,
+pub(super) struct Search<'a> {
+    backend: &'a Store,
     query: &'a ListQuery,
     needles: Vec<Needle<'a>>,
 }
 
-impl<'a, B: Backend> Search<'a, B> {
+impl<'a> Search<'a> {
     /// `None` if the query only lists the indeterminate queue.
-    pub(super) fn of(backend: &'a B, query: &'a ListQuery) -> Option<Self> {
+    pub(super) fn of(backend: &'a Store, query: &'a ListQuery) -> Option<Self> {
         let needles = needles(query);
         (!needles.is_empty() && !query.is_limited_to_queue() && backend.stores_annex())
             .then_some(Self { backend, query, needles })
@@ -182,7 +182,7 @@ pub(super) fn needles(query: &ListQuery) -> Vec<Needle<'_>> {
 
 /// The kind of value that matches the first needle, provided that the record matches them all.
 pub(super) fn first_match(
-    backend: &impl Backend,
+    backend: &Store,
     needles: &[Needle<'_>],
     name: &RecordName,
     record: &Record,

@@ -30,7 +30,7 @@ use crate::api::record_view::{RecordView, time, unnamed_operation, view};
 use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::details::Details;
 
 /// How long one call searches for matching records before it returns a partial page.
@@ -139,8 +139,8 @@ pub(crate) struct DetailsView<'a> {
     params(RecordSelector),
     responses((status = 200, description = "The record", body = Item))
 )]
-pub(in crate::api) async fn get<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn get(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
@@ -162,8 +162,8 @@ pub(in crate::api) async fn get<B: Backend>(
     params(ListQuery),
     responses((status = 200, description = "A page of records", body = List))
 )]
-pub(in crate::api) async fn list<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn list(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
@@ -192,8 +192,8 @@ pub(in crate::api) async fn list<B: Backend>(
 }
 
 /// Returns the indeterminate records that match, and the cursor at which to continue.
-async fn list_queue<B: Backend>(
-    backend: &B,
+async fn list_queue(
+    backend: &Store,
     admin: &Principal,
     (query, Bounds { limit, earliest, latest }): (&ListQuery, Bounds),
     accepts: impl Fn(&RecordName, &Record) -> bool,
@@ -288,8 +288,8 @@ fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> Details
 }
 
 /// Like [`item`], but also reads the request that awaits a second approval.
-async fn with_approval<'a, B: Backend>(
-    api: &Api<B>,
+async fn with_approval<'a>(
+    api: &Api,
     target: &'a Target<'_>,
     now: Timestamp,
     record: Option<&'a Record>,
@@ -300,7 +300,7 @@ async fn with_approval<'a, B: Backend>(
 }
 
 fn item<'a>(
-    api: &Api<impl Backend>,
+    api: &Api,
     target: &'a Target<'_>,
     now: Timestamp,
     record: &'a Record,

@@ -13,7 +13,6 @@ use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 
 #[derive(Serialize, ToSchema)]
 struct Replication {
@@ -35,8 +34,8 @@ struct NodeReplicas {
     get, path = "/v1/admin/cluster/replicas", operation_id = "get_replicas",
     responses((status = 200, description = "The replication state", body = Replication))
 )]
-pub(in crate::api) async fn replicas<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn replicas(
+    State(api): State<Arc<Api>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     api.admin(&headers, Role::Viewer).await?;

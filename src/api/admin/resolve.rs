@@ -26,7 +26,7 @@ use crate::api::record_view::{time, view};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::Entry;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::submit;
 
 /// The body of `resolve`.
@@ -97,8 +97,8 @@ pub(crate) struct ForgetResponse<'a> {
         (status = 202, description = "A second operator must approve", body = ApprovalState)
     )
 )]
-pub(in crate::api) async fn resolve<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn resolve(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
@@ -167,8 +167,8 @@ pub(in crate::api) async fn resolve<B: Backend>(
         (status = 202, description = "A second operator must approve", body = ApprovalState)
     )
 )]
-pub(in crate::api) async fn forget<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn forget(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
@@ -209,8 +209,8 @@ pub(in crate::api) async fn forget<B: Backend>(
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.
-async fn refuse_pending<B: Backend>(
-    backend: &B,
+async fn refuse_pending(
+    backend: &Store,
     call: &Call<'_>,
     target: &Target<'_>,
 ) -> Result<(), Problem> {
@@ -260,9 +260,9 @@ impl AdminDecision<'_> {
     }
 
     /// Decides the resolution on a copy of the record, and fails as committing it would.
-    async fn check<B: Backend>(
+    async fn check(
         &self,
-        backend: &B,
+        backend: &Store,
         call: &Call<'_>,
         target: &Target<'_>,
         fence: Fence,
@@ -279,9 +279,9 @@ impl AdminDecision<'_> {
     }
 
     /// Commits the resolution and returns the new fence.
-    async fn apply_decision<B: Backend>(
+    async fn apply_decision(
         &self,
-        backend: &B,
+        backend: &Store,
         call: &Call<'_>,
         target: &Target<'_>,
         fence: Fence,
@@ -295,9 +295,9 @@ impl AdminDecision<'_> {
     }
 
     /// Checks the history after a lost response. A retry would conflict with its own effect.
-    async fn look_for_it<B: Backend>(
+    async fn look_for_it(
         &self,
-        backend: &B,
+        backend: &Store,
         call: &Call<'_>,
         target: &Target<'_>,
         seen: Fence,
@@ -322,8 +322,8 @@ impl AdminDecision<'_> {
 }
 
 /// Explains a rejected command using the record's current state.
-async fn refused<B: Backend>(
-    backend: &B,
+async fn refused(
+    backend: &Store,
     target: &Target<'_>,
     decided: &CommandOutput,
     decision: Option<&AdminDecision<'_>>,

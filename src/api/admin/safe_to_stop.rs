@@ -12,7 +12,6 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -49,8 +48,8 @@ pub(crate) struct GroupAtRisk<'a> {
     params(NodeQuery),
     responses((status = 200, description = "The result of the check", body = SafeToStopResponse))
 )]
-pub(in crate::api) async fn safe_to_stop<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn safe_to_stop(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;

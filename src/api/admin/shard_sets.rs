@@ -14,7 +14,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::policy;
 
 /// A fixed list of shards.
@@ -44,7 +44,7 @@ pub(crate) struct ShardSetView<'a> {
 
 impl ShardSetView<'_> {
     /// The sets that have replicas, oldest first.
-    pub(super) fn all(backend: &impl Backend) -> Vec<Self> {
+    pub(super) fn all(backend: &Store) -> Vec<Self> {
         let Some(client) = backend.client() else { return Vec::new() };
         let sets = client.shard_sets();
         let view = |set| Self::of(set, client.recommended_shards(set));
@@ -101,8 +101,8 @@ struct ReshardResponse<'a> {
     request_body = ReshardBody,
     responses((status = 200, description = "New records use that many", body = ReshardResponse))
 )]
-pub(in crate::api) async fn reshard<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn reshard(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive(&api, request, Role::Operator).await?;

@@ -15,7 +15,6 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 use crate::service::stats as names;
 
 const WINDOW_DEFAULT_S: u64 = 900;
@@ -111,8 +110,8 @@ struct OperationStats {
     get, path = "/v1/admin/stats", operation_id = "get_stats", params(StatsQuery),
     responses((status = 200, description = "The statistics", body = Stats))
 )]
-pub(in crate::api) async fn stats<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn stats(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;

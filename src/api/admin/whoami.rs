@@ -13,7 +13,6 @@ use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 
 #[derive(Serialize, ToSchema)]
 struct AdminIdentity<'a> {
@@ -35,8 +34,8 @@ struct AdminIdentity<'a> {
     get, path = "/v1/admin/whoami", operation_id = "whoami",
     responses((status = 200, description = "The caller", body = AdminIdentity))
 )]
-pub(in crate::api) async fn whoami<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn whoami(
+    State(api): State<Arc<Api>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(&headers, Role::Viewer).await?;

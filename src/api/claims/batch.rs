@@ -33,7 +33,6 @@ use crate::api::{Api, extract, json};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
 use crate::service::policy::retry::Outdated;
 
 const ITEMS_MAX: usize = 256;
@@ -84,8 +83,8 @@ fn body_schema() -> Schema {
     request_body = Batch<ClaimBody>,
     responses((status = 200, description = "A result per item", body = BatchResponse))
 )]
-pub(super) async fn claim<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(super) async fn claim(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
@@ -127,8 +126,8 @@ pub(super) async fn claim<B: Backend>(
 
 /// A duplicate item with the same attempt receives the same grant. It is reported as in progress,
 /// or a consumer that uses one attempt per batch would execute a duplicated message twice.
-fn claim_result<B: Backend>(
-    claimed: Result<Claimed<B>, Problem>,
+fn claim_result(
+    claimed: Result<Claimed, Problem>,
     tokens: &mut HashSet<String>,
     in_progress: impl FnOnce(Millis) -> Problem,
 ) -> BatchResult {
@@ -154,7 +153,7 @@ fn claim_result<B: Backend>(
     request_body = Batch<RenewBody>,
     responses((status = 200, description = "A result per item", body = BatchResponse))
 )]
-pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let renewals = items(call).await?.into_iter().map(|item| grant::extend_lease(&api, item));
     Ok(respond(join_all(renewals).await))
 }
@@ -167,10 +166,7 @@ pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Re
     request_body = Batch<CompleteBody>,
     responses((status = 200, description = "A result per item", body = BatchResponse))
 )]
-pub(super) async fn complete<B: Backend>(
-    api: Arc<Api<B>>,
-    call: Call,
-) -> Result<Response, Problem> {
+pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let commits = items(call).await?.into_iter().map(|item| grant::commit(&api, item));
     Ok(respond(join_all(commits).await))
 }
@@ -204,7 +200,7 @@ struct ReplayBudget {
 }
 
 impl ReplayBudget {
-    fn charge<B: Backend>(&mut self, claimed: Claimed<B>) -> Result<Claimed<B>, Problem> {
+    fn charge(&mut self, claimed: Claimed) -> Result<Claimed, Problem> {
         if let Claimed::Replayed(body) = &claimed {
             if self.bytes + body.len() > REPLAY_BYTES_MAX {
                 let full = Problem::unavailable("the batch response is full; resend this item");

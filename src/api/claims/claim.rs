@@ -21,7 +21,7 @@ use crate::config::{Operation, ReplayMode, duration_text};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::naming::{self, Located};
 
@@ -29,9 +29,9 @@ use crate::service::naming::{self, Located};
 const ATTEMPT_MAX: usize = 128;
 
 /// A validated claim request.
-pub(super) struct ClaimRequest<B> {
+pub(super) struct ClaimRequest {
     prepared: PreparedClaim,
-    store: B,
+    store: Store,
     /// The operation's name in the policy.
     pub(super) operation: String,
     /// Which response a retry receives.
@@ -41,8 +41,8 @@ pub(super) struct ClaimRequest<B> {
 }
 
 /// A claim that was not rejected.
-pub(super) enum Claimed<B: Backend> {
-    Granted(GrantResponse, Box<PendingClaim<B>>),
+pub(super) enum Claimed {
+    Granted(GrantResponse, Box<PendingClaim>),
     /// A serialized [`ReplayBody`].
     Replayed(Vec<u8>),
 }
@@ -59,15 +59,15 @@ pub(super) enum Claimed<B: Backend> {
         (status = 200, description = "The stored response", body = ReplayBody),
     )
 )]
-pub(in crate::api) async fn claim<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn claim(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     Ok(buffered.attach_if_retryable(respond(&api, call).await.into_response()))
 }
 
-async fn respond<B: Backend>(api: &Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+async fn respond(api: &Arc<Api>, call: Call) -> Result<Response, Problem> {
     let (started, deadline, recipient) = (Instant::now(), call.deadline, call.recipient.clone());
     let request = prepare(api, call).await?;
     match decide(api, request, &recipient, started, deadline).await? {
@@ -82,13 +82,13 @@ async fn respond<B: Backend>(api: &Arc<Api<B>>, call: Call) -> Result<Response, 
 }
 
 /// Submits a claim that was received at `started`.
-pub(super) async fn decide<B: Backend>(
-    api: &Api<B>,
-    request: ClaimRequest<B>,
+pub(super) async fn decide(
+    api: &Api,
+    request: ClaimRequest,
     recipient: &Recipient,
     started: Instant,
     deadline: Instant,
-) -> Result<Claimed<B>, Problem> {
+) -> Result<Claimed, Problem> {
     let ClaimRequest { prepared, store, operation, replay, indeterminate } = request;
     let PreparedClaim { claim, input } = prepared;
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
@@ -131,10 +131,7 @@ struct ClaimTerms {
 }
 
 /// Applies the rate limit, validates a claim and finds its record.
-pub(super) async fn prepare<B: Backend>(
-    api: &Api<B>,
-    call: Call,
-) -> Result<ClaimRequest<B>, Problem> {
+pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Problem> {
     call.admit(api)?;
     let Call { identity, origin, body, deadline, is_retry, .. } = call;
     let reservation = api.memory.for_tenant(&identity.tenant).for_new_work();

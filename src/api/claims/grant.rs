@@ -21,7 +21,7 @@ use crate::api::extract;
 use crate::config::{Operation, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::naming::{self, Located};
 use crate::service::submit;
 
@@ -33,14 +33,11 @@ use crate::service::submit;
     request_body = RenewBody,
     responses((status = 200, description = "The lease was extended", body = RenewResponse))
 )]
-pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     Ok(outcome::rendered(&extend_lease(&api, call).await?))
 }
 
-pub(super) async fn extend_lease<B: Backend>(
-    api: &Api<B>,
-    call: Call,
-) -> Result<RenewResponse, Problem> {
+pub(super) async fn extend_lease(api: &Api, call: Call) -> Result<RenewResponse, Problem> {
     let started = Instant::now();
     let body: RenewBody<'_> = extract::body(&call.body)?;
     let target = Target::find(api, &call, (&body.operation, &body.key, body.sub_account)).await?;
@@ -66,17 +63,11 @@ pub(super) async fn extend_lease<B: Backend>(
     request_body = CompleteBody,
     responses((status = 200, description = "The response is durable", body = StateResponse))
 )]
-pub(super) async fn complete<B: Backend>(
-    api: Arc<Api<B>>,
-    call: Call,
-) -> Result<Response, Problem> {
+pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     Ok(outcome::rendered(&commit(&api, call).await?))
 }
 
-pub(super) async fn commit<B: Backend>(
-    api: &Api<B>,
-    call: Call,
-) -> Result<StateResponse<'static>, Problem> {
+pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'static>, Problem> {
     let (policy, body) = (Arc::clone(&api.policy), call.body.clone());
     let parsed = offload::run(body.len(), move || completion(&policy, &body));
     let (named, grant, response) = parsed.await?;
@@ -124,7 +115,7 @@ fn completion(
     request_body = GrantBody,
     responses((status = 200, description = "The grant was released", body = StateResponse))
 )]
-pub(super) async fn release<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let body: GrantBody<'_> = extract::body(&call.body)?;
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
@@ -145,7 +136,7 @@ pub(super) async fn release<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<
     request_body = GrantBody,
     responses((status = 200, description = "Indeterminate or claimable", body = StateResponse))
 )]
-pub(super) async fn unknown<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn unknown(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let body: GrantBody<'_> = extract::body(&call.body)?;
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
@@ -167,7 +158,7 @@ pub(super) async fn unknown<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<
     request_body = ReviseBody,
     responses((status = 200, description = "The revision is durable", body = ReviseResponse))
 )]
-pub(super) async fn revise<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn revise(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let (policy, body) = (Arc::clone(&api.policy), call.body.clone());
     let (named, response) = offload::run(body.len(), move || revision(&policy, &body)).await?;
     let Target { name, operation, store, matched } = Target::of(&api, &call, named).await?;
@@ -199,24 +190,24 @@ fn revision(policy: &Policy, body: &[u8]) -> Result<(naming::Call, StoredRespons
 }
 
 /// The record that a call refers to, and its operation's settings.
-struct Target<'a, B> {
+struct Target<'a> {
     name: RecordName,
     /// The operation, if the name omits it.
     operation: Option<String>,
-    store: B,
+    store: Store,
     matched: RouteMatch<'a>,
 }
 
-impl<'a, B: Backend> Target<'a, B> {
+impl<'a> Target<'a> {
     async fn find(
-        api: &'a Api<B>,
+        api: &'a Api,
         call: &Call,
         (operation, key, sub_account): (&str, &str, Option<Vec<String>>),
     ) -> Result<Self, Problem> {
         Self::of(api, call, naming::Call::reference(operation, key, sub_account)).await
     }
 
-    async fn of(api: &'a Api<B>, call: &Call, named: naming::Call) -> Result<Self, Problem> {
+    async fn of(api: &'a Api, call: &Call, named: naming::Call) -> Result<Self, Problem> {
         let matched = named.settings(&api.policy)?;
         let Located { record, store, .. } =
             locate(api, &call.identity, named, (true, call.deadline)).await?;
@@ -225,7 +216,7 @@ impl<'a, B: Backend> Target<'a, B> {
 }
 
 /// The error for a command that the shard refused. It is counted against the operation.
-pub(super) fn refused<B>(api: &Api<B>, operation: &Operation, decided: &CommandOutput) -> Problem {
+pub(super) fn refused(api: &Api, operation: &Operation, decided: &CommandOutput) -> Problem {
     let problem = outcome::refused(decided, operation.indeterminate_status);
     api.traffic.of(&operation.name).failed(problem)
 }
@@ -236,9 +227,9 @@ pub(super) fn refused<B>(api: &Api<B>, operation: &Operation, decided: &CommandO
 ///
 /// As for [`submit::command`]. `config-mismatch` if the command failed and the naming has changed:
 /// another process may have granted the key under a name that this one does not know yet.
-pub(super) async fn submit<B: Backend>(
-    api: &Api<B>,
-    store: &B,
+pub(super) async fn submit(
+    api: &Api,
+    store: &Store,
     command: Command,
     deadline: Instant,
 ) -> Result<CommandOutput, Problem> {

@@ -14,7 +14,6 @@ use crate::api::Api;
 use crate::api::extract;
 use crate::api::record_view::{RecordView, unnamed_operation, view};
 use crate::problem::{Code, Problem};
-use crate::service::backend::Backend;
 use crate::service::naming::Call;
 use crate::service::sub_account;
 
@@ -46,8 +45,8 @@ struct LookupResponse<'a> {
     params(LookupQuery),
     responses((status = 200, description = "The record", body = LookupResponse))
 )]
-pub(in crate::api) async fn read<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(in crate::api) async fn read(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let identity = caller(&api, request.headers(), request.extensions()).await?;

@@ -22,7 +22,6 @@ use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
 use crate::gateway::grant_proof;
 use crate::net::offload;
 use crate::problem::{Audience, Code, Problem};
-use crate::service::backend::Backend;
 use crate::service::claim::PreparedClaim;
 use messages::{
     Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
@@ -47,8 +46,8 @@ const CALLER_BYTES_MAX: usize = 255;
         (status = 200, description = "Unprotected, replayed or rejected", body = HttpDecision),
     )
 )]
-pub(super) async fn claim<B: Backend>(
-    State(api): State<Arc<Api<B>>>,
+pub(super) async fn claim(
+    State(api): State<Arc<Api>>,
     request: Request,
 ) -> Result<Response, Problem> {
     let uri = request.uri().clone();
@@ -57,11 +56,7 @@ pub(super) async fn claim<B: Backend>(
     Ok(buffered.attach_if_retryable(response.into_response()))
 }
 
-async fn serve_claim<B: Backend>(
-    api: Arc<Api<B>>,
-    call: Call,
-    routing: Routing,
-) -> Result<Response, Problem> {
+async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Response, Problem> {
     let body: HttpClaimBody = extract::body(&call.body)?;
     check_attempt(&body.attempt)?;
     if body.caller.as_ref().is_some_and(|caller| caller.len() > CALLER_BYTES_MAX) {
@@ -101,8 +96,8 @@ async fn serve_claim<B: Backend>(
 }
 
 /// Claims the request's key. Errors are meant for the application's client.
-async fn decide<B: Backend>(
-    api: &Arc<Api<B>>,
+async fn decide(
+    api: &Arc<Api>,
     call: &Call,
     incoming: &Arc<Incoming>,
     route: &RouteMatch<'_>,
@@ -168,10 +163,7 @@ async fn decide<B: Backend>(
     request_body = HttpCompleteBody,
     responses((status = 200, description = "The outcome is durable", body = HttpDecision))
 )]
-pub(super) async fn complete<B: Backend>(
-    api: Arc<Api<B>>,
-    call: Call,
-) -> Result<Response, Problem> {
+pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpCompleteBody { handle, response } = extract::body(&call.body)?;
     let Handle { name, operation, grant, attempt_no, added } =
         Handle::decode(&handle, &api.policy, &call.identity)?;
@@ -204,7 +196,7 @@ pub(super) async fn complete<B: Backend>(
     request_body = HttpRenewBody,
     responses((status = 200, description = "The lease was extended", body = RenewResponse))
 )]
-pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let body: HttpRenewBody = extract::body(&call.body)?;
     let Handle { name, operation, grant, .. } =
         Handle::decode(&body.handle, &api.policy, &call.identity)?;
@@ -227,7 +219,7 @@ pub(super) async fn renew<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Re
     request_body = HttpReleaseBody,
     responses((status = 200, description = "The grant was released", body = StateResponse))
 )]
-pub(super) async fn release<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<Response, Problem> {
+pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpReleaseBody { handle } = extract::body(&call.body)?;
     let Handle { name, grant, .. } = Handle::decode(&handle, &api.policy, &call.identity)?;
     api.lease_stats.forget(&grant.token);
@@ -240,11 +232,7 @@ pub(super) async fn release<B: Backend>(api: Arc<Api<B>>, call: Call) -> Result<
 }
 
 /// Tells the middleware to send `response` with the `added` headers.
-async fn respond<B>(
-    api: &Api<B>,
-    response: Response,
-    added: HeaderMap,
-) -> Result<Response, Problem> {
+async fn respond(api: &Api, response: Response, added: HeaderMap) -> Result<Response, Problem> {
     let response = HttpResponse::of(response, added).await?;
     let held = api.memory.hold_response(rendered(&HttpDecision::Respond { response }));
     held.map_err(|full| Problem::from(full).may_have_executed())

@@ -24,7 +24,7 @@ use crate::api::extract;
 use crate::config::ReplayMode;
 use crate::net::listener::probe::Connection;
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::submit;
 
@@ -83,14 +83,14 @@ impl Recipient {
 }
 
 /// The claim of one request. Dropping it withdraws any grant that it created, or may still create.
-pub(super) struct PendingClaim<B: ClaimStore> {
-    backend: B,
+pub(super) struct PendingClaim {
+    backend: Store,
     claim: Claim,
     may_hold_grant: bool,
 }
 
-impl<B: ClaimStore> PendingClaim<B> {
-    pub(super) fn new(backend: &B, mut claim: Claim) -> Box<Self> {
+impl PendingClaim {
+    pub(super) fn new(backend: &Store, mut claim: Claim) -> Box<Self> {
         claim.print.set_provisional(backend.withdraws_grants());
         Box::new(Self { backend: backend.clone(), claim, may_hold_grant: false })
     }
@@ -215,7 +215,7 @@ impl<B: ClaimStore> PendingClaim<B> {
     }
 }
 
-impl<B: ClaimStore> Drop for PendingClaim<B> {
+impl Drop for PendingClaim {
     fn drop(&mut self) {
         let claim = &self.claim;
         if !(self.may_hold_grant && claim.print.is_provisional()) {
@@ -238,7 +238,7 @@ impl<B: ClaimStore> Drop for PendingClaim<B> {
 
 /// Submits a withdrawal until it releases the grant, or applies after `open_until`, when no copy of
 /// the claim can be admitted any more.
-async fn withdraw(backend: &impl ClaimStore, command: Command, open_until: Timestamp) {
+async fn withdraw(backend: &Store, command: Command, open_until: Timestamp) {
     loop {
         let pause = match backend.submit(command.clone(), Instant::now() + SUBMIT_TIMEOUT).await {
             Ok(CommandOutput { outcome: Outcome::Released, .. }) => {

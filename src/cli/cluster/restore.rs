@@ -19,7 +19,7 @@ use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_tex
 use crate::config::keyring::Keyring;
 use crate::config::{ConfigError, Diagnostic, Policy, ProcessOptions};
 use crate::service::audit::{Ending, Entry};
-use crate::service::backend::ClusterBackend;
+use crate::service::backend::Store;
 use crate::service::encryption::KeyCheck;
 use crate::service::policy::{self, PolicyChoice, RestoreError, RestorePolicy};
 use crate::telemetry::text::printable;
@@ -223,7 +223,7 @@ async fn plan(
     choice: PolicyChoice,
     report: &mut Report,
 ) -> Result<RestorePolicy, CliError> {
-    let backend = ClusterBackend::from(client.clone());
+    let backend = Store::from(client.clone());
     let stored = (backup, report.coverage.namings.clone());
     let plan = RestorePolicy::plan(&backend, stored, choice, &folder(&args.config)).await;
     match &plan {
@@ -262,7 +262,7 @@ async fn restore(
 ) -> Result<Progress, CliError> {
     let bar = progress::bar("restoring", backup.records(), "records");
     tokio::spawn(follow(backup.progress(), move |done| bar.set_position(done.records)));
-    let backend = ClusterBackend::from(client.clone());
+    let backend = Store::from(client.clone());
     let mut restoration = backup::begin_restore(client, backup).await?;
     if restoration.is_source_live() {
         eprintln!("{SOURCE_IS_LIVE}");

@@ -19,7 +19,7 @@ use crate::gateway::tests::backend::{Fault, Kind, SubmitErrorKind, TestBackend};
 use crate::gateway::tests::operation;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::net::body::budget::BodyMemory;
-use crate::service::backend::Clock;
+use crate::service::backend::{ClaimStore, Clock};
 use crate::service::claim_input::ClaimContent;
 
 mod faults;
@@ -64,11 +64,11 @@ impl Bench {
         self
     }
 
-    fn job(&self, body: &'static str) -> Job<TestBackend> {
+    fn job(&self, body: &'static str) -> Job {
         self.job_for(self.key, body)
     }
 
-    fn job_for(&self, key: &'static str, body: &'static str) -> Job<TestBackend> {
+    fn job_for(&self, key: &'static str, body: &'static str) -> Job {
         let scope = Scope {
             tenant: "acme".into(),
             home: None,
@@ -89,7 +89,7 @@ impl Bench {
             name: name.clone(),
         };
         Job {
-            backend: self.backend.clone(),
+            backend: Store::for_claims(self.backend.clone()),
             upstream: self.upstream.clone(),
             claim,
             input: Arc::new(ClaimInput::new(
@@ -155,7 +155,7 @@ fn memory() -> BodyMemory {
     BodyMemory::new(BodyMemory::DEFAULT)
 }
 
-fn run(job: Job<TestBackend>) -> oneshot::Receiver<Response> {
+fn run(job: Job) -> oneshot::Receiver<Response> {
     let (client, response) = oneshot::channel();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
     tokio::spawn(job.run(client, InFlight::new(permit)));

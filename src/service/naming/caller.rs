@@ -8,7 +8,7 @@ use crate::config::naming::{ApiKeyOwner, NamingEnd};
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::config::{CallerKind, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 
 /// Who sent a request.
 #[derive(Clone, Copy)]
@@ -75,7 +75,7 @@ impl Caller<'_> {
         &self,
         (active, active_route): (&Policy, Option<&RouteMatch<'_>>),
         (index, route): (Option<usize>, &RouteMatch<'_>),
-        store: &impl ClaimStore,
+        store: &Store,
     ) -> Result<Vec<FormerIdentity>, Problem> {
         let (own, digest) = match *self {
             Self::Client { head, tenants, .. } => {
@@ -112,7 +112,7 @@ impl Caller<'_> {
         (index, route): (Option<usize>, &RouteMatch<'_>),
         active_route: Option<&RouteMatch<'_>>,
         (owner, is_current): (Option<Identity>, bool),
-        store: &impl ClaimStore,
+        store: &Store,
     ) -> Result<Option<Identified>, Problem> {
         let Self::Client { head, tenants, identity } = *self else { return Ok(None) };
         let (former, callers) = (tenants.former(index), &route.settings.callers);

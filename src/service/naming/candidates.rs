@@ -13,7 +13,7 @@ use crate::config::naming::NamingEnd;
 use crate::config::{Mode, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 use crate::service::claim_input::HttpRequest;
 
 /// An operation that may have protected a request. If middleware received the request, it also has
@@ -74,7 +74,7 @@ pub(super) async fn candidates(
     caller: Caller<'_>,
     subject: &Arc<Subject>,
     mode: Mode,
-    store: &impl ClaimStore,
+    store: &Store,
 ) -> Result<Vec<Candidate>, Problem> {
     let active_route = readings(active, None, subject).into_iter().next().map(|(route, _)| route);
     let successor = subject.settings(active).ok();

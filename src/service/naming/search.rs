@@ -12,21 +12,21 @@ use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, sub_account_of};
 use crate::problem::Problem;
-use crate::service::backend::ClaimStore;
+use crate::service::backend::Store;
 
 /// The outer error fails the request. The inner one is the active policy's rejection, which stands
 /// because there is no former record.
-type Found<B> = Result<Result<Located<B>, Problem>, Problem>;
+type Found = Result<Result<Located, Problem>, Problem>;
 
 /// A candidate that has a record, and the shard set that stores it.
 type Hit<'a> = (&'a Candidate, Option<String>);
 
-impl<B: ClaimStore> Search<'_, B> {
+impl Search<'_> {
     pub(super) async fn search(
         &self,
         current: Result<NamedRecord, Problem>,
         subject: Subject,
-    ) -> Found<B> {
+    ) -> Found {
         if self.policy.former.unreadable.is_some() {
             return Err(Problem::unavailable(
                 "this process cannot read a former naming; nothing was executed, retry later",
@@ -113,7 +113,7 @@ impl<B: ClaimStore> Search<'_, B> {
         ((found, set), floor): (Hit<'_>, Option<Fence>),
         current: Option<NamedRecord>,
         mut subject: Subject,
-    ) -> Result<Located<B>, Problem> {
+    ) -> Result<Located, Problem> {
         if let super::Caller::Client { identity: Err(rejection), .. } = self.caller {
             return Err(rejection.clone().may_have_executed());
         }
@@ -163,7 +163,7 @@ impl<B: ClaimStore> Search<'_, B> {
     }
 }
 
-fn qualified<B: ClaimStore>(store: &B, qualifier: Qualifier) -> Result<B, Problem> {
+fn qualified(store: &Store, qualifier: Qualifier) -> Result<Store, Problem> {
     let unsupported = || Problem::unavailable("this backend does not support former namings");
     store.qualified(qualifier).ok_or_else(unsupported)
 }

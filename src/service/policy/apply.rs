@@ -27,7 +27,7 @@ use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
 use crate::service::audit::AuditError;
-use crate::service::backend::{ClusterAdmin, latest_metadata};
+use crate::service::backend::{Store, latest_metadata};
 
 /// How long a change waits for its records to be counted, which then continues in the background.
 /// Changes of tenants and API keys can be frequent, so they wait less.
@@ -183,8 +183,8 @@ pub(crate) enum ApplyError {
 /// # Errors
 ///
 /// See [`ApplyError`].
-pub(crate) async fn apply<B: ClusterAdmin>(
-    backend: &B,
+pub(crate) async fn apply(
+    backend: &Store,
     update: PolicyUpdate,
 ) -> Result<ApplyReport, ApplyError> {
     let (bytes, check, abandons) = (update.text.len(), update.check, update.abandon_old_names);
@@ -240,8 +240,8 @@ pub(crate) async fn apply<B: ClusterAdmin>(
 }
 
 /// A change in a cluster that keeps former namings.
-struct Steps<'a, B> {
-    backend: &'a B,
+struct Steps<'a> {
+    backend: &'a Store,
     client: &'a Client,
     metadata: &'a Meta,
     stored: FormerNamings,
@@ -249,7 +249,7 @@ struct Steps<'a, B> {
     folder: &'a Path,
 }
 
-impl<B: ClusterAdmin> Steps<'_, B> {
+impl Steps<'_> {
     async fn run(&self, mut plan: Plan, check: bool) -> Result<ApplyReport, ApplyError> {
         plan.report.former_namings =
             NamingProgress::decode(&self.stored.progress).updated(&plan.history);
@@ -340,8 +340,8 @@ fn namings(plan: &Plan) -> FormerNamings {
 }
 
 /// Applies a policy in a cluster that cannot keep former namings. No live key may be renamed.
-async fn apply_without_namings<B: ClusterAdmin>(
-    backend: &B,
+async fn apply_without_namings(
+    backend: &Store,
     metadata: &Meta,
     mut plan: Plan,
     (check, folder): (bool, &Path),

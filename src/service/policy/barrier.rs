@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use protocol::command::ShardCommand;
 
 use super::ApplyError;
-use crate::service::backend::ClusterAdmin;
+use crate::service::backend::Store;
 
 /// The timeout for committing one log entry, allowing for an election.
 pub(super) const STEP: Duration = Duration::from_secs(5);
@@ -31,8 +31,8 @@ pub(super) struct Namings {
 /// Activates `next` behind a barrier, and returns the new metadata version. `behind_barrier` runs
 /// while no record can start, and returns the namings if they change. If it fails, the active
 /// policy stays.
-pub(super) async fn activate<B: ClusterAdmin>(
-    backend: &B,
+pub(super) async fn activate(
+    backend: &Store,
     metadata: &Meta,
     next: PolicyDocument,
     behind_barrier: impl Future<Output = Result<Option<Namings>, ApplyError>>,
@@ -60,7 +60,7 @@ pub(super) async fn activate<B: ClusterAdmin>(
 }
 
 /// Makes every shard reject claims from other naming versions.
-async fn require_naming<B: ClusterAdmin>(backend: &B, naming: u64) -> Result<(), ApplyError> {
+async fn require_naming(backend: &Store, naming: u64) -> Result<(), ApplyError> {
     let until = Instant::now() + STEP;
     let shards = backend.status().shards.into_iter().map(|it| it.shard);
     try_join_all(shards.map(|shard| backend.order(shard, ShardCommand::Naming(naming), until)))
@@ -70,8 +70,8 @@ async fn require_naming<B: ClusterAdmin>(backend: &B, naming: u64) -> Result<(),
 
 /// Commits a metadata change and returns the new version. Retries after a lost response; the base
 /// version prevents applying it twice.
-pub(super) async fn commit<B: ClusterAdmin>(
-    backend: &B,
+pub(super) async fn commit(
+    backend: &Store,
     base: u64,
     change: Change,
     namings: Option<Namings>,
@@ -106,8 +106,8 @@ pub(super) async fn commit<B: ClusterAdmin>(
 }
 
 /// Whether `change`, proposed against `base`, is what produced `version`.
-async fn was_made<B: ClusterAdmin>(
-    backend: &B,
+async fn was_made(
+    backend: &Store,
     (base, version): (u64, u64),
     change: &Change,
     until: Instant,

@@ -20,7 +20,7 @@ use crate::config::Policy;
 use crate::config::naming::SetNames;
 use crate::net::listener::Routes;
 use crate::net::offload;
-use crate::service::backend::ClusterAdmin;
+use crate::service::backend::Store;
 use crate::service::policy::retry;
 use crate::telemetry::metrics::process::{POLICY_DEGRADED, POLICY_VERSION};
 
@@ -29,8 +29,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Calls `take` with the active policy and its version, and with each later one, until the backend
 /// stops. Skips a policy that a restore has staged. Paths in a policy are relative to `folder`.
-pub(crate) async fn watch_policy<B: ClusterAdmin>(
-    backend: B,
+pub(crate) async fn watch_policy(
+    backend: Store,
     folder: PathBuf,
     mut take: impl FnMut(Arc<Policy>, u64) + Send + 'static,
 ) {

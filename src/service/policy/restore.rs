@@ -17,7 +17,7 @@ use super::diff::{difference, widened_access};
 use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, place, rejecting_unlisted};
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
-use crate::service::backend::{ClusterAdmin, latest_metadata};
+use crate::service::backend::{Store, latest_metadata};
 
 /// The author of a restore, and of the policy that it activates.
 pub(crate) const AUTHOR: &str = "restore";
@@ -72,8 +72,8 @@ pub(crate) struct RestorePolicy {
 
 impl RestorePolicy {
     /// Validates the choice against the cluster. Changes nothing.
-    pub(crate) async fn plan<B: ClusterAdmin>(
-        backend: &B,
+    pub(crate) async fn plan(
+        backend: &Store,
         (backup, backup_namings): (&PolicyDocument, BackupNamings),
         choice: PolicyChoice,
         folder: &Path,
@@ -125,15 +125,15 @@ impl RestorePolicy {
     }
 
     /// Installs the backup's policy and returns its version. The shards must be closed.
-    pub(crate) async fn install<B: ClusterAdmin>(&self, backend: &B) -> Result<u64, RestoreError> {
+    pub(crate) async fn install(&self, backend: &Store) -> Result<u64, RestoreError> {
         Ok(apply(backend, self.install.clone()).await.map_err(RestoreError::Backup)?.version)
     }
 
     /// Applies the replacement, if any, as an ordinary change to version `installed`. The records
     /// must be restored, so that the change accounts for their names.
-    pub(crate) async fn replace<B: ClusterAdmin>(
+    pub(crate) async fn replace(
         &self,
-        backend: &B,
+        backend: &Store,
         installed: u64,
     ) -> Result<(), RestoreError> {
         let Some(replacement) = self.replacement.clone() else { return Ok(()) };

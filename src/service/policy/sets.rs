@@ -16,15 +16,15 @@ use super::document::is_staged;
 use super::plan::Plan;
 use super::upgrade::has_feature;
 use crate::config::{Diagnostic, HomeSettings, Severity};
-use crate::service::backend::{ClusterAdmin, latest_metadata, metadata_at_least};
+use crate::service::backend::{Store, latest_metadata, metadata_at_least};
 
 /// How long new shards may take to start and elect their leaders.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Plans the sets for the homes of `plan`'s policy, or those of a backup. A home is resized only if
 /// its `shards` changes, so that an unrelated change does not undo a `cluster reshard`.
-pub(super) async fn plan<B: ClusterAdmin>(
-    (backend, client): (&B, &Client),
+pub(super) async fn plan(
+    (backend, client): (&Store, &Client),
     plan: &mut Plan,
     restored: Option<&[ShardSet]>,
     file: &Path,
@@ -71,8 +71,8 @@ fn active_specs(sets: &[ShardSet]) -> Vec<SetSpec> {
 /// # Errors
 ///
 /// See [`ApplyError`].
-pub(crate) async fn reshard<B: ClusterAdmin>(
-    backend: &B,
+pub(crate) async fn reshard(
+    backend: &Store,
     (home, shards): (Option<String>, u16),
     author: String,
 ) -> Result<u64, ApplyError> {
@@ -100,8 +100,8 @@ pub(crate) async fn reshard<B: ClusterAdmin>(
 
 /// Activates `next` and the planned sets behind a barrier. `namings` gets its boundary, and returns
 /// the former namings.
-pub(super) async fn switch<B: ClusterAdmin>(
-    (backend, client): (&B, &Client),
+pub(super) async fn switch(
+    (backend, client): (&Store, &Client),
     metadata: &Meta,
     (next, sets): (PolicyDocument, &SetPlan),
     namings: impl FnOnce(Fence) -> FormerNamings,

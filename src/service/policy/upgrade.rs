@@ -15,7 +15,7 @@ use super::plan::Plan;
 use crate::config::policy::baseline;
 use crate::config::{Diagnostic, Policy};
 use crate::net::offload;
-use crate::service::backend::ClusterAdmin;
+use crate::service::backend::Store;
 
 /// The timeout for scanning the shards' records.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,8 +27,8 @@ const SETTINGS_AFTER_0_1: u16 = BASELINE + 1;
 const SETTINGS_AFTER_0_2: u16 = FORMER_NAMINGS;
 
 /// Ensures that `next`, the document of `policy`, means the same to every member.
-pub(super) async fn keep_compatible<B: ClusterAdmin>(
-    backend: &B,
+pub(super) async fn keep_compatible(
+    backend: &Store,
     (next, policy): (&mut PolicyDocument, &Policy),
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
@@ -66,7 +66,7 @@ pub(super) async fn keep_compatible<B: ClusterAdmin>(
 }
 
 /// Waits briefly, because a new cluster or process needs a moment to learn its feature version.
-pub(super) async fn has_feature<B: ClusterAdmin>(backend: &B, version: u16) -> bool {
+pub(super) async fn has_feature(backend: &Store, version: u16) -> bool {
     let until = Instant::now() + STEP;
     while backend.features().active < version {
         if Instant::now() >= until {
@@ -78,10 +78,7 @@ pub(super) async fn has_feature<B: ClusterAdmin>(backend: &B, version: u16) -> b
 }
 
 /// Refuses a change whose former naming has records, because the cluster cannot keep it yet.
-pub(super) async fn refuse_live_keys<B: ClusterAdmin>(
-    backend: &B,
-    plan: &Plan,
-) -> Result<(), ApplyError> {
+pub(super) async fn refuse_live_keys(backend: &Store, plan: &Plan) -> Result<(), ApplyError> {
     let Some(naming) = plan.naming().filter(|_| plan.report.renames) else { return Ok(()) };
     let tenants = naming.tenants();
     let rules = plan.policy.former.policies().iter().find(|it| it.id == naming.id);

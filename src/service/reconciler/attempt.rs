@@ -19,7 +19,7 @@ use super::values::Values;
 use crate::config::Policy;
 use crate::net::offload;
 use crate::service::audit::{Ending, Entry};
-use crate::service::backend::Backend;
+use crate::service::backend::Store;
 use crate::service::details::Details;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
@@ -32,8 +32,8 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const INJECTED_BUG: &str = "LookupErrorIsNotFound";
 
 /// Reconciles the records of one operation.
-pub(super) struct Worker<'a, B> {
-    pub(super) backend: &'a B,
+pub(super) struct Worker<'a> {
+    pub(super) backend: &'a Store,
     pub(super) client: &'a LookupClient,
     pub(super) target: &'a Target,
     pub(super) policy: &'a Policy,
@@ -72,7 +72,7 @@ impl Report {
     }
 }
 
-impl<B: Backend> Worker<'_, B> {
+impl Worker<'_> {
     /// Errors are for the log.
     pub(super) async fn reconcile(
         &self,

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::attempt::Worker;
-use crate::service::backend::Backend;
 
 /// The minimum time between two warnings about an operation's lookups.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,7 +43,7 @@ impl Queue {
 }
 
 /// Reconciles the records that arrive on `scans` until it closes.
-pub(super) async fn run<B: Backend>(worker: Worker<'_, B>, mut scans: watch::Receiver<Candidates>) {
+pub(super) async fn run(worker: Worker<'_>, mut scans: watch::Receiver<Candidates>) {
     let (worker, rate) = (&worker, worker.target.settings.rate);
     let (mut queue, mut attempts) = (Queue::default(), FuturesUnordered::new());
     let (mut next_start, mut next_warning) = (Instant::now(), Instant::now());

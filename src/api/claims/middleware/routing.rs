@@ -18,7 +18,6 @@ use crate::api::Api;
 use crate::api::claims::Call;
 use crate::gateway::embedded::Incoming;
 use crate::problem::Problem;
-use crate::service::backend::Backend;
 use crate::service::naming::{Framework, Spellings};
 
 /// How the application routes the request.
@@ -40,11 +39,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn of<B: Backend>(
-        api: &Api<B>,
-        call: &Call,
-        incoming: Incoming,
-    ) -> Result<Self, Problem> {
+    async fn of(api: &Api, call: &Call, incoming: Incoming) -> Result<Self, Problem> {
         let mut incoming = Arc::new(incoming);
         let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await {
             Err(problem) if problem.status().is_server_error() => return Err(problem),
@@ -57,9 +52,9 @@ impl Candidate {
 
 impl Routing {
     /// Replaces `incoming` with the interpretation to decide.
-    pub(super) async fn apply<B: Backend>(
+    pub(super) async fn apply(
         self,
-        api: &Arc<Api<B>>,
+        api: &Arc<Api>,
         call: &Call,
         incoming: &mut Arc<Incoming>,
     ) -> Result<(), Problem> {
@@ -96,8 +91,8 @@ impl Routing {
 }
 
 /// The preferred interpretation of a request whose route is listed as `uri`, and the others.
-async fn candidates<B: Backend>(
-    api: &Api<B>,
+async fn candidates(
+    api: &Api,
     call: &Call,
     framework: &Framework,
     sent: &Incoming,
