@@ -3,12 +3,16 @@
 //! [`StorageRules::effect`] is the only place that does. Every entry point and the published terms
 //! call it, so they cannot disagree.
 
-use http::header::RETRY_AFTER;
+use http::header::{CONTENT_ENCODING, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::policy::{Effect, ResponseSource, StoreRules, classify};
+use serde::{Deserialize, Serialize};
 
 use self::evidence::Evidence;
+pub(crate) use self::graphql::RootFields;
 use super::{CallerKind, OperationSettings, Profile, RouteMatch};
+use crate::net::body::decompress;
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 mod evidence;
@@ -23,6 +27,16 @@ pub(crate) const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outc
 /// The values of [`OUTCOME`].
 const OUTCOMES: [(&str, Effect); 3] =
     [("final", Effect::Store), ("retryable", Effect::Release), ("unknown", Effect::Unknown)];
+
+/// The largest body that is decompressed to be classified.
+const DECODED_BYTES_MAX: usize = 1 << 20;
+
+/// What the meaning of a response depends on in its request. The default assumes the least.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct RequestShape {
+    pub(crate) rpc: Option<RpcProtocol>,
+    pub(crate) root_fields: RootFields,
+}
 
 /// A response to a protected request.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +63,9 @@ pub(crate) struct StorageRules {
     derived_key: bool,
     /// Whether every downstream recognizes a retry that follows a release.
     deduplicated: bool,
-    /// Whether the request is a unary Connect call.
-    is_connect: bool,
+    request: RequestShape,
+    /// Whether the server may have been closing its connection when it responded.
+    is_closing: bool,
 }
 
 impl RouteMatch<'_> {
@@ -102,13 +117,27 @@ impl StorageRules {
             ),
             derived_key,
             deduplicated: operation.idempotent_downstream && !derived_key,
-            is_connect: false,
+            request: RequestShape::default(),
+            is_closing: false,
         }
+    }
+
+    /// The rules for a request of this shape.
+    pub(crate) fn for_request(self, request: RequestShape) -> Self {
+        Self { request, ..self }
     }
 
     /// The effect of a response on its key.
     pub(crate) fn effect(&self, response: &ResponseParts<'_>) -> Effect {
-        self.effect_of_rpc(response).unwrap_or_else(|| self.effect_of_http(response))
+        self.effect_of_rpc(response).unwrap_or_else(|| self.effect_of_encoded(response))
+    }
+
+    /// Compression must not hide a proxy's error page or a GraphQL result.
+    fn effect_of_encoded(&self, response: &ResponseParts<'_>) -> Effect {
+        let is_read = self.graphql || response.status >= 400;
+        let encoding = response.headers.get(CONTENT_ENCODING).filter(|_| is_read);
+        let body = response.body.and_then(|it| decompress::decode(encoding, it, DECODED_BYTES_MAX));
+        self.effect_of_http(&ResponseParts { body: body.as_deref(), ..*response })
     }
 
     fn effect_of_http(&self, response: &ResponseParts<'_>) -> Effect {
@@ -171,11 +200,12 @@ impl StorageRules {
         if !self.graphql {
             return None;
         }
-        if by_status == Effect::Release && graphql::has_executed(response) {
-            return Some(Evidence::MayHaveExecuted);
+        let fields = self.request.root_fields;
+        if graphql::is_rejected(response, fields) {
+            return declared_outcome(response.headers).is_none().then_some(Evidence::NotExecuted);
         }
-        let may_release = declared_outcome(response.headers).is_none();
-        (may_release && graphql::is_rejected(response)).then_some(Evidence::NotExecuted)
+        (by_status == Effect::Release && graphql::may_have_executed(response, fields))
+            .then_some(Evidence::MayHaveExecuted)
     }
 
     fn by_status(&self, response: &ResponseParts<'_>, declared: Option<Effect>) -> Effect {

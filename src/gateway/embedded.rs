@@ -27,6 +27,7 @@ use super::response::render;
 use super::shadow;
 use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
+use crate::config::storage::RequestShape;
 use crate::config::{CallerKind, Mode, Operation, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::body::decompress::Content;
@@ -37,7 +38,7 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
-use crate::service::field_key::may_be_in_body;
+use crate::service::field_key::{UnreadKey, may_be_in_body};
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
 use crate::service::traffic::Traffic;
 
@@ -160,15 +161,52 @@ impl Incoming {
         Ok((claim, store, Forwarding { key, origin }))
     }
 
+    /// Lets a request without a record pass, and returns the headers to add to its response.
+    ///
+    /// # Errors
+    ///
+    /// If its key field cannot be read and its operation must not run unprotected.
+    pub(crate) async fn pass(
+        self: &Arc<Self>,
+        policy: &Arc<Policy>,
+        traffic: &Traffic,
+    ) -> Result<HeaderMap, Problem> {
+        let (route, mut added) = self.matched(policy);
+        let (incoming, active) = (Arc::clone(self), Arc::clone(policy));
+        let read = self.body.as_ref().filter(|_| !route.settings.keys.client.is_empty());
+        let search = move || incoming.unread_key(&active);
+        let unread = offload::run(read.map_or(0, Bytes::len), search).await?;
+        let is_ignored = added.contains_key(headers::STATUS);
+        if let Some(unread) = &unread {
+            unread.check()?;
+            added.insert(headers::STATUS, headers::IGNORED);
+        }
+        traffic.of(&route.operation.name).count_passed(is_ignored, unread.is_some());
+        Ok(added)
+    }
+
+    fn unread_key(&self, policy: &Policy) -> Result<Option<UnreadKey>, Problem> {
+        let (route, RouteAction::PassKeyless) = self.classify(policy) else { return Ok(None) };
+        let has_body = self.body.as_ref().is_none_or(|body| !body.is_empty());
+        let request = self.with_key_fields(&route)?;
+        Ok(request
+            .and_then(|it| it.unread_key(route.settings, has_body && it.content.body.is_empty())))
+    }
+
     fn has_field_key(&self, route: &RouteMatch<'_>) -> Result<bool, Problem> {
+        let Some(request) = self.with_key_fields(route)? else { return Ok(false) };
+        Ok(request.field_key(route.settings, route.operation.key_max)?.is_some())
+    }
+
+    /// The parts of the request that can hold a `key_from` field, if the operation has any.
+    fn with_key_fields(&self, route: &RouteMatch<'_>) -> Result<Option<HttpRequest>, Problem> {
         let (fields, empty) = (&route.settings.keys.client, Bytes::new());
         if fields.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         let needs_body =
             fields.iter().any(|field| may_be_in_body(field, route.settings, &self.head.headers));
-        let request = self.decode(if needs_body { self.body.as_ref() } else { Some(&empty) })?;
-        Ok(request.field_key(route.settings, route.operation.key_max)?.is_some())
+        self.decode(if needs_body { self.body.as_ref() } else { Some(&empty) }).map(Some)
     }
 
     fn decode(&self, body: Option<&Bytes>) -> Result<HttpRequest, Problem> {
@@ -224,6 +262,7 @@ pub(crate) struct Finished<'a> {
     pub(crate) name: RecordName,
     pub(crate) grant: Grant,
     pub(crate) attempt_no: u32,
+    pub(crate) shape: RequestShape,
     /// `None` if the application did not respond. The body is `None` if it was too large to buffer.
     pub(crate) response: Option<(response::Parts, Option<Bytes>)>,
 }
@@ -256,7 +295,7 @@ impl Finished<'_> {
         let Some((head, body)) = &self.response else { return Disposition::Unknown };
         // Middleware callers are named or anonymous, and both kinds have the same rules.
         let rules = self.route.storage_rules(CallerKind::Named, ResponseSource::Application);
-        let policy = StorePolicy::new(self.route.operation, rules, memory);
+        let policy = StorePolicy::new(self.route.operation, rules.for_request(self.shape), memory);
         let effect = policy.effect(head, body.as_deref(), self.attempt_no);
         match policy.disposition(&without_body(head.clone(), effect)) {
             Disposition::Store(mut stored) => {

@@ -246,18 +246,22 @@ async fn receive(
         reserved: store_policy.max_snapshot,
         reservation: store_policy.memory.for_new_work(),
     };
-    let buffered = buffer(body, limit, reservation, body_deadline, stream).await;
+    let buffered = buffer(&mut body, limit, reservation, body_deadline, stream).await;
     if let Some(stream) = stream {
         stream.close();
     }
-    let body = match buffered {
-        Ok(BufferOutcome::Whole(bytes)) => UpstreamBody::Whole(bytes),
-        Ok(BufferOutcome::More(bytes, reply)) => UpstreamBody::Flowing(Box::new(
-            StreamingBody::new(bytes, reply.map(|reply| *reply), store_policy.max_execution),
-        )),
+    let (effect, body) = match buffered {
+        Ok(BufferOutcome::Whole(bytes)) => {
+            let effect = store_policy.confirmed_effect(&head, &bytes, attempt_no, body).await;
+            (effect, UpstreamBody::Whole(bytes))
+        }
+        Ok(BufferOutcome::More(bytes, has_rest)) => {
+            let rest = has_rest.then(|| body.released_at_end());
+            let body = StreamingBody::new(bytes, rest, store_policy.max_execution);
+            (store_policy.effect(&head, None, attempt_no), UpstreamBody::Flowing(Box::new(body)))
+        }
         Err(error) => return lost_body(&error),
     };
-    let effect = store_policy.effect(&head, body.whole(), attempt_no);
     ExchangeEvent::Answered(Box::new(UpstreamResponse { head, effect, body }))
 }
 
@@ -268,8 +272,8 @@ fn lost_body(error: &axum::Error) -> ExchangeEvent {
 
 enum BufferOutcome {
     Whole(Bytes),
-    /// The buffered prefix, and the remainder unless the connection failed.
-    More(Bytes, Option<Box<Reply>>),
+    /// The buffered prefix, and whether the remainder can still be read.
+    More(Bytes, bool),
 }
 
 /// The deadline for buffering a storable body. After it, only the head is stored.
@@ -308,26 +312,26 @@ impl ExtraMemory {
 
 /// Buffers a body until it ends, exceeds `limit` or the memory budget, or reaches its deadline.
 async fn buffer(
-    mut body: Reply,
+    body: &mut Reply,
     limit: u64,
     mut beyond: ExtraMemory,
     mut body_deadline: Option<BodyDeadline<'_>>,
     stream: Option<&StreamWriter>,
 ) -> Result<BufferOutcome, axum::Error> {
     let mut bytes = BytesMut::new();
-    if http_body::Body::size_hint(&body).lower() > limit {
-        return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body))));
+    if http_body::Body::size_hint(body).lower() > limit {
+        return Ok(BufferOutcome::More(bytes.freeze(), true));
     }
     loop {
         let frame = match &mut body_deadline {
             None => body.frame().await,
             Some(body_deadline) => match timeout_at(body_deadline.until, body.frame()).await {
                 Ok(Some(Err(_))) if body_deadline.is_over => {
-                    return Ok(BufferOutcome::More(bytes.freeze(), None));
+                    return Ok(BufferOutcome::More(bytes.freeze(), false));
                 }
                 Ok(frame) => frame,
                 Err(_) if body_deadline.goes_on() => continue,
-                Err(_) => return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body)))),
+                Err(_) => return Ok(BufferOutcome::More(bytes.freeze(), true)),
             },
         };
         let Some(frame) = frame else {
@@ -342,7 +346,7 @@ async fn buffer(
         }
         let length = bytes.len() as u64;
         if length > limit || !beyond.has_capacity(before, length) {
-            return Ok(BufferOutcome::More(bytes.freeze(), Some(Box::new(body))));
+            return Ok(BufferOutcome::More(bytes.freeze(), true));
         }
     }
 }

@@ -9,15 +9,16 @@ use http_body::Body as _;
 
 use super::classify::RouteAction;
 use super::{Gateway, upload};
-use crate::config::{Field, RouteMatch};
+use crate::config::{Field, OperationSettings, Policy, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::field_key::may_be_in_body;
+use crate::service::field_key::{UnreadKey, may_be_in_body};
 use crate::service::graphql;
 
 impl Gateway {
-    /// Refines `action`, which was chosen from the headers, and returns the unchanged body.
+    /// Refines `action`, which was chosen from the headers, and returns the unchanged body. Also
+    /// reports a key that the request may have although none was found.
     ///
     /// # Errors
     ///
@@ -29,10 +30,12 @@ impl Gateway {
         mut body: Body,
         route: &RouteMatch<'_>,
         action: RouteAction,
-    ) -> Result<(RouteAction, Body), Problem> {
+    ) -> Result<(RouteAction, Option<UnreadKey>, Body), Problem> {
         let fields = &route.settings.keys.client;
         if action != RouteAction::PassKeyless || fields.is_empty() {
-            return Ok((action, body));
+            let is_unlisted = !route.listed && action != RouteAction::Protect;
+            let unread = is_unlisted.then(|| misspelled_route(&self.shared.policy, head, route));
+            return Ok((action, unread.flatten(), body));
         }
         let memory = match self.verified_tenant(head).await {
             Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
@@ -41,6 +44,7 @@ impl Gateway {
         let limit = self.shared.settings.max_request_body.as_u64();
         let in_body = |field: &Field| may_be_in_body(field, route.settings, &head.headers);
         let mut content = (!fields.iter().any(in_body)).then(Bytes::new);
+        let omits_body = content.is_some() && !body.is_end_stream();
         if route.settings.graphql
             && content.is_none()
             && graphql::is_upload(&head.headers)
@@ -59,10 +63,46 @@ impl Gateway {
         };
         let request = self.decode(head, &content, &memory).await?;
         let policy = Arc::clone(&self.shared.policy);
-        let key = offload::run(request.content.body.len(), move || {
+        let search = offload::run(request.content.body.len(), move || {
             let settings = request.route(&policy).settings;
-            request.field_key(settings, settings.key_max)
+            request.field_key(settings, settings.key_max).map(|key| match key {
+                Some(_) => (RouteAction::Protect, None),
+                None => (action, request.unread_key(settings, omits_body)),
+            })
         });
-        Ok((if key.await?.is_some() { RouteAction::Protect } else { action }, body))
+        search.await.map(|(action, unread)| (action, unread, body))
     }
+}
+
+/// Express, for example, serves `/Orders/` as `/orders`. The key fields of that operation are not
+/// read from such a request, because another API may have two routes there.
+fn misspelled_route(policy: &Policy, head: &Parts, route: &RouteMatch<'_>) -> Option<UnreadKey> {
+    let reads_fields = |it: &&OperationSettings| {
+        !(it.keys.client.is_empty() && it.keys.natural.is_empty())
+            && it.is_enforced()
+            && it.service.as_deref().is_none_or(|own| Some(own) == route.service)
+    };
+    let similar = policy.listed().filter(reads_fields).filter_map(|settings| {
+        let pattern = settings.route.as_ref().filter(|it| *it.method() == head.method)?.path();
+        resembles(head.uri.path(), pattern).then(|| UnreadKey {
+            detail: format!("the key fields are read only if the path is spelled \"{pattern}\""),
+            is_refused: settings.money || settings.required,
+        })
+    });
+    similar.max_by_key(|unread| unread.is_refused)
+}
+
+/// Whether `path` matches `pattern` apart from case, extra slashes and `;` parameters.
+fn resembles(path: &str, pattern: &str) -> bool {
+    let segments = path.split('/').filter_map(|segment| segment.split(';').next());
+    let mut segments = segments.filter(|it| !it.is_empty());
+    let has_all = pattern.split('/').filter(|it| !it.is_empty()).all(|wanted| {
+        let Some(segment) = segments.next() else { return false };
+        let Some((_, suffix)) = wanted.split_once('}') else {
+            return segment.eq_ignore_ascii_case(wanted);
+        };
+        let end = segment.get(segment.len().saturating_sub(suffix.len())..);
+        end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
+    });
+    has_all && (pattern.contains("{*") || segments.next().is_none())
 }

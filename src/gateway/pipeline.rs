@@ -44,6 +44,7 @@ use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
+use crate::service::field_key::UnreadKey;
 use crate::service::naming::Subject;
 use crate::service::naming::key::header_key;
 use crate::service::policy::retry::{self, BufferedRequest};
@@ -86,17 +87,17 @@ impl Gateway {
         }
         let is_observed = shadow::is_on(matched.operation) && action.uses_keys();
         let searched = async {
-            let (action, body) = match is_observed {
-                true => (RouteAction::Pass, body),
+            let (action, unread, body) = match is_observed {
+                true => (RouteAction::Pass, None, body),
                 false => self.search_key(&head, body, matched, action).await?,
             };
             if action == RouteAction::Protect || policy.former.is_empty() {
-                return Ok((action, false, body));
+                return Ok((action, unread, false, body));
             }
             let (is_former, body) = Box::pin(self.has_former_record(&head, body, matched)).await?;
-            Ok::<_, Problem>((action, is_former, body))
+            Ok::<_, Problem>((action, unread, is_former, body))
         };
-        let (action, is_former, body) = match searched.await {
+        let (action, unread, is_former, body) = match searched.await {
             Ok(found) => found,
             Err(problem) => return style.render(problem),
         };
@@ -111,10 +112,13 @@ impl Gateway {
         }
         let caller = self.caller(client, None, matched.operation);
         // `Idempotency-Key` is ignored if the operation reads its key from other headers.
-        let unread = action == RouteAction::PassKeyless && head.headers.contains_key(headers::KEY);
-        let ignored = unread || action == RouteAction::PassIgnoringKey;
-        let upstream = self.upstream(matched);
-        self.shared.traffic.of(&matched.operation.name).passed.increment(1);
+        let ignored = action == RouteAction::PassIgnoringKey
+            || (action == RouteAction::PassKeyless && head.headers.contains_key(headers::KEY));
+        if let Some(Err(refused)) = unread.as_ref().map(UnreadKey::check) {
+            return style.render(refused);
+        }
+        self.shared.traffic.of(&matched.operation.name).count_passed(ignored, unread.is_some());
+        let (upstream, ignored) = (self.upstream(matched), ignored || unread.is_some());
         passthrough::pass(upstream, head, body, &caller, (style, ignored), None).await
     }
 
@@ -198,7 +202,8 @@ impl Gateway {
         let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
         let source = self.shared.settings.answers_from;
         let rules = matched.storage_rules(matched.caller_kind(&identity.credential), source);
-        let store_policy = StorePolicy::new(operation, rules.for_request(&head.headers), memory)
+        let rules = rules.for_request(input.shape(matched.settings).await);
+        let store_policy = StorePolicy::new(operation, rules, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let (target, mut headers) =

@@ -229,9 +229,7 @@ impl Observer {
 
     fn storage_rules(&self, identity: &Identity) -> StorageRules {
         let (matched, source) = (self.matched(), self.gateway.shared.settings.answers_from);
-        matched
-            .storage_rules(matched.caller_kind(&identity.credential), source)
-            .for_request(&self.head.headers)
+        matched.storage_rules(matched.caller_kind(&identity.credential), source)
     }
 
     /// Returns the verdict, and the grant if the request would have executed under a key.
@@ -240,8 +238,9 @@ impl Observer {
         let identity = self.gateway.identity(&self.head, &self.matched()).await?;
         let rules = self.storage_rules(&identity);
         let ShadowRequest { prepared, store: backend, keyed } =
-            self.prepare(&body, identity).await?;
+            Arc::clone(&self).prepare(&body, identity).await?;
         let PreparedClaim { mut claim, input } = prepared;
+        let rules = rules.for_request(input.shape(self.matched().settings).await);
         let mut decided = decide(&backend, &mut claim, &input).await?;
         if keyed && matches!(decided.outcome, Outcome::InProgress { .. }) {
             tokio::time::sleep(RECHECK_DELAY).await;
@@ -283,6 +282,7 @@ impl Observer {
             || operation.required
             || brings_key(&request.headers, &operation.headers)
             || request.has_field_key(&matched)
+            || (matched.settings.money && request.unread_key(matched.settings, false).is_some())
     }
 
     /// Builds the claim of the `located` record, or else of the `keyless` request.

@@ -13,6 +13,7 @@ use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::live_stream::StreamWriter;
 use super::rpc;
+use super::upstream::Reply;
 use crate::config::storage::{ResponseParts, StorageRules};
 use crate::config::{Operation, is_always_stored};
 use crate::net::body::budget::BodyMemory;
@@ -82,6 +83,23 @@ impl StorePolicy {
     ) -> Effect {
         let (status, headers) = (head.status.as_u16(), &head.headers);
         self.rules.effect(&ResponseParts { status, headers, body, attempt_no })
+    }
+
+    /// Classifies a complete response. An RPC library fails running calls when it closes their
+    /// connection, so a status that it could have sent releases the key only if that stays open.
+    pub(super) async fn confirmed_effect(
+        &self,
+        head: &response::Parts,
+        body: &[u8],
+        attempt_no: u32,
+        mut reply: Reply,
+    ) -> Effect {
+        let (status, headers) = (head.status.as_u16(), &head.headers);
+        let response = ResponseParts { status, headers, body: Some(body), attempt_no };
+        let effect = self.rules.effect(&response);
+        let rules = (effect == Effect::Release).then(|| self.rules.for_closing_connection());
+        let if_closing = rules.flatten().map_or(effect, |rules| rules.effect(&response));
+        if if_closing != effect && reply.may_be_closing().await { if_closing } else { effect }
     }
 
     /// Whether a response that its head would store can reach the client before its body is known.

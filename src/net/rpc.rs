@@ -12,6 +12,7 @@ mod tests;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName};
+use serde::{Deserialize, Serialize};
 
 pub(crate) use code::RpcCode;
 pub(crate) use failure::{ErrorFormat, Failure};
@@ -29,7 +30,7 @@ pub(crate) const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-push
 pub(crate) const ENCODINGS: [HeaderName; 2] =
     [HeaderName::from_static("grpc-encoding"), HeaderName::from_static("connect-content-encoding")];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) enum RpcProtocol {
     /// Frames, with the status in HTTP trailers.
     Grpc,

@@ -13,8 +13,11 @@ use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestDigest, Reque
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
+use crate::config::storage::{RequestShape, RootFields};
 use crate::config::{Field, OperationSettings, Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
+use crate::net::offload;
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::graphql;
 use crate::service::naming::Framework;
@@ -132,6 +135,22 @@ impl ClaimInput {
     /// The number of bytes to fingerprint.
     pub(crate) fn bytes(&self) -> usize {
         self.content.bytes()
+    }
+
+    /// What the storage rules need to know about the request.
+    pub(crate) async fn shape(self: &Arc<Self>, settings: &OperationSettings) -> RequestShape {
+        let (input, is_graphql) = (Arc::clone(self), settings.graphql);
+        let read = move || match &input.content {
+            ClaimContent::Request(request) => RequestShape {
+                rpc: RpcProtocol::of_request(&request.headers),
+                root_fields: match is_graphql {
+                    true => graphql::root_fields(&request.fields()),
+                    false => RootFields::default(),
+                },
+            },
+            ClaimContent::Payload(_) | ClaimContent::Opaque(_) => RequestShape::default(),
+        };
+        offload::run(if is_graphql { self.bytes() } else { 0 }, read).await
     }
 
     /// Computes the digest under an operation's settings.

@@ -1,5 +1,7 @@
 //! Extracts keys from the query and the body, for `natural_key` and `key_from`.
 
+mod unread;
+
 use std::fmt::Display;
 
 use http::HeaderMap;
@@ -10,13 +12,15 @@ use protocol::fingerprint::{is_form, is_multipart_form};
 use protocol::key::{NaturalKey, NaturalKeyError};
 use serde_json::Value;
 
+pub(crate) use self::unread::UnreadKey;
 use super::claim_input::HttpRequest;
 use super::raw_json::mentions;
 use crate::config::{Field, OperationSettings, RouteMatch, Source};
+use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 
 /// Whether the body of a request with these headers can contain `field`. Clients often mislabel
-/// JSON, so only a multipart form rules it out, unless it is a GraphQL upload.
+/// JSON, so only RPC frames and a multipart form other than a GraphQL upload rule it out.
 pub(crate) fn may_be_in_body(
     field: &Field,
     settings: &OperationSettings,
@@ -24,6 +28,7 @@ pub(crate) fn may_be_in_body(
 ) -> bool {
     let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
     match field {
+        Field::Json(_) if RpcProtocol::of_body(headers).is_some() => false,
         Field::Json(_) => settings.graphql || !is_multipart_form(media_type),
         Field::Form(_) => is_form(media_type) || is_multipart_form(media_type),
         Field::Header(_) | Field::Query(_) => false,

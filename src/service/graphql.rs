@@ -3,18 +3,22 @@
 //! An operation arrives as the whole body, as an element of a batch, or in the `operations` part of
 //! an upload. The JSON pointers of keys and scopes refer to the operation, wherever it is.
 
+mod document;
 mod normalize;
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
-use protocol::fields::{JsonDocument, JsonPointer};
+use protocol::fields::JsonPointer;
 use protocol::fingerprint::{is_form, is_multipart_form, parts_named};
 use serde_json::value::RawValue;
 
+pub(super) use document::{has_argument, is_mutation};
 pub(crate) use normalize::normalized;
 
 use super::raw_json::{self, mentions};
 use super::sub_account::FieldSource;
+use crate::config::storage::RootFields;
+use crate::net::json;
 use crate::problem::Problem;
 
 /// Whether a request with these headers is a multipart upload.
@@ -52,23 +56,42 @@ pub(super) fn operation<'a>(
         let place = "not in a valid JSON body or a single \"operations\" part";
         return reject(&|it| mentions(request.body, it), place).map(|()| request.body);
     };
-    let operation = match batch(document).as_deref() {
-        None => document,
-        Some(&[only]) => only,
-        // A retry may be batched with other operations, so one record cannot protect them.
-        Some(several) => {
-            let several = several.iter().filter_map(|it| JsonDocument::read(it.get().as_bytes()));
-            let several: Vec<_> = several.collect();
-            let place = "in a batch of several operations; send this operation on its own";
-            reject(&|pointer| several.iter().any(|it| it.scalar(pointer) != Ok(None)), place)?;
-            document
-        }
+    if let Some(operation) = only_operation(document) {
+        return Ok(operation.get().as_bytes());
+    }
+    // A retry may be batched with other operations, so one record cannot protect them.
+    let is_in_batch = |pointer: &JsonPointer| {
+        let path = raw_json::tokens(pointer);
+        let mut values = json::elements(document).filter_map(|it| raw_json::follow(it, &path));
+        values.any(|value| !json::is_null(value))
     };
-    Ok(operation.get().as_bytes())
+    reject(&is_in_batch, "in a batch of several operations; send this operation on its own")?;
+    Ok(document.get().as_bytes())
 }
 
-fn batch(document: &RawValue) -> Option<Vec<&RawValue>> {
-    document.get().starts_with('[').then(|| serde_json::from_str(document.get()).ok())?
+/// The document itself, or the element of a batch of one.
+fn only_operation(document: &RawValue) -> Option<&RawValue> {
+    if !json::is_array(document) {
+        return Some(document);
+    }
+    let mut batch = json::elements(document);
+    batch.next().filter(|_| batch.next().is_none())
+}
+
+/// What the request selects, as far as its text shows.
+pub(super) fn root_fields(request: &FieldSource<'_>) -> RootFields {
+    const OTHER_DOCUMENTS: [&str; 4] = ["documentId", "doc_id", "id", "queryId"];
+    let query = request.target.split_once('?').map_or("", |(_, query)| query);
+    let text = || {
+        let document = raw_json::parse(operations(request.content_type, request.body)?)?;
+        let operation = only_operation(document)?;
+        // Servers differ in which document they execute if the request names two.
+        let is_ambiguous = json::members(operation).any(|it| OTHER_DOCUMENTS.contains(&&*it.0))
+            || form_urlencoded::parse(query.as_bytes())
+                .any(|(name, _)| name == "query" || OTHER_DOCUMENTS.contains(&&*name));
+        json::string(json::member(operation, "query").filter(|_| !is_ambiguous)?)
+    };
+    text().map_or(RootFields::Several, |text| document::root_fields(&text))
 }
 
 /// Whether `pointer` may lead into a parameter such as `variables={…}`, which some servers accept.

@@ -1,9 +1,9 @@
 //! Reads parts of a JSON document as they were written, keeping member order and number spelling.
 
-use std::collections::HashMap;
-
 use protocol::fields::{JsonDocument, JsonPointer};
 use serde_json::value::RawValue;
+
+use crate::net::json;
 
 /// Parses a document. Returns `None` if it is invalid or has duplicate members.
 pub(crate) fn parse(body: &[u8]) -> Option<&RawValue> {
@@ -14,14 +14,21 @@ pub(crate) fn parse(body: &[u8]) -> Option<&RawValue> {
 
 /// The value at `pointer`.
 pub(crate) fn select<'a>(document: &'a RawValue, pointer: &JsonPointer) -> Option<&'a RawValue> {
-    pointer.to_string().split('/').skip(1).try_fold(document, |value, token| {
-        if value.get().starts_with('[') {
-            let items: Vec<&RawValue> = serde_json::from_str(value.get()).ok()?;
-            return items.get(token.parse::<usize>().ok()?).copied();
-        }
-        let members: HashMap<String, &RawValue> = serde_json::from_str(value.get()).ok()?;
-        members.get(&token.replace("~1", "/").replace("~0", "~")).copied()
+    follow(document, &tokens(pointer))
+}
+
+/// The value at a pointer that has these [`tokens`].
+pub(crate) fn follow<'a>(document: &'a RawValue, path: &[String]) -> Option<&'a RawValue> {
+    path.iter().try_fold(document, |value, token| match json::is_array(value) {
+        true => json::elements(value).nth(token.parse().ok()?),
+        false => json::member(value, token),
     })
+}
+
+/// The member names and array indices of `pointer`.
+pub(crate) fn tokens(pointer: &JsonPointer) -> Vec<String> {
+    let unescape = |token: &str| token.replace("~1", "/").replace("~0", "~");
+    pointer.to_string().split('/').skip(1).map(unescape).collect()
 }
 
 /// The content of a string, or the text of a number or boolean.
@@ -35,7 +42,11 @@ pub(crate) fn scalar(value: &RawValue) -> Option<String> {
 
 /// Whether `body` contains every member name of `pointer`, in quotes.
 pub(crate) fn mentions(body: &[u8], pointer: &JsonPointer) -> bool {
-    let (body, pointer) = (String::from_utf8_lossy(body), pointer.to_string());
-    let mut names = pointer.split('/').filter(|it| !it.bytes().all(|byte| byte.is_ascii_digit()));
-    names.all(|name| body.contains(&format!("\"{}\"", name.replace("~1", "/").replace("~0", "~"))))
+    let is_name = |token: &String| !token.bytes().all(|byte| byte.is_ascii_digit());
+    tokens(pointer).into_iter().filter(is_name).all(|name| contains(body, &format!("\"{name}\"")))
+}
+
+/// Whether `bytes`, which need not be UTF-8, contain `text`.
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text))
 }

@@ -4,7 +4,10 @@ use protocol::key::NaturalKey;
 use protocol::{IdempotencyKey, RecordName, Scope};
 
 use crate::config::Operation;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
+
+/// The longest natural key that is parsed. A valid one is far shorter, even if fully escaped.
+const NATURAL_TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The key of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +28,10 @@ impl RecordKey {
     pub(crate) fn given(operation: &Operation, text: &str, limit: usize) -> Result<Self, Problem> {
         Ok(match operation.natural_key.as_slice() {
             [] => Self::Sent(IdempotencyKey::from_text(text, limit)?),
+            _ if text.len() > NATURAL_TEXT_BYTES_MAX => {
+                let detail = format!("the key is longer than {NATURAL_TEXT_BYTES_MAX} bytes");
+                return Err(Problem::new(Code::KeyTooLong, detail));
+            }
             members => Self::Natural(NaturalKey::from_text(text, members)?),
         })
     }

@@ -8,7 +8,7 @@ use metrics::{Counter, counter};
 
 use crate::config::Policy;
 use crate::problem::{Code, Problem};
-use crate::telemetry::metrics::api::{OPERATION_PROBLEMS, OPERATION_REQUESTS};
+use crate::telemetry::metrics::api::{OPERATION_PROBLEMS, OPERATION_REQUESTS, UNPROTECTED_KEYS};
 
 /// How many of the policy's operations get a label of their own.
 const LABELS_MAX: usize = 100;
@@ -32,6 +32,8 @@ pub(crate) struct OperationTraffic {
     pub(crate) replayed: Counter,
     pub(crate) released: Counter,
     pub(crate) passed: Counter,
+    ignored_keys: Counter,
+    unreadable_keys: Counter,
 }
 
 /// Counts everything as unlisted.
@@ -66,15 +68,31 @@ impl OperationTraffic {
             let operation = label.to_owned();
             counter!(OPERATION_REQUESTS, "operation" => operation, "outcome" => outcome)
         };
+        let keys = |reason: &'static str| {
+            let operation = label.to_owned();
+            counter!(UNPROTECTED_KEYS, "operation" => operation, "reason" => reason)
+        };
         let traffic = Self {
             label: label.to_owned(),
             executed: requests("executed"),
             replayed: requests("replayed"),
             released: requests("released"),
             passed: requests("passed"),
+            ignored_keys: keys("ignored"),
+            unreadable_keys: keys("unreadable"),
         };
         UNKNOWN_OUTCOMES.into_iter().for_each(|code| traffic.errors(code).increment(0));
         Arc::new(traffic)
+    }
+
+    /// Counts a request that passes unprotected, and the key that it has or may have.
+    pub(crate) fn count_passed(&self, is_key_ignored: bool, is_key_unreadable: bool) {
+        self.passed.increment(1);
+        if is_key_ignored {
+            self.ignored_keys.increment(1);
+        } else if is_key_unreadable {
+            self.unreadable_keys.increment(1);
+        }
     }
 
     /// Counts `problem` and returns it.

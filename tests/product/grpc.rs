@@ -7,7 +7,7 @@ use http::Method;
 
 use crate::encryption::{ENCRYPTION, write_keys};
 use crate::support::app::App;
-use crate::support::cluster::Setup;
+use crate::support::cluster::{Node, Setup};
 use crate::support::http::send;
 use crate::support::policy::{api_key, policy};
 use crate::support::{run, tools};
@@ -31,6 +31,21 @@ fn grpcio_calls_are_protected_without_configuration() {
 #[ignore = "needs grpcio"]
 fn grpcio_calls_are_protected_with_tls_and_encryption_at_rest() {
     run(grpcio(true));
+}
+
+#[test]
+#[ignore = "needs grpcio"]
+fn grpcio_retries_repeat_neither_an_aborted_call_nor_one_with_an_unreadable_key() {
+    run(async {
+        let refund = "[[operation]]\nmatch = 'POST /shop.Payments/Refund'\nmoney = true\n\
+            key_from = ['/request_id']\n";
+        let upstream = Node::reserve().gateway;
+        let cluster = Setup::single(policy(&["a"], refund), upstream).start().await;
+        let mut script = Command::new(tools::python("grpc"));
+        script.arg(tools::app("grpc").join("grpcio_retries.py"));
+        script.args([cluster.gateway(0).to_string(), upstream.to_string(), api_key("a")]);
+        assert_passes(script).await;
+    });
 }
 
 async fn grpcio(is_encrypted: bool) {

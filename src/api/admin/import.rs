@@ -52,6 +52,7 @@ struct ImportBody<'a> {
     unrouted: bool,
     #[serde(borrow)]
     key: Option<Cow<'a, str>>,
+    #[serde(default, deserialize_with = "crate::net::json::optional_short_list")]
     sub_account: Option<Vec<String>>,
     #[serde(borrow)]
     request: Option<RequestBody<'a>>,

@@ -31,6 +31,7 @@ use super::pending::ClaimOptions;
 use super::{Call, grant};
 use crate::api::{Api, extract, json};
 use crate::net::body::budget::Reservation;
+use crate::net::json::short_list;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::policy::retry::Outdated;
@@ -45,6 +46,7 @@ const REPLAY_BYTES_MAX: usize = 8 << 20;
 #[serde(deny_unknown_fields)]
 struct Batch<T> {
     #[schema(min_items = 1, max_items = 256)]
+    #[serde(deserialize_with = "short_list", bound = "T: Deserialize<'de>")]
     items: Vec<T>,
 }
 

@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 
 use crate::config::keyring::from_hex;
 use crate::config::parse_duration;
+use crate::net::json::{optional_short_list, short_list};
 use crate::problem::Problem;
 
 /// The body of `POST /v1/claims`.
@@ -26,6 +27,7 @@ pub(in crate::api) struct ClaimBody<'a> {
     #[serde(borrow)]
     pub(in crate::api) key: Option<Cow<'a, str>>,
     /// The values of the operation's `scope_by` fields.
+    #[serde(default, deserialize_with = "optional_short_list")]
     pub(in crate::api) sub_account: Option<Vec<String>>,
     /// A unique ID for this execution, 1 to 128 bytes. Resending it returns the same grant.
     #[serde(borrow)]
@@ -62,7 +64,7 @@ pub(in crate::api) struct RequestBody<'a> {
     #[serde(borrow)]
     pub(in crate::api) content_type: Option<Cow<'a, str>>,
     /// Omitting the headers differs from an empty list.
-    #[serde(borrow)]
+    #[serde(default, deserialize_with = "optional_short_list")]
     #[schema(value_type = Option<Vec<(String, String)>>)]
     pub(in crate::api) headers: Option<Vec<(Cow<'a, str>, Cow<'a, str>)>>,
     #[serde(borrow)]
@@ -82,6 +84,7 @@ pub(super) struct RenewBody<'a> {
     #[serde(borrow)]
     pub(super) key: Cow<'a, str>,
     /// The values of the operation's `scope_by` fields.
+    #[serde(default, deserialize_with = "optional_short_list")]
     pub(super) sub_account: Option<Vec<String>>,
     pub(super) fence: u64,
     #[serde(borrow)]
@@ -103,6 +106,7 @@ pub(super) struct CompleteBody<'a> {
     #[serde(borrow)]
     pub(super) key: Cow<'a, str>,
     /// The values of the operation's `scope_by` fields.
+    #[serde(default, deserialize_with = "optional_short_list")]
     pub(super) sub_account: Option<Vec<String>>,
     pub(super) fence: u64,
     #[serde(borrow)]
@@ -126,6 +130,7 @@ pub(super) struct GrantBody<'a> {
     #[serde(borrow)]
     pub(super) key: Cow<'a, str>,
     /// The values of the operation's `scope_by` fields.
+    #[serde(default, deserialize_with = "optional_short_list")]
     pub(super) sub_account: Option<Vec<String>>,
     pub(super) fence: u64,
     #[serde(borrow)]
@@ -144,6 +149,7 @@ pub(super) struct ReviseBody<'a> {
     #[serde(borrow)]
     pub(super) key: Cow<'a, str>,
     /// The values of the operation's `scope_by` fields.
+    #[serde(default, deserialize_with = "optional_short_list")]
     pub(super) sub_account: Option<Vec<String>>,
     #[serde(borrow)]
     pub(super) response: ResponseBody<'a>,
@@ -154,7 +160,7 @@ pub(super) struct ReviseBody<'a> {
 #[serde(deny_unknown_fields)]
 pub(in crate::api) struct ResponseBody<'a> {
     pub(super) status: u16,
-    #[serde(borrow, default)]
+    #[serde(default, deserialize_with = "short_list")]
     #[schema(value_type = Vec<(String, String)>)]
     pub(super) headers: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     #[serde(borrow)]

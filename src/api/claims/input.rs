@@ -19,6 +19,9 @@ const DECODED_MAX: u64 = 1 << 20;
 /// The maximum number of entries in `request.headers`.
 const HEADERS_MAX: usize = 64;
 
+/// The maximum length of `request.target`, whose parameters are sorted in memory.
+const TARGET_BYTES_MAX: usize = 64 << 10;
+
 /// Extracts the claim's content. Decompressed bytes are charged to `reservation`.
 pub(in crate::api) fn of(
     body: &ClaimBody<'_>,
@@ -62,6 +65,10 @@ fn http_request(
     let target = target.ok_or_else(|| {
         Problem::invalid("\"request.target\" must be a path, with its query if any")
     })?;
+    if target.len() > TARGET_BYTES_MAX {
+        let detail = format!("\"request.target\" must have at most {TARGET_BYTES_MAX} bytes");
+        return Err(Problem::invalid(detail));
+    }
     let headers = headers(request)?;
     let content = Content::held(&headers, &bytes(request)?, DECODED_MAX, reservation)?;
     Ok(HttpRequest::new(method, target.clone().into_owned(), headers, content))

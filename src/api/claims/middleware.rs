@@ -105,13 +105,14 @@ async fn decide(
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.operation);
     let Some(located) = incoming.locate(&api.policy, &api.backend, call.deadline).await? else {
-        api.traffic.of(&operation.name).passed.increment(1);
-        return Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(added) }));
+        let added = incoming.pass(&api.policy, &api.traffic).await?;
+        return Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(&added) }));
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
     let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));
     let (PreparedClaim { claim, input }, store, forwarding) = prepared.await?;
     call.admit(api)?;
+    let shape = input.shape(route.settings).await;
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
     let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
@@ -149,7 +150,7 @@ async fn decide(
     }
     let granted = HttpGrant {
         grant: outcome::granted(&grant, attempt_no, lease, rest),
-        handle: Handle { name, operation, grant, attempt_no, added }.encode(),
+        handle: Handle { name, operation, grant, attempt_no, added, shape }.encode(),
         headers: HeaderLines::of(&headers),
     };
     Ok(json(StatusCode::CREATED, outcome::serialize(&granted)))
@@ -165,7 +166,7 @@ async fn decide(
 )]
 pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpCompleteBody { handle, response } = extract::body(&call.body)?;
-    let Handle { name, operation, grant, attempt_no, added } =
+    let Handle { name, operation, grant, attempt_no, added, shape } =
         Handle::decode(&handle, &api.policy, &call.identity)?;
     api.policy.disabled.check_operation(&operation)?;
     let route = api.policy.of_stored(&operation);
@@ -173,7 +174,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     // Like the gateway, treat a malformed response as none.
     let response = response.and_then(|it| it.head()).map(|head| (head, body));
     let length = response.as_ref().and_then(|(head, _)| head.headers.get(CONTENT_LENGTH).cloned());
-    let finished = Finished { route, name, grant, attempt_no, response };
+    let finished = Finished { route, name, grant, attempt_no, shape, response };
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);

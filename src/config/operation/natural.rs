@@ -3,7 +3,7 @@
 use protocol::fields::JsonPointer;
 use protocol::key::NATURAL_MEMBERS_MAX;
 
-use super::scope_by::one_member;
+use super::scope_by::{lint_spaces, one_member};
 use crate::config::syntax::section::Section;
 use crate::config::{Field, Source};
 
@@ -27,6 +27,11 @@ impl KeyFields {
             );
             return None;
         }
+        if !client.is_empty() {
+            lint_rpc(section, "key_from");
+        } else if natural.iter().any(|source| source.field().is_some()) {
+            lint_rpc(section, "natural_key");
+        }
         Some(Self { natural, client })
     }
 
@@ -47,6 +52,26 @@ pub(crate) fn members(section: &Section<'_>) -> Option<Vec<JsonPointer>> {
     natural_fields(section)?.into_iter().map(pointer).collect()
 }
 
+/// Warns if the route has the form of an RPC method, `/package.Service/Method`.
+fn lint_rpc(section: &Section<'_>, setting: &'static str) {
+    let Some(route) = section.own_text("match") else { return };
+    let mut segments = route.value.rsplit('/');
+    let (Some(method), Some(service)) = (segments.next(), segments.next()) else { return };
+    let is_capitalized = |name: &str| name.starts_with(|it: char| it.is_ascii_uppercase());
+    let is_rpc = match service.rsplit_once('.') {
+        Some((_, name)) => is_capitalized(name),
+        None => service.ends_with("Service") && is_capitalized(method),
+    };
+    if is_rpc {
+        let message = format!(
+            "\"{setting}\" cannot read a gRPC or protobuf message, and \"{}\" looks like an RPC \
+             method; unless its clients send plain JSON, use a key in the call's metadata instead",
+            route.value
+        );
+        section.findings.warn(&section.place(setting), "key-field-in-rpc", message);
+    }
+}
+
 fn natural_fields(section: &Section<'_>) -> Option<Vec<Source>> {
     fields(section, "natural_key", |text| {
         Source::parse_path(section, text).unwrap_or_else(|| field(text).map(Source::Field))
@@ -63,6 +88,7 @@ fn fields<T: PartialEq>(
     };
     let mut fields = Vec::with_capacity(texts.len());
     for text in &texts {
+        lint_spaces(section, setting, text);
         match parse(text.value) {
             Ok(field) if fields.contains(&field) => {
                 let message = format!("\"{setting}\" lists \"{}\" twice", text.value);

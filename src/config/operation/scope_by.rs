@@ -9,7 +9,7 @@ use protocol::fields::JsonPointer;
 use super::is_free_header;
 use crate::config::Route;
 use crate::config::route::PathParameter;
-use crate::config::syntax::section::Section;
+use crate::config::syntax::section::{Located, Section};
 
 /// Maximum number of fields. At [`VALUE_BYTES_MAX`](crate::service::sub_account) each, record names
 /// stay well within their limit.
@@ -135,6 +135,18 @@ impl fmt::Display for Field {
     }
 }
 
+/// Warns about a field such as `"query: key"`, whose name includes the space.
+pub(super) fn lint_spaces(section: &Section<'_>, setting: &str, field: &Located<&str>) {
+    if field.value.split([':', '/']).any(|name| name.trim() != name) {
+        let message = format!(
+            "\"{setting}\": \"{}\" matches only a name that starts or ends with a space; remove \
+             the space",
+            field.value
+        );
+        section.findings.warn(&field.at, "space-in-field-name", message);
+    }
+}
+
 /// Reads `scope_by`.
 pub(crate) fn scope_by(section: &Section<'_>) -> Option<Vec<Source>> {
     let Some(texts) = section.texts("scope_by") else {
@@ -142,6 +154,7 @@ pub(crate) fn scope_by(section: &Section<'_>) -> Option<Vec<Source>> {
     };
     let mut fields = Vec::with_capacity(texts.len());
     for text in &texts {
+        lint_spaces(section, "scope_by", text);
         let field = || match text.value {
             "host" => Ok(Field::Header(HOST)),
             text => Field::parse(text),

@@ -106,7 +106,7 @@ fn oncegate(reply: &Reply<'_>) -> Option<Evidence> {
 }
 
 /// RFC 9209. Proxies also report `connection_timeout` and `destination_unavailable` for requests
-/// that they have sent, so those prove nothing.
+/// that they have sent, so those leave the outcome unknown.
 fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
     let lines = reply.parts.headers.get_all("proxy-status").iter().filter(|_| reply.status >= 500);
     let parameters = lines.flat_map(|line| line.to_str().unwrap_or_default().split([',', ';']));
@@ -119,11 +119,10 @@ fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
         | "destination_ip_unroutable"
         | "dns_error"
         | "dns_timeout"
-        | "tls_certificate_error" => Some(NotExecuted),
-        "connection_timeout" | "destination_unavailable" => None,
-        _ => Some(MayHaveExecuted),
+        | "tls_certificate_error" => NotExecuted,
+        _ => MayHaveExecuted,
     };
-    errors.filter_map(evidence).max()
+    errors.map(evidence).max()
 }
 
 /// Envoy, which Istio, Consul and many ingress controllers run.

@@ -1,16 +1,19 @@
 //! Reads from a GraphQL response whether its request executed, which the status does not tell.
 //!
 //! The specification omits `data` only if execution never began. Servers also omit it after a crash
-//! or a timeout, so each error must be recognizable as a rejection too.
+//! or a timeout, and Hasura after any error, so each error must be recognizable as a rejection too.
+//! Servers can also rewrite their errors, so a missing `path` proves nothing.
+
+use std::borrow::Cow;
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use protocol::fingerprint::is_json;
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::ResponseParts;
+use crate::net::json::{elements, is_array, is_null, member, members, string};
 
 /// The media type of servers that report a rejection with status 400.
 const GRAPHQL_RESPONSE: &[u8] = b"application/graphql-response+json";
@@ -24,39 +27,45 @@ const UNKNOWN_DOCUMENT: [&str; 5] = [
     "PersistedQueryNotSupported",
 ];
 
-/// Rejections of the document or the caller.
-const REJECTED: [&str; 5] = [
-    "FORBIDDEN",
+/// Rejections of the whole request. The lowercase codes are Hasura's.
+const REQUEST_REJECTED: [&str; 7] = [
     "GRAPHQL_PARSE_FAILED",
     "GRAPHQL_VALIDATION_FAILED",
     "OPERATION_RESOLUTION_FAILURE",
-    "UNAUTHENTICATED",
+    "invalid-headers",
+    "invalid-jwt",
+    "jwt-invalid-claims",
+    "jwt-missing-role-claims",
 ];
+
+/// Rejections that may concern only one field, after others have run.
+const FIELD_REJECTED: [&str; 4] =
+    ["FORBIDDEN", "UNAUTHENTICATED", "access-denied", "validation-failed"];
 
 /// Codes that resolvers use too. They count only with a 4xx status.
 const BAD_INPUT: [&str; 2] = ["BAD_REQUEST", "BAD_USER_INPUT"];
 
-/// The result of one operation.
-#[derive(Deserialize)]
+/// What a request selects, which limits what can have run before an error.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub(crate) enum RootFields {
+    /// One root field, with only scalars below it.
+    Flat,
+    /// One root field, below which another service may be called.
+    Nested,
+    /// Possibly more than one, as in a batch or a persisted query.
+    #[default]
+    Several,
+}
+
+/// The result of one operation. A member is `None` only if it is absent.
 struct OperationResult<'a> {
-    /// `None` only if the member is absent.
-    #[serde(default, borrow, deserialize_with = "present")]
     data: Option<&'a RawValue>,
-    errors: Option<Vec<GraphqlError>>,
+    errors: Option<&'a RawValue>,
 }
 
-#[derive(Deserialize)]
-struct GraphqlError {
-    message: Option<String>,
-    path: Option<Vec<IgnoredAny>>,
-    locations: Option<Vec<IgnoredAny>>,
-    extensions: Option<Extensions>,
-}
-
-#[derive(Deserialize)]
-struct Extensions {
-    code: Option<serde_json::Value>,
-}
+/// An element of `errors`, which can have any shape.
+#[derive(Clone, Copy)]
+struct GraphqlError<'a>(&'a RawValue);
 
 /// Whether a response with these headers can show that nothing executed.
 pub(super) fn is_readable(headers: &HeaderMap) -> bool {
@@ -64,86 +73,109 @@ pub(super) fn is_readable(headers: &HeaderMap) -> bool {
 }
 
 /// Whether every operation was rejected before it began to execute.
-pub(super) fn is_rejected(response: &ResponseParts<'_>) -> bool {
-    let results = results(response);
-    !results.is_empty()
-        && results.iter().all(|it| it.as_ref().is_some_and(|it| it.is_rejected(response)))
-}
-
-/// Whether some resolver may have returned. Another one, or another operation of a batch, may still
-/// have set a status such as 401 or 429.
-pub(super) fn has_executed(response: &ResponseParts<'_>) -> bool {
-    results(response).iter().flatten().any(OperationResult::has_executed)
-}
-
-/// One result, or those of a batch. `None` stands for a result that cannot be read.
-fn results<'a>(response: &ResponseParts<'a>) -> Vec<Option<OperationResult<'a>>> {
+pub(super) fn is_rejected(response: &ResponseParts<'_>, fields: RootFields) -> bool {
     let body = response.body.filter(|_| is_readable(response.headers)).unwrap_or_default();
-    let Ok(document) = serde_json::from_slice::<&RawValue>(body) else { return Vec::new() };
-    let batch: Vec<&RawValue> = match document.get().starts_with('[') {
-        true => serde_json::from_str(document.get()).unwrap_or_default(),
-        false => vec![document],
+    let is_rejected = |it: OperationResult<'_>| it.is_rejected(response, fields);
+    serde_json::from_slice(body).is_ok_and(|it| is_true_of_all(results(it), is_rejected))
+}
+
+/// Whether a resolver may have done work, although the status is one such as 401 or 429. Another
+/// resolver, or another operation of a batch, may have set that status.
+pub(super) fn may_have_executed(response: &ResponseParts<'_>, fields: RootFields) -> bool {
+    let body = response.body.unwrap_or_default();
+    let Ok(document) = serde_json::from_slice::<&RawValue>(body) else {
+        // Results also come in multipart bodies and event streams.
+        let has_result = |text: &str| text.contains("\"data\"") || text.contains("\"errors\"");
+        return body.utf8_chunks().any(|chunk| has_result(chunk.valid()));
     };
-    let objects = batch.into_iter().map(|it| Some(it.get()).filter(|it| it.starts_with('{')));
-    objects.map(|text| serde_json::from_str(text?).ok()).collect()
+    let mut results = results(document);
+    let Some(result) = results.next() else { return false };
+    match (result.data, result.errors) {
+        _ if results.next().is_some() => true,
+        (Some(data), _) => !result.is_failure_of_only_field(data),
+        (None, Some(_)) => {
+            result.errors().any(GraphqlError::has_path)
+                || (fields == RootFields::Several && response.status != 401)
+        }
+        // This is no GraphQL result. It comes from a rate limiter, for example.
+        (None, None) => false,
+    }
+}
+
+/// One result, or those of a batch.
+fn results(document: &RawValue) -> impl Iterator<Item = OperationResult<'_>> {
+    let results = elements(document).chain((!is_array(document)).then_some(document));
+    results.map(|it| OperationResult { data: member(it, "data"), errors: member(it, "errors") })
+}
+
+/// Like [`Iterator::all`], but false if there are no items.
+fn is_true_of_all<T>(items: impl Iterator<Item = T>, test: impl FnMut(T) -> bool) -> bool {
+    let mut items = items.peekable();
+    items.peek().is_some() && items.all(test)
 }
 
 impl OperationResult<'_> {
-    fn errors(&self) -> &[GraphqlError] {
-        self.errors.as_deref().unwrap_or_default()
+    fn errors(&self) -> impl Iterator<Item = GraphqlError<'_>> {
+        self.errors.into_iter().flat_map(elements).map(GraphqlError)
     }
 
-    fn is_rejected(&self, response: &ResponseParts<'_>) -> bool {
-        let is_rejection = |error: &GraphqlError| match self.data.map(RawValue::get) {
-            _ if error.depth() > 0 => false,
-            None => error.is_unknown_document() || error.is_rejection(response),
-            Some(data) => data == "null" && error.is_unknown_document(),
+    fn is_rejected(&self, response: &ResponseParts<'_>, fields: RootFields) -> bool {
+        is_true_of_all(self.errors(), |error| match self.data {
+            _ if error.has_path() => false,
+            None => error.is_unknown_document() || error.is_rejection(response, fields),
+            Some(data) => is_null(data) && error.is_unknown_document(),
+        })
+    }
+
+    /// Whether there was one root field and its own resolver failed. A null alone does not show
+    /// that: a resolver can return null, and a non-null field that fails erases its parent.
+    fn is_failure_of_only_field(&self, data: &RawValue) -> bool {
+        let mut fields = members(data).filter(|(name, _)| name != "__typename");
+        let (Some((name, value)), None) = (fields.next(), fields.next()) else { return false };
+        let is_of_field = |error: GraphqlError<'_>| {
+            let mut path = member(error.0, "path").into_iter().flat_map(elements);
+            path.next().and_then(string).is_some_and(|it| it == name) && path.next().is_none()
         };
-        !self.errors().is_empty() && self.errors().iter().all(is_rejection)
-    }
-
-    fn has_executed(&self) -> bool {
-        type Fields<'a> = std::collections::HashMap<String, &'a RawValue>;
-        let fields = self.data.and_then(|data| serde_json::from_str::<Fields<'_>>(data.get()).ok());
-        let is_erased = fields.is_none();
-        let mut fields = fields.iter().flatten();
-        fields.any(|(name, value)| name != "__typename" && value.get() != "null")
-            // An error below a root field follows that field's resolver.
-            || self.errors().iter().any(|error| error.depth() > 1)
-            // A non-null root field that fails erases the results of the fields before it.
-            || (is_erased && self.errors().iter().any(|error| error.depth() > 0))
+        is_null(value) && is_true_of_all(self.errors(), is_of_field)
     }
 }
 
-impl GraphqlError {
-    /// The length of the path to the field that failed. It is 0 if the error has no field.
-    fn depth(&self) -> usize {
-        self.path.as_ref().map_or(0, Vec::len)
+impl<'a> GraphqlError<'a> {
+    fn has_path(self) -> bool {
+        let is_empty = |it: &RawValue| is_null(it) || (is_array(it) && elements(it).count() == 0);
+        member(self.0, "path").is_some_and(|path| !is_empty(path))
     }
 
-    fn code(&self) -> &str {
-        let code = self.extensions.as_ref().and_then(|it| it.code.as_ref()?.as_str());
-        code.unwrap_or_default()
+    fn code(self) -> Cow<'a, str> {
+        let code = member(self.0, "extensions").and_then(|it| member(it, "code"));
+        code.and_then(string).unwrap_or_default()
     }
 
-    fn is_unknown_document(&self) -> bool {
-        let message = self.message.as_deref().unwrap_or_default();
-        UNKNOWN_DOCUMENT.contains(&self.code()) || UNKNOWN_DOCUMENT.contains(&message)
+    fn is_unknown_document(self) -> bool {
+        let message = member(self.0, "message").and_then(string).unwrap_or_default();
+        UNKNOWN_DOCUMENT.contains(&&*self.code()) || UNKNOWN_DOCUMENT.contains(&&*message)
     }
 
     /// Whether this error, in a result without `data`, is known to precede execution.
-    fn is_rejection(&self, &ResponseParts { status, headers, .. }: &ResponseParts<'_>) -> bool {
-        let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
-        let is_in_document = self.locations.as_ref().is_some_and(|it| !it.is_empty());
-        REJECTED.contains(&self.code())
-            || (is_in_document && status < 500)
-            || (BAD_INPUT.contains(&self.code()) && (400..500).contains(&status))
+    fn is_rejection(self, response: &ResponseParts<'_>, fields: RootFields) -> bool {
+        let (status, code) = (response.status, self.code());
+        let media_type = response.headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
+        // Hasura reports a failure during execution with status 200.
+        let is_first_resolver = match fields {
+            RootFields::Flat => true,
+            RootFields::Nested => status >= 400,
+            RootFields::Several => status >= 400 && code == "UNAUTHENTICATED",
+        };
+        if FIELD_REJECTED.contains(&&*code) {
+            return is_first_resolver;
+        }
+        let is_located = member(self.0, "locations").is_some_and(|it| elements(it).count() > 0);
+        let is_invalid = (is_located && status < 500)
+            || (BAD_INPUT.contains(&&*code) && (400..500).contains(&status));
+        REQUEST_REJECTED.contains(&&*code)
+            || (is_invalid && (fields != RootFields::Several || matches!(status, 400 | 422)))
             || (status == 400 && media_type.starts_with(GRAPHQL_RESPONSE))
     }
-}
-
-fn present<'de, D: Deserializer<'de>>(member: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(member).map(Some)
 }
 
 #[cfg(test)]
@@ -152,6 +184,7 @@ mod tests {
     use protocol::policy::ResponseSource::Application;
 
     use super::super::tests::{effect, rules};
+    use super::super::{RequestShape, RootFields};
 
     const JSON: &str = "content-type: application/json; charset=utf-8";
     const PROFILE: &str = "profile = 'graphql'";
@@ -188,7 +221,8 @@ mod tests {
             (200, "[]".to_owned(), Store),
         ] {
             for settings in [PROFILE.to_owned(), format!("{PROFILE}\nmoney = true")] {
-                let rules = rules(&settings, Application);
+                let shape = RequestShape { rpc: None, root_fields: RootFields::Flat };
+                let rules = rules(&settings, Application).for_request(shape);
                 assert_eq!(effect(&rules, (status, JSON, &body)), expected, "{status} {body}");
             }
             assert_eq!(effect(&rules("", Application), (status, JSON, &body)), Store, "{body}");

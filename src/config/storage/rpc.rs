@@ -2,21 +2,27 @@
 //!
 //! RPC libraries and proxies also generate statuses, sometimes after the handler has run. Those
 //! leave the outcome unknown.
+//!
+//! When a server abandons a running handler, grpc-go closes the connection and grpc-java resets the
+//! stream, so neither sends a status. The C core (Python, Ruby, C++) sends GOAWAY, then
+//! `UNAVAILABLE` with a message that varies, and closes the connection. The connection therefore
+//! tells that status from a handler's. The lists of messages cover proxies that hide it.
 
-use http::header::RETRY_AFTER;
+use http::header::{RETRY_AFTER, SERVER, VIA};
 use http::{HeaderMap, HeaderValue};
-use protocol::policy::Effect;
+use protocol::policy::{Effect, ResponseSource};
 
 use super::{ResponseParts, StorageRules, declared_outcome, evidence, exact_rule};
-use crate::net::rpc::{PUSHBACK, RpcCode, RpcProtocol, RpcStatus};
+use crate::net::rpc::{PUSHBACK, RpcCode, RpcProtocol, RpcStatus, STATUS};
 
 /// How libraries report a connection that broke during a call. Any fragment is enough, because a
 /// wrong match only blocks a key.
-const INTERRUPTED: [&str; 18] = [
+const INTERRUPTED: [&str; 25] = [
     "bad gateway",
     "broken pipe",
     "cancelling all calls",
     "closed",
+    "connection age",
     "connection dropped",
     "connection termination",
     "eof",
@@ -26,26 +32,40 @@ const INTERRUPTED: [&str; 18] = [
     "http status code",
     "io exception",
     "keepalive",
+    "max_age",
+    "pings",
     "reset",
     "rst_stream",
+    "shutdown",
+    "stream removed",
     "timed out",
     "timeout",
+    "transport destroyed",
     "transport is closing",
+    "watchdog",
 ];
 
 /// How libraries report an oversized message, which may be the response.
 const OVERSIZED: [&str; 6] =
     ["exceeds max", "exceeds the max", "larger than", "message size", "metadata size", "too large"];
 
+/// How libraries report a call that they aborted to protect themselves.
+const ABORTED: [&str; 5] =
+    ["bandwidth exhausted", "buffers full", "enhance_your_calm", "pings", "rst_stream"];
+
+/// Servers that run handlers themselves and set `Server`. Most RPC libraries do not set it.
+const APPLICATION_SERVERS: [&str; 7] =
+    ["armeria", "daphne", "granian", "gunicorn", "hypercorn", "kestrel", "uvicorn"];
+
 impl StorageRules {
-    /// The rules for a request with these headers. Only the request identifies unary Connect.
-    pub(crate) fn for_request(self, headers: &HeaderMap) -> Self {
-        let is_connect = RpcProtocol::of_request(headers) == Some(RpcProtocol::ConnectUnary);
-        Self { is_connect, ..self }
+    /// The rules for a call whose connection did not outlive it, or `None` if it is not an RPC.
+    pub(crate) fn for_closing_connection(&self) -> Option<Self> {
+        self.request.rpc.map(|_| Self { is_closing: true, ..self.clone() })
     }
 
+    /// Only the request identifies unary Connect.
     pub(crate) fn is_connect(&self) -> bool {
-        self.is_connect
+        self.request.rpc == Some(RpcProtocol::ConnectUnary)
     }
 
     /// The HTTP status by which a response is classified.
@@ -56,10 +76,10 @@ impl StorageRules {
     /// Returns `None` if the HTTP status decides.
     pub(super) fn effect_of_rpc(&self, response: &ResponseParts<'_>) -> Option<Effect> {
         let Some(mut rpc) = self.rpc_status(response) else {
-            return lacks_status(response).then_some(Effect::Unknown);
+            return self.effect_without_status(response);
         };
-        if rpc.metadata.get(PUSHBACK).is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit))
-        {
+        let pushback = rpc.metadata.get(PUSHBACK).filter(|it| !it.is_empty());
+        if pushback.is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit)) {
             rpc.metadata.insert(RETRY_AFTER, HeaderValue::from(0));
         }
         let (status, body) = (http_status(rpc.code), response.body.map(|_| rpc.message.as_bytes()));
@@ -69,20 +89,68 @@ impl StorageRules {
             _ if declared_outcome(&rpc.metadata) == Some(effect) => true,
             Effect::Release if rpc.follows_message => false,
             Effect::Store if exact_rule(&self.statuses, status) == Some(Effect::Store) => true,
-            _ => !may_hide_execution(&rpc) || evidence::of(&equivalent).is_some(),
+            _ if evidence::of(&equivalent).is_some() => true,
+            _ => !may_hide_execution(&rpc) && !self.may_be_generated(&rpc, response),
         };
         Some(if is_sound { effect } else { self.without_proof(status, effect) })
+    }
+
+    /// A plain HTTP response to a call does not come from its handler.
+    fn effect_without_status(&self, response: &ResponseParts<'_>) -> Option<Effect> {
+        if lacks_status(response) {
+            return Some(Effect::Unknown);
+        }
+        let is_foreign = match self.request.rpc? {
+            RpcProtocol::ConnectUnary => response.status >= 400 && response.body.is_some(),
+            _ => !is_framed(response),
+        };
+        is_foreign.then(|| match (response.status, declared_outcome(response.headers)) {
+            (..300, None) => Effect::Unknown,
+            _ => Self { source: ResponseSource::Proxy, ..self.clone() }.effect_of_encoded(response),
+        })
+    }
+
+    /// Whether a library or a proxy may have sent this status, whatever its message says. Neither
+    /// knows when to retry a call that it has lost.
+    fn may_be_generated(&self, rpc: &RpcStatus, response: &ResponseParts<'_>) -> bool {
+        let is_error_page = !self.is_connect() && !is_framed(response);
+        match rpc.code {
+            _ if rpc.metadata.contains_key(RETRY_AFTER) => false,
+            RpcCode::Unavailable => self.is_closing || is_error_page || is_relayed(&rpc.metadata),
+            RpcCode::ResourceExhausted => self.is_closing,
+            _ => false,
+        }
     }
 
     fn rpc_status(&self, response: &ResponseParts<'_>) -> Option<RpcStatus> {
         let read = |it| RpcStatus::read(it, response.headers, response.body.unwrap_or_default());
         match RpcProtocol::of_body(response.headers) {
             Some(protocol) => read(protocol),
-            None if self.is_connect && response.status >= 400 => read(RpcProtocol::ConnectUnary)
+            None if self.is_connect() && response.status >= 400 => read(RpcProtocol::ConnectUnary)
                 .filter(|rpc| rpc.code.http_status() == response.status),
+            // A proxy's error page, such as nginx's 204, may have a status but no media type.
+            None if self.request.rpc.is_some() && response.headers.contains_key(STATUS) => {
+                RpcStatus::read(RpcProtocol::Grpc, response.headers, &[])
+            }
             None => None,
         }
     }
+}
+
+/// Whether the response has the HTTP status and the media type that an RPC server sends.
+fn is_framed(response: &ResponseParts<'_>) -> bool {
+    response.status == 200 && RpcProtocol::of_body(response.headers).is_some()
+}
+
+/// Whether the headers show a proxy, which hides the state of the server's connection.
+fn is_relayed(headers: &HeaderMap) -> bool {
+    let is_application = |server: &HeaderValue| {
+        let server = server.as_bytes().to_ascii_lowercase();
+        APPLICATION_SERVERS.iter().any(|name| server.starts_with(name.as_bytes()))
+    };
+    headers.contains_key(VIA)
+        || headers.contains_key("x-envoy-upstream-service-time")
+        || !headers.get_all(SERVER).iter().all(is_application)
 }
 
 fn http_status(code: RpcCode) -> u16 {
@@ -114,7 +182,7 @@ fn may_hide_execution(rpc: &RpcStatus) -> bool {
         | RpcCode::Internal
         | RpcCode::DataLoss => true,
         RpcCode::Unavailable => !rpc.metadata.contains_key(RETRY_AFTER) && mentions(&INTERRUPTED),
-        RpcCode::ResourceExhausted => mentions(&OVERSIZED),
+        RpcCode::ResourceExhausted => mentions(&OVERSIZED) || mentions(&ABORTED),
         // tonic's code for an oversized message.
         RpcCode::OutOfRange => mentions(&["message length too large"]),
         _ => false,
@@ -185,7 +253,13 @@ mod tests {
             reset reason:%20connection";
         for (source, trailers, expected) in [
             (Application, "14\ngrpc-message: Socket closed", Unknown),
+            (Application, "14\ngrpc-message: max connection age", Unknown),
+            (Application, "8\ngrpc-message: Buffers full", Unknown),
             (Application, "14\nserver: envoy", Unknown),
+            (Application, "14\nserver: nginx", Unknown),
+            (Application, "14\nvia: 2.0 Caddy", Unknown),
+            (Application, "14\nserver: nginx\ngrpc-retry-pushback-ms: 50", Release),
+            (Application, "14\nserver: Kestrel", Release),
             (Application, &format!("{reset} termination"), Unknown),
             (Proxy, &format!("{reset} failure"), Release),
             (Proxy, "14\ngrpc-retry-pushback-ms: 50", Release),

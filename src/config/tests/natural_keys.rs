@@ -86,3 +86,19 @@ fn operations_about_one_thing_share_no_keys_unless_they_say_so() {
     let policy = policy(&defaults).unwrap();
     assert_eq!(policy.matching(&Method::POST, "/v1/x").operation.scope, KeyScope::Route);
 }
+
+#[test]
+fn field_that_is_unlikely_to_match_gets_a_warning() {
+    for (path, setting, expected) in [
+        ("/x", "key_from = ['query: key']", &["space-in-field-name"][..]),
+        ("/x", "natural_key = ['/id ']", &["space-in-field-name"]),
+        ("/x", "scope_by = ['form: shop']", &["space-in-field-name"]),
+        ("/shop.v1.Payments/Charge", "key_from = ['/request_id']", &["key-field-in-rpc"]),
+        ("/v1.0/Charges", "key_from = ['/request id']", &[]),
+    ] {
+        let text = format!("[[operation]]\nmatch = 'POST {path}'\n{setting}");
+        let (_, warnings) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
+        let rules = warnings.iter().map(|it| it.rule).filter(|rule| rule.contains("field"));
+        assert_eq!(rules.collect::<Vec<_>>(), expected, "{setting}");
+    }
+}

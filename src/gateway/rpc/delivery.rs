@@ -9,13 +9,13 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use http::header::{CONTENT_ENCODING, TRAILER};
-use http::{HeaderMap, HeaderValue, Version};
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, TRAILER};
+use http::{HeaderMap, HeaderValue, StatusCode, Version};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use protocol::policy::check_stored_header;
 
-use super::{GRPC, replace_media_type};
+use super::{GRPC, GRPC_WEB, replace_media_type};
 use crate::gateway::headers::response_headers;
 use crate::net::rpc::{DETAILS, Failure, MESSAGE, RpcProtocol, STATUS, Splitter, parse_trailers};
 use crate::problem::{Code, Executed, Problem};
@@ -43,6 +43,9 @@ pub(in crate::gateway) fn deliver(
 ) -> Response {
     if !response.status().is_success() || response.headers().contains_key(CONTENT_ENCODING) {
         return response;
+    }
+    if protocol != RpcProtocol::ConnectStream {
+        repair_error_page(&mut response);
     }
     let (length, headers) = (response.body().size_hint().exact(), response.headers_mut());
     let (is_replay, has_status) = (headers.contains_key(REPLAYED), headers.contains_key(STATUS));
@@ -72,6 +75,17 @@ pub(in crate::gateway) fn deliver(
         let delivery = Delivery { protocol, body, splitter, early_status, is_replay };
         Body::new(StreamBody::new(stream::unfold(Some(delivery), |it| async { it?.next().await })))
     })
+}
+
+/// Turns a proxy's error page that has a gRPC status into a response that every client accepts.
+fn repair_error_page(response: &mut Response) {
+    let headers = response.headers_mut();
+    if RpcProtocol::of_body(headers).is_none() && headers.get(STATUS).is_some_and(|it| it != "0") {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC_WEB));
+        headers.remove(CONTENT_LENGTH);
+        *response.status_mut() = StatusCode::OK;
+        *response.body_mut() = Body::empty();
+    }
 }
 
 impl Delivery {

@@ -97,3 +97,65 @@ async fn a_natural_key_needs_each_of_its_fields() {
         assert_eq!((got.status(), got.is_replay()), (200, false));
     }
 }
+
+const POINTER: &str = "key_from = ['/request_id']";
+const GRAPHQL: &str = "profile = 'graphql'\nkey_from = ['/variables/input/key']";
+
+#[tokio::test]
+async fn unreadable_key_is_refused_or_reported() {
+    let file = "--b\r\ncontent-disposition: form-data; name=key; filename=a\r\n\r\nk\r\n--b--\r\n";
+    for (settings, suffix, media_type, body) in [
+        (POINTER, "", "application/x-protobuf", "\n\x01k"),
+        (POINTER, "", FORM, "request_id=k"),
+        (POINTER, "", MULTIPART, file),
+        (POINTER, "", JSON, r#"{"requestId":"k"}"#),
+        (POINTER, "", JSON, r#"[{},{"request_id":"k"}]"#),
+        (POINTER, "", JSON, r#"{"request\u005fid":"k","n":NaN}"#),
+        (POINTER, "?requestId=k", JSON, "{}"),
+        (POINTER, "/", JSON, r#"{"request_id":"k"}"#),
+        ("natural_key = ['/id']", ";v=1", JSON, r#"{"id":"k"}"#),
+        ("key_from = ['query: key']", "?key=k", JSON, "{}"),
+        ("key_from = ['form:key']", "", JSON, r#"{"key":"k"}"#),
+        ("key_from = ['form:key']", "", FORM, "a=1;key=k"),
+        ("key_from = ['form:key']", "", MULTIPART, file),
+        (GRAPHQL, "", JSON, r#"{"variables":"{\"input\":{\"key\":\"k\"}}"}"#),
+        (GRAPHQL, "", JSON, r#"{"variables":{"order":{"key":"k"}}}"#),
+        (GRAPHQL, "", JSON, r#"{"query":"mutation { pay(input: {key: \"k\"}) }"}"#),
+        (GRAPHQL, "", JSON, r#"{"query":"mutation { pay(key: $k) }","variables":{"k":1}}"#),
+    ] {
+        let case = format!("{settings} {suffix} {body}");
+        for strict in ["money", "required"] {
+            let (stub, served) = serve(&format!("{settings}\n{strict} = true")).await;
+            let got = post(&served, suffix, media_type, body).await;
+            assert!(stub.seen().is_empty(), "{case}");
+            assert_eq!(got.problem(), (400, "key-missing".into()), "{case}");
+        }
+        let (_stub, served) = serve(settings).await;
+        let got = post(&served, suffix, media_type, body).await;
+        assert_eq!((got.status(), got.one("idempotency-status")), (200, Some("ignored")), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn request_that_clearly_has_no_key_passes_under_money() {
+    for (settings, suffix, media_type, body) in [
+        (POINTER, "", "application/x-protobuf", ""),
+        (POINTER, "?a=1", JSON, r#"{"request_id":null,"parent":{"request_id":1}}"#),
+        (POINTER, "/other", JSON, r#"{"request_id":"k"}"#),
+        (KEY_FROM, "", FORM, "a=key"),
+        ("key_from = ['query:key']", "", "image/png", "png"),
+        (GRAPHQL, "", JSON, r#"{"query":"{ item(key: 1) }","variables":"{}"}"#),
+        (GRAPHQL, "", JSON, r#"{"query":"mutation ($key: ID) { pay(key: $key) }"}"#),
+    ] {
+        let (_stub, served) = serve(&format!("{settings}\nmoney = true")).await;
+        let got = post(&served, suffix, media_type, body).await;
+        assert_eq!((got.status(), got.one("idempotency-status")), (200, None), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn key_header_protects_an_unreadable_body() {
+    let (_stub, served) = serve(&format!("{POINTER}\nmoney = true")).await;
+    assert_eq!(served.keyed("POST /x", "k", "\n\x01k").await.status(), 200);
+    assert!(served.keyed("POST /x", "k", "\n\x01k").await.is_replay());
+}

@@ -146,3 +146,62 @@ async fn shadow_mode_releases_a_rejected_operation() {
     post(&served, JSON, &format!("[{}]", spellings()[1])).await;
     served.backend.until_record(|record| matches!(record, Record::Tombstone(_))).await;
 }
+
+/// Whether a retry of `query` executes after this response.
+async fn executes_again(query: &str, status: u16, header: &str, body: &[u8]) -> bool {
+    let head = format!("HTTP/1.1 {status} X\r\n{header}\r\ncontent-length: {}\r\n\r\n", body.len());
+    let stub = Stub::always(vec![Step::Write([head.as_bytes(), body].concat())]).await;
+    let served = Served::new(&stub, &format!("{PROFILE}money = true")).await;
+    for _ in 0..2 {
+        post_keyed(&served, &json!({ "query": query }).to_string()).await;
+    }
+    stub.seen().len() == 2
+}
+
+#[tokio::test]
+async fn error_releases_the_key_only_if_no_other_field_can_have_run() {
+    let (one, nested, two) = ("mutation{pay{id}}", "mutation{pay{a{id}}}", "mutation{pay ship}");
+    let error = |code| json!({ "errors": [{ "extensions": { "path": "$", "code": code } }] });
+    let failed = |data, path| json!({ "data": data, "errors": [{ "path": path }] });
+    for (query, status, body, expected) in [
+        (two, 200, error("FORBIDDEN"), false),
+        (two, 200, error("UNAUTHENTICATED"), false),
+        (nested, 200, error("FORBIDDEN"), false),
+        ("", 200, error("FORBIDDEN"), false),
+        (two, 200, json!({ "errors": [{ "locations": [{}] }] }), false),
+        (two, 429, error("LIMITED"), false),
+        (two, 429, json!({ "data": null, "errors": ["limited"] }), false),
+        (two, 429, failed(json!({ "pay": null, "ship": null }), json!(["ship"])), false),
+        (one, 429, failed(json!({ "pay": null }), json!("pay.id")), false),
+        (one, 429, failed(json!({ "pay": null }), json!(null)), false),
+        (one, 429, failed(json!({ "pay": null }), json!(["pay"])), true),
+        (one, 200, error("FORBIDDEN"), true),
+        (nested, 403, error("FORBIDDEN"), true),
+        (two, 200, error("invalid-jwt"), true),
+        (two, 500, error("UNAUTHENTICATED"), true),
+        (two, 400, error("BAD_USER_INPUT"), true),
+        (two, 429, json!({ "message": "rate limit exceeded" }), true),
+    ] {
+        let (header, body) = (format!("content-type: {JSON}"), body.to_string());
+        let again = executes_again(query, status, &header, body.as_bytes()).await;
+        assert_eq!(again, expected, "{query} {status} {body}");
+    }
+}
+
+#[tokio::test]
+async fn result_is_recognized_in_any_encoding() {
+    let gzip = |text: &str| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+        std::io::Write::write_all(&mut encoder, text.as_bytes()).unwrap();
+        encoder.finish().unwrap()
+    };
+    let encoded = "content-type: application/json\r\ncontent-encoding: gzip";
+    for (header, body) in [
+        (encoded, gzip(DATA)),
+        ("content-type: text/plain", DATA.into()),
+        ("content-type: text/event-stream", format!("data: {DATA}\n\n").into()),
+    ] {
+        assert!(!executes_again("mutation{pay}", 429, header, &body).await, "{header}");
+    }
+    assert!(executes_again("", 200, encoded, &gzip(NOT_FOUND)).await);
+}

@@ -165,7 +165,10 @@ async fn shadow_mode_classifies_by_the_status() {
 async fn grpc_falls_back_to_http1_for_a_bridge() {
     let head = "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\n";
     for (rejection, rest) in [
-        (Step::Close, "grpc-status: 0\r\ncontent-length: 9\r\n\r\n\0\0\0\0\x04paid"),
+        (
+            Step::Write(b"HTTP/1.0 400 No\r\n\r\n".into()),
+            "grpc-status: 0\r\ncontent-length: 9\r\n\r\n\0\0\0\0\x04paid",
+        ),
         (
             Step::Write(b"HTTP/1.1 505 No\r\n\r\n".into()),
             "transfer-encoding: chunked\r\n\r\n9\r\n\0\0\0\0\x04paid\r\n\
@@ -236,5 +239,66 @@ async fn outcome_without_a_status_is_never_replayed_as_success() {
             response: StoredResponse { status: 200, headers, body: StoredBody::Whole(body.into()) },
         });
         assert_eq!(call(&served).await.status(), (status, "response-not-replayable"));
+    }
+}
+
+#[tokio::test]
+async fn transient_status_releases_the_key_only_if_the_connection_stays_open() {
+    let bare = Act::End(":status: 200\ncontent-type: application/grpc\ngrpc-status: 14");
+    let go_away = Act::GoAwayAfter(Reason::NO_ERROR);
+    let scripts: [(&[Act], usize); 9] = [
+        (&[go_away, bare], 1),
+        (&[bare, go_away], 1),
+        (&[bare, Act::Close], 1),
+        (&[HEAD, go_away, Act::End("grpc-status: 8")], 1),
+        (&[bare], 2),
+        (&[HEAD, Act::End("grpc-status: 8")], 2),
+        (&[HEAD, go_away, Act::End("grpc-status: 16")], 2),
+        (&[HEAD, go_away, Act::End("grpc-status: 14\ngrpc-retry-pushback-ms: 5")], 2),
+        (&[HEAD, go_away, Act::End("grpc-status: 14\nidempotency-outcome: retryable")], 2),
+    ];
+    for (script, requests) in scripts {
+        let stub = Http2Stub::scripted(&[script, OK]).await;
+        let served = Served::before(stub.address, "").await;
+        call(&served).await;
+        let expected = if requests == 1 { ("2", "outcome-indeterminate") } else { ("0", "") };
+        let retry = call(&served).await;
+        assert_eq!((retry.status(), stub.requests()), (expected, requests), "{script:?}");
+    }
+}
+
+#[tokio::test]
+async fn error_page_is_classified_by_the_protocol_of_the_request() {
+    let unknown = [("14", "outcome-unknown"), ("2", "outcome-indeterminate")];
+    let unsent = ":status: 204\ngrpc-status: 14\nproxy-status: a; error=connection_refused";
+    for (page, expected) in [
+        (":status: 204\ngrpc-status: 14", unknown),
+        (":status: 204\ngrpc-status: 4", unknown),
+        (":status: 502\ncontent-type: application/grpc\ngrpc-status: 14", unknown),
+        (":status: 200\ncontent-type: text/html", unknown),
+        (":status: 500", unknown),
+        (":status: 503", unknown),
+        (unsent, [("14", ""), ("0", "")]),
+        (":status: 204\ngrpc-status: 16", [("16", ""), ("0", "")]),
+        (":status: 204\ngrpc-status: 12", [("12", ""), ("12", "")]),
+    ] {
+        let stub = Http2Stub::scripted(&[&[Act::End(page)], OK]).await;
+        let served = Served::before(stub.address, "").await;
+        for status in expected {
+            assert_eq!(call(&served).await.status(), status, "{page}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn failed_handshake_does_not_select_http1() {
+    let go_away = Step::Write(b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\0".into());
+    for script in [vec![Step::Close], vec![go_away, Step::Close]] {
+        let stub = Stub::always(script).await;
+        let served = Served::before(stub.address, "").await;
+        for _ in 0..2 {
+            assert_eq!(call(&served).await.status(), ("14", "upstream-unreachable"));
+        }
+        assert!(stub.seen().iter().all(|seen| seen.head.starts_with("PRI ")));
     }
 }

@@ -1,5 +1,7 @@
 //! Reads just enough of HTTP/2's framing (RFC 9113, 4.1) for the send guard.
 
+use http::Version;
+
 const HEADER_BYTES: usize = 9;
 
 /// The length of the text with which a client opens a connection.
@@ -45,9 +47,12 @@ impl OutgoingFrames {
     }
 }
 
-/// Whether a server's first bytes are the `SETTINGS` frame that begins HTTP/2.
-pub(super) fn is_server_preface(bytes: &[u8]) -> bool {
-    matches!(bytes, [0, _, _, SETTINGS, 0, 0, 0, 0, 0, ..])
+/// The version that a server's first bytes prove: a `SETTINGS` frame, or a status line.
+pub(super) fn server_version(bytes: &[u8]) -> Option<Version> {
+    match bytes {
+        [0, _, _, SETTINGS, 0, 0, 0, 0, 0, ..] => Some(Version::HTTP_2),
+        _ => bytes.starts_with(b"HTTP/").then_some(Version::HTTP_11),
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
-use h2::{Ping, Reason, RecvStream, SendStream};
+use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
 use http::uri::Scheme;
 use http::{HeaderValue, Request, Response, Uri, Version};
@@ -34,7 +34,11 @@ const WINDOW_BYTES: u32 = 256 << 10;
 /// How long a dropped connection may take to cancel its stream and say goodbye.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a server may take to show that its connection is still open.
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(super) struct Sender {
+    pings: PingPong,
     requests: SendRequest<Bytes>,
     scheme: Scheme,
     /// Reads and writes the socket.
@@ -74,13 +78,20 @@ impl Sender {
             drop(permit);
         });
         pings.ping(Ping::opaque()).await?;
-        Ok(Self { requests, scheme, task, upload: JoinSet::new(), _open: open })
+        Ok(Self { pings, requests, scheme, task, upload: JoinSet::new(), _open: open })
     }
 
     pub(super) async fn is_ready(&mut self) -> bool {
         // A cancelled upload occupies its stream until the task has ended.
         self.upload.shutdown().await;
         poll_fn(|cx| self.requests.poll_ready(cx)).await.is_ok()
+    }
+
+    /// Whether the server answers a ping, and has sent no GOAWAY before that answer.
+    pub(super) async fn stays_open(&mut self) -> bool {
+        let probe =
+            async { self.pings.ping(Ping::opaque()).await.is_ok() && self.is_ready().await };
+        timeout(PING_TIMEOUT, probe).await.unwrap_or(false)
     }
 
     pub(super) fn is_closed(&self) -> bool {

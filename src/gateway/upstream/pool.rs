@@ -160,15 +160,11 @@ impl Pool {
         let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
         let socket = Arc::new(permit);
         let sender = Sender::handshake(wire, (version, replica.scheme()), Arc::clone(&socket));
-        let sender = sender.await.map_err(|error| {
-            let speaks_http2 = version == Version::HTTP_2;
-            // Some HTTP/1.1 servers close the connection without a response.
-            match watch.greets_in_http2().unwrap_or(speaks_http2 && replica.versions.has_http2()) {
-                found if found == speaks_http2 => ConnectError::Handshake(error),
-                _ => ConnectError::WrongVersion(version),
-            }
+        // A connection that closes in silence shows nothing: the server may be starting.
+        let sender = sender.await.map_err(|error| match watch.server_version() {
+            Some(found) if found != version => ConnectError::WrongVersion(version),
+            _ => ConnectError::Handshake(error),
         })?;
-        replica.versions.accepted(version);
         Ok(Connection {
             sender,
             replica: Arc::clone(replica),
@@ -294,7 +290,8 @@ impl Connection {
                     tunnel.hold((self.checkout.take(), Arc::clone(&self.socket)));
                     response.extensions_mut().insert(tunnel);
                 }
-                return Ok(response.map(|body| Reply::new(body, (self, upstream.clone()))));
+                let connection = (self, upstream.clone());
+                return Ok(response.map(|body| Reply::new(body, connection, limit.is_some())));
             }
             Err(failure) => failure,
         };
@@ -326,7 +323,8 @@ impl Connection {
     /// remembers that for the next connection.
     pub(super) fn has_wrong_version(&self) -> bool {
         let version = self.sender.version();
-        let is_wrong = version == Version::HTTP_11 && self.watch.greets_in_http2() == Some(true);
+        let is_wrong =
+            version == Version::HTTP_11 && self.watch.server_version() == Some(Version::HTTP_2);
         if is_wrong {
             tracing::warn!("{}", ConnectError::WrongVersion(version));
             self.replica.versions.rejected(version);

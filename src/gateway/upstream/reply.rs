@@ -8,6 +8,8 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
+use super::sender::Sender;
+use super::version::RequestKind;
 use super::{Connection, Upstream};
 
 /// An upstream response body.
@@ -20,6 +22,9 @@ pub(crate) struct Reply {
     peeked: Bytes,
     trailers: Trailers,
     connection: Option<(Connection, Upstream)>,
+    /// Whether the connection returns to the pool only on drop, so that it can still be probed.
+    is_held: bool,
+    has_ended: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -32,9 +37,14 @@ enum Trailers {
 }
 
 impl Reply {
-    pub(super) fn new(body: axum::body::Body, connection: (Connection, Upstream)) -> Self {
+    pub(super) fn new(
+        body: axum::body::Body,
+        connection: (Connection, Upstream),
+        is_held: bool,
+    ) -> Self {
         let (trailers, connection) = (Trailers::Dropped, Some(connection));
-        let mut reply = Self { body, peeked: Bytes::new(), trailers, connection };
+        let mut reply =
+            Self { body, peeked: Bytes::new(), trailers, connection, is_held, has_ended: false };
         if reply.body.is_end_stream() {
             reply.ended();
         }
@@ -42,8 +52,9 @@ impl Reply {
     }
 
     /// Passes trailers on, for a response that is not stored.
-    pub(crate) fn with_trailers(self) -> Self {
-        Self { trailers: Trailers::Kept, ..self }
+    pub(crate) fn with_trailers(mut self) -> Self {
+        self.trailers = Trailers::Kept;
+        self
     }
 
     /// Makes the trailers part of the data.
@@ -60,10 +71,43 @@ impl Reply {
         Ok(self.peeked.first().copied())
     }
 
+    /// Whether the server may be closing the HTTP/2 connection that served a protected request.
+    pub(crate) async fn may_be_closing(&mut self) -> bool {
+        let Some((connection, upstream)) = &mut self.connection else { return true };
+        match &mut connection.sender {
+            // gRPC uses HTTP/1.1 only to reach a bridge, which hides the server's connection.
+            Sender::Http1(_) => upstream.kind == RequestKind::Grpc,
+            Sender::Http2(sender) => {
+                let is_closing = !Box::pin(sender.stays_open()).await;
+                self.connection.take_if(|_| is_closing).is_some()
+            }
+        }
+    }
+
+    /// Returns the connection as soon as the body ends, because it will not be probed.
+    pub(crate) fn released_at_end(mut self) -> Self {
+        self.release();
+        self
+    }
+
     fn ended(&mut self) {
-        if let Some((connection, upstream)) = self.connection.take() {
+        self.has_ended = true;
+        if !self.is_held {
+            self.release();
+        }
+    }
+
+    fn release(&mut self) {
+        self.is_held = false;
+        if let Some((connection, upstream)) = self.connection.take_if(|_| self.has_ended) {
             connection.return_to_pool(&upstream);
         }
+    }
+}
+
+impl Drop for Reply {
+    fn drop(&mut self) {
+        self.release();
     }
 }
 

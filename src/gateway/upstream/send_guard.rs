@@ -16,7 +16,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::frames::{OutgoingFrames, is_server_preface};
+use super::frames::{OutgoingFrames, server_version};
 use crate::net::tls::Socket;
 use crate::service::backend::BootClock;
 
@@ -47,8 +47,8 @@ pub(super) struct SendGuard {
     first_byte_before: AtomicU64,
     /// Bytes received since the last [`SendGuard::arm`]; [`NEVER`] once the response head arrives.
     unanswered: AtomicU64,
-    /// Whether the server's first bytes were HTTP/2, once it has sent any.
-    greets_in_http2: OnceLock<bool>,
+    /// The version that the server's first bytes show, once it has sent any.
+    greeting: OnceLock<Option<Version>>,
 }
 
 impl GuardedSocket {
@@ -63,7 +63,7 @@ impl GuardedSocket {
             touched: AtomicBool::new(false),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
-            greets_in_http2: OnceLock::new(),
+            greeting: OnceLock::new(),
         });
         let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
         (Self { socket, watch: watch.clone(), frames }, watch)
@@ -80,7 +80,7 @@ impl GuardedSocket {
             Ok(0) => true,
             // Data after an HTTP/1.1 response is a TLS close alert or a 408; before it, a session
             // ticket. HTTP/2 servers may send frames at any time.
-            Ok(_) => self.frames.is_none() && self.watch.greets_in_http2().is_some(),
+            Ok(_) => self.frames.is_none() && self.watch.greeting.get().is_some(),
             Err(error) => error.kind() != io::ErrorKind::WouldBlock,
         }
     }
@@ -120,8 +120,8 @@ impl SendGuard {
         self.touched.load(Ordering::Acquire)
     }
 
-    pub(super) fn greets_in_http2(&self) -> Option<bool> {
-        self.greets_in_http2.get().copied()
+    pub(super) fn server_version(&self) -> Option<Version> {
+        self.greeting.get().copied().flatten()
     }
 
     fn may_write(&self) -> bool {
@@ -159,7 +159,7 @@ impl AsyncRead for GuardedSocket {
         ready!(read)?;
         let bytes = &buffer.filled()[before..];
         if !bytes.is_empty() {
-            self.watch.greets_in_http2.get_or_init(|| is_server_preface(bytes));
+            self.watch.greeting.get_or_init(|| server_version(bytes));
         }
         // HTTP/2 discards interim responses, and acknowledges an upload for as long as it lasts.
         Poll::Ready(if self.frames.is_some() { Ok(()) } else { self.watch.read(bytes.len()) })
@@ -268,7 +268,7 @@ mod tests {
             touched: AtomicBool::new(false),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
-            greets_in_http2: OnceLock::new(),
+            greeting: OnceLock::new(),
         }
     }
 

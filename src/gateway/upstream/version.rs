@@ -45,7 +45,6 @@ pub(super) struct Versions {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Known {
     Nothing,
-    HasHttp2,
     OnlyHttp2,
     OnlyHttp1 { until: Instant },
 }
@@ -62,18 +61,6 @@ impl Versions {
             (_, _, Known::OnlyHttp1 { until }) if Instant::now() < until => Version::HTTP_11,
             (RequestKind::Grpc, ..) | (_, _, Known::OnlyHttp2) => Version::HTTP_2,
             (RequestKind::Plain, ..) => Version::HTTP_11,
-        }
-    }
-
-    /// Whether an HTTP/2 handshake has succeeded since the last one that was rejected.
-    pub(super) fn has_http2(&self) -> bool {
-        matches!(*self.known(), Known::HasHttp2 | Known::OnlyHttp2)
-    }
-
-    pub(super) fn accepted(&self, version: Version) {
-        let mut known = self.known();
-        if version == Version::HTTP_2 && *known != Known::OnlyHttp2 {
-            *known = Known::HasHttp2;
         }
     }
 

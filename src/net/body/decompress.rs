@@ -10,8 +10,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue};
 
 use decoders::DecodeError;
 
@@ -118,8 +118,16 @@ impl Encoding {
 }
 
 /// Decodes one encoding. Returns `None` if it is unknown, or the result is invalid or too large.
-pub(crate) fn decode(encoding: &str, bytes: &[u8], limit: usize) -> Option<Vec<u8>> {
-    Encoding::named(&encoding.to_ascii_lowercase())?.decode(bytes, limit).ok()
+pub(crate) fn decode<'a>(
+    encoding: Option<&HeaderValue>,
+    bytes: &'a [u8],
+    limit: usize,
+) -> Option<Cow<'a, [u8]>> {
+    let Some(name) = encoding.filter(|_| !bytes.is_empty()) else { return Some(bytes.into()) };
+    match name.to_str().ok()?.to_ascii_lowercase().as_str() {
+        "" | "identity" => Some(bytes.into()),
+        name => Encoding::named(name)?.decode(bytes, limit).ok().map(Cow::Owned),
+    }
 }
 
 /// The `Content-Encoding` values in the order applied, excluding empty values and `identity`.

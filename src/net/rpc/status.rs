@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::frames::{COMPRESSED, FINAL_BYTES_MAX, Splitter};
 use super::{ENCODINGS, MESSAGE, RpcCode, RpcProtocol, STATUS};
-use crate::net::body::decompress;
+use crate::net::body::decompress::decode;
 
 /// Maximum size of a body after its `Content-Encoding` is removed: the largest `max_snapshot`.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -46,7 +46,7 @@ impl RpcStatus {
     /// Returns `None` if the response has no readable status, as for a unary Connect success. The
     /// trailers of gRPC must be appended to `body` as a [frame](super::trailer_frame).
     pub(crate) fn read(protocol: RpcProtocol, headers: &HeaderMap, body: &[u8]) -> Option<Self> {
-        let body = decoded(headers.get(CONTENT_ENCODING), body, BODY_BYTES_MAX)?;
+        let body = decode(headers.get(CONTENT_ENCODING), body, BODY_BYTES_MAX)?;
         if protocol == RpcProtocol::ConnectUnary {
             let error = serde_json::from_slice(&body).ok()?;
             let lines = headers.iter().map(|(name, value)| {
@@ -59,7 +59,7 @@ impl RpcStatus {
         let payload = match splitter.final_frame() {
             Some((flags, payload)) if flags & COMPRESSED != 0 => {
                 let encoding = ENCODINGS.iter().find_map(|name| headers.get(name))?;
-                decoded(Some(encoding), payload, FINAL_BYTES_MAX)?
+                decode(Some(encoding), payload, FINAL_BYTES_MAX)?
             }
             Some((_, payload)) => Cow::Borrowed(payload),
             None if splitter.is_between_messages() => Cow::default(),
@@ -108,15 +108,4 @@ fn header_map<'a>(lines: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> HeaderMa
 
 fn joined(headers: &HeaderMap, trailers: &HeaderMap) -> HeaderMap {
     headers.iter().chain(trailers).map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-fn decoded<'a>(
-    encoding: Option<&HeaderValue>,
-    bytes: &'a [u8],
-    limit: usize,
-) -> Option<Cow<'a, [u8]>> {
-    match encoding.filter(|encoding| *encoding != "identity" && !bytes.is_empty()) {
-        Some(encoding) => decompress::decode(encoding.to_str().ok()?, bytes, limit).map(Cow::Owned),
-        None => Some(Cow::Borrowed(bytes)),
-    }
 }

@@ -94,7 +94,8 @@ pub(crate) fn client_key(
         (None, None) => {
             let names: Vec<_> = fields.iter().map(Field::to_string).collect();
             let detail = format!("missing idempotency key; set the field {}", names.join(" or "));
-            Err(Problem::new(Code::KeyMissing, detail))
+            let unread = operation.required.then(|| request.unread_key(route.settings, false));
+            Err(Problem::new(Code::KeyMissing, unread.flatten().map_or(detail, |it| it.detail)))
         }
     }
 }

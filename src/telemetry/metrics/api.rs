@@ -8,6 +8,9 @@ pub const PROBLEMS: &str = "oncegate_problems_total";
 /// Requests to any entry point, by `operation` and `outcome`.
 pub(crate) const OPERATION_REQUESTS: &str = "oncegate_operation_requests_total";
 
+/// Requests that passed unprotected although they may have a key, by `operation` and `reason`.
+pub(crate) const UNPROTECTED_KEYS: &str = "oncegate_unprotected_keys_total";
+
 /// Problem responses to requests whose operation is known, by `operation` and `code`.
 pub(crate) const OPERATION_PROBLEMS: &str = "oncegate_operation_problems_total";
 
@@ -44,6 +47,7 @@ pub const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
 /// Registers metric descriptions. Call it after installing the recorder.
 pub fn describe() {
     describe_counter!(PROBLEMS, "Problem responses, by code");
+    describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with an ignored or unreadable key");
     describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(PANICS, "Handlers that panicked");

@@ -23,7 +23,8 @@ const server = new ApolloServer({
   allowBatchedHttpRequests: true,
   typeDefs: `
     type Query { ok: Boolean }
-    type Mutation { charge(order: String!, key: String): Int!, notify: Boolean }`,
+    type Mutation { charge(order: String!, key: String): Int!, notify: Boolean }
+    extend type Mutation { chargeVoid(order: String!): Boolean }`,
   resolvers: {
     Mutation: {
       async charge(_, { order }) {
@@ -31,6 +32,9 @@ const server = new ApolloServer({
         if (order === "slow") await delay(500);
         if (order !== "declined") return number;
         throw new GraphQLError("declined", { extensions: { code: "BAD_USER_INPUT" } });
+      },
+      chargeVoid(_, { order }) {
+        ledger.push(order);
       },
       notify() {
         throw new GraphQLError("too many messages", { extensions: { http: { status: 429 } } });
@@ -90,11 +94,13 @@ async function rejectionsReleaseTheKey() {
 
 async function errorsAfterWorkKeepTheKey() {
   const both = gql`mutation ($order: String!) { charge(order: $order) notify }`;
+  const silent = gql`mutation ($order: String!) { chargeVoid(order: $order) notify }`;
   for (let attempt = 0; attempt < 2; attempt++) {
     await assert.rejects(keyed(plain, "declined"), /declined/);
     await assert.rejects(keyed(plain, "limited", both));
+    await assert.rejects(keyed(plain, "void", silent));
   }
-  assert.deepEqual(["declined", "limited"].map(executions), [1, 1]);
+  assert.deepEqual(["declined", "limited", "void"].map(executions), [1, 1, 1]);
 }
 
 async function keyInBatchIsHonouredOrRefused() {

@@ -16,6 +16,8 @@ use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
 use crate::config::Policy;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
+use crate::config::storage::RequestShape;
+use crate::net::json::short_list;
 use crate::problem::{Code, Problem};
 
 /// The header limits of the gateway's listener and upstream client.
@@ -24,7 +26,7 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 
 /// Header lines. Each character of a value is one byte (Latin-1).
 #[derive(Deserialize, Serialize, ToSchema)]
-pub(super) struct HeaderLines(Vec<(String, String)>);
+pub(super) struct HeaderLines(#[serde(deserialize_with = "short_list")] Vec<(String, String)>);
 
 /// A request that the application received.
 #[derive(Deserialize, ToSchema)]
@@ -106,6 +108,9 @@ pub(super) struct Handle {
     pub(super) attempt_no: u32,
     /// Headers to add to the response.
     pub(super) added: HeaderLines,
+    /// Absent from the handles of releases before 0.4.0.
+    #[serde(default)]
+    pub(super) shape: RequestShape,
 }
 
 impl Handle {

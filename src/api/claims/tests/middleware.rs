@@ -1,5 +1,7 @@
 //! The calls behind middleware. `sdk/tests` compares their responses with the gateway's.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
 use super::*;
 
 fn request(caller: &str, attempt: &str) -> Value {
@@ -97,4 +99,46 @@ async fn failed_call_after_a_grant_may_have_executed() {
     }
     let batch = served.call("/batch/complete", json!({ "items": [{}] })).await;
     assert_eq!(batch.body["results"][0]["body"]["executed"], "unknown");
+}
+
+#[tokio::test]
+async fn unreadable_key_field_is_refused_or_reported() {
+    let operation = format!("{POLICY}\n[[operation]]\nmatch = 'POST /x'\nkey_from = ['/id']");
+    for media_type in ["application/x-protobuf", "application/grpc-web"] {
+        let sent = json!({"caller": "alice", "attempt": "1", "method": "POST", "target": "/x",
+            "headers": [["content-type", media_type]], "body_base64": "CgFr"});
+        let passed = serve_policy(&operation).call("/http", sent.clone()).await.body;
+        assert_eq!(
+            passed,
+            json!({"state": "pass", "headers": [["idempotency-status", "ignored"]]})
+        );
+        let refused = serve_policy(&format!("{operation}\nmoney = true")).call("/http", sent).await;
+        assert_eq!(refused.body["response"]["status"], 400);
+    }
+}
+
+#[tokio::test]
+async fn response_is_classified_by_the_shape_of_its_request() {
+    let forbidden = json!({"errors": [{"extensions": {"code": "FORBIDDEN"}}]});
+    let lost = json!({"code": "unavailable", "message": "connection reset"});
+    let encode = |body: &Value| BASE64_STANDARD.encode(body.to_string());
+    let policy = format!("{POLICY}\n[[operation]]\nmatch = 'POST /x'\nprofile = 'graphql'");
+    for (header, query, status, body, is_released) in [
+        ("connect-protocol-version", "", 503, &lost, false),
+        ("other", "", 503, &lost, true),
+        ("other", "mutation { pay ship }", 200, &forbidden, false),
+        ("other", "mutation { pay }", 200, &forbidden, true),
+    ] {
+        let served = serve_policy(&policy);
+        let sent = json!({"caller": "alice", "attempt": "1", "method": "POST", "target": "/x",
+            "headers": [["idempotency-key", "k"], [header, "1"]],
+            "body_base64": encode(&json!({ "query": query }))});
+        let granted = served.call("/http", sent.clone()).await.body;
+        let response = json!({"status": status, "body_base64": encode(body),
+            "headers": [["content-type", "application/json"]]});
+        let completion = json!({"handle": granted["handle"], "response": response});
+        assert_eq!(served.call("/http/complete", completion).await.status, 200);
+        let retry = served.call("/http", with(sent, "attempt", json!("2"))).await;
+        assert_eq!(retry.status == 201, is_released, "{header} {query}");
+    }
 }

@@ -1,0 +1,158 @@
+//! Tells a request that has no key from one whose key field cannot be read.
+//!
+//! The API may find a key where oncegate does not, and its client then retries in the belief that
+//! this is safe. No key is guessed here, because a wrong guess would replay another request.
+
+use percent_encoding::percent_decode;
+use protocol::fingerprint::{is_form, is_multipart_form};
+use serde_json::value::RawValue;
+
+use crate::config::{Field, OperationSettings};
+use crate::net::json;
+use crate::net::rpc::RpcProtocol;
+use crate::problem::{Code, Problem};
+use crate::service::claim_input::HttpRequest;
+use crate::service::{graphql, raw_json};
+
+/// How many unexpected arrays and strings are opened, each of which is read once more.
+const WRAPPERS_MAX: u8 = 2;
+
+/// How many variables are looked up in one GraphQL operation, each by a scan of all of them.
+const LOOKUPS_MAX: usize = 16;
+
+/// A request without a readable key may still have one.
+#[derive(Debug)]
+pub(crate) struct UnreadKey {
+    /// Why the key cannot be read, and what the client can do.
+    pub(crate) detail: String,
+    /// Whether the request must not pass unprotected.
+    pub(crate) is_refused: bool,
+}
+
+impl UnreadKey {
+    /// Fails if the request must not pass unprotected.
+    pub(crate) fn check(&self) -> Result<(), Problem> {
+        match self.is_refused {
+            true => Err(Problem::new(Code::KeyMissing, self.detail.clone())),
+            false => Ok(()),
+        }
+    }
+}
+
+impl HttpRequest {
+    /// Examines a request in which [`Self::field_key`] found nothing. `omits_body` means that it
+    /// has a body which was not buffered, because no field can be read from its format.
+    pub(crate) fn unread_key(
+        &self,
+        settings: &OperationSettings,
+        omits_body: bool,
+    ) -> Option<UnreadKey> {
+        let (fields, source) = (&settings.keys.client, self.fields());
+        let text = match settings.graphql {
+            true => graphql::operations(source.content_type, source.body),
+            false => Some(source.body),
+        };
+        let document = text.and_then(raw_json::parse);
+        let is_any_form =
+            source.content_type.is_some_and(|it| is_form(it) || is_multipart_form(it));
+        let reads_body = |field: &Field| match field {
+            Field::Json(_) => document.is_some(),
+            Field::Form(_) => is_any_form && document.is_none(),
+            Field::Header(_) | Field::Query(_) => false,
+        };
+        let is_opaque = (omits_body || !source.body.is_empty()) && !fields.iter().any(reads_body);
+        // An RPC has no query, so its key can only be in its message.
+        let is_rpc = RpcProtocol::of_request(&self.headers).is_some();
+        let (field, why) = fields.iter().find_map(|field| {
+            if is_opaque && (is_rpc || !matches!(field, Field::Query(_))) {
+                return Some((field, "cannot be read from a body in this format"));
+            }
+            let why = "seems to be in another place, spelling or encoding";
+            self.is_misplaced(field, document, settings.graphql).then_some((field, why))
+        })?;
+        let header = settings.headers.first().map_or("", |name| name.as_str());
+        let detail =
+            format!("the key field \"{field}\" {why}; send the key in the header {header}");
+        Some(UnreadKey { detail, is_refused: settings.money || settings.required })
+    }
+
+    /// Many frameworks merge the query with the body, and accept several spellings of a name.
+    fn is_misplaced(&self, field: &Field, document: Option<&RawValue>, is_graphql: bool) -> bool {
+        let path = match field {
+            Field::Json(pointer) => raw_json::tokens(pointer),
+            Field::Query(name) | Field::Form(name) => vec![name.clone()],
+            Field::Header(_) => return false,
+        };
+        let (source, name) = (self.fields(), path.concat());
+        let query = source.target.split_once('?').map_or("", |(_, query)| query);
+        let is_in_body = match (document, source.content_type) {
+            (Some(document), _) => {
+                let mut operations = json::elements(document).chain([document]);
+                may_hold(document, &path, WRAPPERS_MAX)
+                    || (is_graphql && operations.any(|it| is_in_mutation(it, &path)))
+            }
+            (None, Some(media_type)) if is_multipart_form(media_type) => {
+                has_part(source.body, &name)
+            }
+            (None, _) => has_parameter(source.body, &name),
+        };
+        is_in_body || has_parameter(query.as_bytes(), &name)
+    }
+}
+
+/// Whether a lenient reader could find something other than null at `path`.
+fn may_hold(value: &RawValue, path: &[String], wrappers: u8) -> bool {
+    let Some((name, rest)) = path.split_first() else { return !json::is_null(value) };
+    let is_inside = |inner: &RawValue| wrappers == 0 || may_hold(inner, path, wrappers - 1);
+    if let Some(text) = json::string(value) {
+        return !text.is_empty() && serde_json::from_str(&text).ok().is_none_or(is_inside);
+    }
+    let is_below = |child: &RawValue| may_hold(child, rest, wrappers);
+    match (json::is_array(value), name.parse()) {
+        (true, Ok(index)) => json::elements(value).nth(index).is_some_and(is_below),
+        (true, Err(_)) => json::elements(value).any(is_inside),
+        (false, _) => json::members(value).any(|it| is_alike(it.0.bytes(), name) && is_below(it.1)),
+    }
+}
+
+/// Whether a GraphQL mutation has the key in its text, or in a variable with another name.
+fn is_in_mutation(operation: &RawValue, path: &[String]) -> bool {
+    let text = json::member(operation, "query").and_then(json::string);
+    if text.as_deref().is_some_and(|it| !graphql::is_mutation(it)) {
+        return false;
+    }
+    let variables = json::member(operation, "variables").unwrap_or(RawValue::NULL);
+    let mut lookups = 0..LOOKUPS_MAX;
+    let is_set = |name: &str| {
+        lookups.next().is_none()
+            || json::member(variables, name).is_some_and(|it| !json::is_null(it))
+    };
+    let below = path.get(2..).filter(|it| !it.is_empty());
+    let is_in_variable = |below: &[String]| {
+        let mut values = json::members(variables).filter_map(|it| raw_json::follow(it.1, below));
+        values.any(|value| !json::is_null(value))
+    };
+    text.zip(path.last()).is_some_and(|(text, name)| graphql::has_argument(&text, name, is_set))
+        || below.is_some_and(is_in_variable)
+}
+
+/// Some servers also separate parameters with semicolons.
+fn has_parameter(pairs: &[u8], name: &str) -> bool {
+    let pairs = pairs.split(|byte| matches!(byte, b'&' | b';'));
+    let mut names = pairs.filter_map(|pair| pair.split(|byte| *byte == b'=').next());
+    names.any(|found| !found.is_empty() && is_alike(percent_decode(found), name))
+}
+
+/// Unlike the reader of keys, this also finds a part that is a file.
+fn has_part(form: &[u8], name: &str) -> bool {
+    let parameters = form.split(|byte| matches!(byte, b';' | b'\r')).map(<[u8]>::trim_ascii_start);
+    let mut names = parameters.filter_map(|it| it.strip_prefix(b"name="));
+    names.any(|found| is_alike(found.iter().copied(), name))
+}
+
+/// Whether two names differ at most in case and punctuation, as `requestId` and `request_id` do.
+fn is_alike(found: impl Iterator<Item = u8>, name: &str) -> bool {
+    let letter =
+        |it: u8| (it.is_ascii_alphanumeric() || !it.is_ascii()).then(|| it.to_ascii_lowercase());
+    found.filter_map(letter).eq(name.bytes().filter_map(letter))
+}
