@@ -147,6 +147,7 @@ impl Client {
             Claimed::Answered(body) => return replayed(&body),
         };
         let error = match work(lease.grant.clone()).await {
+            Ok(_) if lease.grant.unfinished().is_some() => "the journal is unfinished".into(),
             Ok(value) => {
                 let json = serde_json::to_value(&value);
                 store_result(&lease, json).await?;
@@ -251,10 +252,14 @@ impl Client {
 /// Tells the cluster what an error from the work means for its key.
 async fn report(lease: Box<Lease>, error: BoxError) -> Error {
     let error = match error.downcast::<FinalError>() {
+        Ok(error) if lease.grant.unfinished().is_some() => error as BoxError,
         Ok(error) => return store_error(&lease, error).await,
         Err(error) => error,
     };
-    match error.downcast::<NothingSent>() {
+    // Once an attempt has begun, another of its steps may have had an effect.
+    let has_begun = lease.grant.marker().is_some();
+    let unsent = if has_begun { Err(error) } else { error.downcast::<NothingSent>() };
+    match unsent {
         Ok(unsent) => {
             lease.release().await;
             Error::NothingSent(unsent.0)

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ use crate::lease::Lease;
 use crate::message::{self, Body};
 use crate::protocol::{self, Claimed, Protocol};
 use crate::{BoxError, Client, Error, unsent};
+
+const JOURNAL: &str = "idempotency-journal";
 
 type Caller = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 type ResponseFuture<E> = BoxFuture<'static, Result<Response<Body>, E>>;
@@ -55,6 +58,11 @@ impl IdempotencyLayer {
 
     async fn protect<E>(self, request: Request<Body>, next: Next<E>) -> Result<Response<Body>, E> {
         let (mut head, body) = request.into_parts();
+        // HTTP/2 has an authority instead of the header.
+        let authority = head.uri.authority().and_then(|it| it.as_str().rsplit('@').next());
+        if let Some(host) = authority.and_then(|it| HeaderValue::from_str(it).ok()) {
+            head.headers.entry(HOST).or_insert(host);
+        }
         let Ok((content, body)) = message::describe(&head.headers, body).await else {
             return Ok(message::problem(StatusCode::BAD_REQUEST));
         };
@@ -73,10 +81,12 @@ impl IdempotencyLayer {
         match self.protocol.claim(request, content).await {
             Ok(Claimed::Granted(lease, granted)) => {
                 head.headers.extend(message::headers(&granted));
+                set_journal(&mut head.headers, &granted);
                 head.extensions.insert(lease.grant.clone());
                 execute(lease, Request::from_parts(head, body), next).await
             }
             Ok(Claimed::Answered(decision)) if decision["state"] == "pass" => {
+                set_journal(&mut head.headers, &decision);
                 pass(next(Request::from_parts(head, body)), message::headers(&decision)).await
             }
             Ok(Claimed::Answered(decision)) => {
@@ -85,6 +95,19 @@ impl IdempotencyLayer {
             Err(error) => Ok(failure(&error, StatusCode::SERVICE_UNAVAILABLE)),
         }
     }
+}
+
+/// Replaces the journal header, which the client may have forged, with the cluster's.
+fn set_journal(headers: &mut HeaderMap, decision: &Value) {
+    headers.remove(JOURNAL);
+    if let Some(journal) = decision["journal"].as_str().and_then(|it| it.parse().ok()) {
+        headers.insert(JOURNAL, journal);
+    }
+}
+
+/// After an attempt has begun, only its journal knows whether anything was sent.
+fn is_unsent(response: &Response<Body>) -> bool {
+    unsent::is_marked(response) && !response.headers().contains_key(JOURNAL)
 }
 
 /// The path before a nested router removed its prefix.
@@ -128,7 +151,7 @@ async fn execute<E>(
     let mut description = Value::Null;
     let buffered = async {
         let response = next(request).await?;
-        if unsent::is_marked(&response) {
+        if is_unsent(&response) {
             return Ok(Some(response));
         }
         let (head, body) = response.into_parts();
@@ -140,7 +163,7 @@ async fn execute<E>(
         Ok::<_, E>(Some(Response::from_parts(head, body)))
     };
     let own = match AssertUnwindSafe(buffered).catch_unwind().await.unwrap_or(Ok(None)) {
-        Ok(Some(response)) if unsent::is_marked(&response) => {
+        Ok(Some(response)) if is_unsent(&response) => {
             lease.release().await;
             return Ok(response);
         }
@@ -212,6 +235,7 @@ where
         if matches!(*request.method(), Method::POST | Method::PATCH) {
             return detached(self.layer.clone(), request, next);
         }
+        request.headers_mut().remove(JOURNAL);
         let mut added = HeaderMap::new();
         let is_keyed = request.headers().contains_key("idempotency-key");
         if is_keyed && matches!(*request.method(), Method::PUT | Method::DELETE) {

@@ -1,6 +1,6 @@
 //! A grant, its renewal and the calls that its holder can make.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -38,9 +38,46 @@ pub struct Grant {
     pub attempt_no: u64,
     /// Closed when renewal stops.
     valid_until: watch::Receiver<Time>,
+    journal: Option<Arc<Journal>>,
+}
+
+/// The values of the `Idempotency-Journal` request and response headers.
+#[derive(Debug)]
+struct Journal {
+    request: String,
+    marker: Mutex<Option<String>>,
+}
+
+impl Journal {
+    fn marker(&self) -> MutexGuard<'_, Option<String>> {
+        self.marker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Grant {
+    /// The value of the `Idempotency-Journal` request header, if the operation is resumed.
+    pub fn journal(&self) -> Option<&str> {
+        self.journal.as_ref().map(|journal| journal.request.as_str())
+    }
+
+    /// Sets the marker of a worker that keeps a journal: `incomplete` when its attempt begins, and
+    /// later `complete` or `blocked; step="…"`. Unless the last one is `complete`, the work's
+    /// outcome is unknown. An HTTP handler sets the response header instead.
+    pub fn set_journal_marker(&self, marker: impl Into<String>) {
+        if let Some(journal) = &self.journal {
+            *journal.marker() = Some(marker.into());
+        }
+    }
+
+    pub(crate) fn marker(&self) -> Option<String> {
+        self.journal.as_ref()?.marker().clone()
+    }
+
+    /// The marker of an attempt that has begun and has not finished.
+    pub(crate) fn unfinished(&self) -> Option<String> {
+        self.marker().filter(|marker| marker != "complete")
+    }
+
     /// Whether the lease has ended or is about to. If so, start no further side effect.
     pub fn is_lease_lost(&self) -> bool {
         self.valid_until.has_changed().is_err()
@@ -75,6 +112,14 @@ pub(crate) fn proof(name: &Value, granted: &Value) -> Value {
     }
 }
 
+/// Adds a worker's marker to a call. Older servers reject the field, even if it is null.
+pub(crate) fn marked(mut request: Value, marker: Option<String>) -> Value {
+    if let Some(marker) = marker {
+        request["journal"] = marker.into();
+    }
+    request
+}
+
 impl Lease {
     pub(crate) fn new(
         protocol: Protocol,
@@ -88,7 +133,15 @@ impl Lease {
         let lease_ms = body["lease_ms"].as_u64().unwrap_or(number("lease_expires_in_ms").max(2000));
         let renewal = merged(&proof, json!({ "lease": format!("{lease_ms}ms") }));
         let (sender, valid_until) = watch::channel(valid_until(body, sent));
-        let grant = Grant { fence: number("fence"), attempt_no: number("attempt_no"), valid_until };
+        let journal = body["journal"].as_str();
+        let journal =
+            journal.map(|it| Arc::new(Journal { request: it.into(), marker: Mutex::default() }));
+        let grant = Grant {
+            fence: number("fence"),
+            attempt_no: number("attempt_no"),
+            valid_until,
+            journal,
+        };
         let renewal = tokio::spawn(renew(protocol.clone(), renewal, sender));
         Self { grant, protocol, request: Arc::clone(request), proof, renewal, is_started: false }
     }
@@ -121,7 +174,8 @@ impl Lease {
 
     /// If this fails, the lease expires.
     pub(crate) async fn report_unknown(&self) {
-        match self.protocol.call("/unknown", &self.proof, self.protocol.timeout).await {
+        let request = marked(self.proof.clone(), self.grant.unfinished());
+        match self.protocol.call("/unknown", &request, self.protocol.timeout).await {
             Ok(_) | Err(Error::LeaseLost(_)) => {}
             Err(error) => tracing::warn!(%error, "an unknown outcome was not reported"),
         }

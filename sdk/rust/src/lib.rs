@@ -14,6 +14,8 @@ mod outcome;
 mod pacer;
 mod protocol;
 mod recovery;
+#[cfg(test)]
+mod tests;
 mod transport;
 mod unsent;
 

@@ -1,0 +1,73 @@
+//! What the client sends to a scripted server. The shared scenarios are in `sdk/tests`.
+
+use axum::routing::post;
+use axum::{Json, Router};
+use http::{HeaderMap, Request, Uri};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tower::Service;
+
+use crate::{BoxError, Client, Error, FinalError, IdempotencyLayer, NothingSent};
+
+const JOURNAL: &str = "idempotency-journal";
+
+fn granted() -> Value {
+    json!({"state": "claimed", "fence": 1, "lease_expires_in_ms": 600_000, "journal": "granted"})
+}
+
+/// A client whose calls all get `answer`, and the paths and bodies of those calls.
+async fn scripted(answer: Value) -> (Client, mpsc::Receiver<(Uri, Value)>) {
+    let (sender, calls) = mpsc::channel(8);
+    let server = Router::new().fallback(move |uri: Uri, Json(body): Json<Value>| async move {
+        sender.send((uri, body)).await.unwrap();
+        Json(answer)
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, server).into_future());
+    (Client::new([url], "dev").unwrap(), calls)
+}
+
+#[tokio::test]
+async fn middleware_sends_the_authority_and_passes_on_only_the_clusters_journal() {
+    let verified = json!({"state": "pass", "journal": "verified"});
+    for answer in [granted(), verified, json!({"state": "pass"})] {
+        let (client, mut calls) = scripted(answer.clone()).await;
+        let (sender, mut received) = mpsc::channel(1);
+        let handler = move |headers: HeaderMap| async move { sender.send(headers).await.unwrap() };
+        let layer = IdempotencyLayer::new(client, |_| None);
+        let mut app: Router = Router::new().route("/orders", post(handler)).layer(layer);
+        let request = Request::post("https://shop.example/orders").header(JOURNAL, "forged");
+        app.call(request.body(String::new()).unwrap()).await.unwrap();
+
+        let (_, claim) = calls.try_recv().unwrap();
+        assert_eq!(claim["headers"], json!([[JOURNAL, "forged"], ["host", "shop.example"]]));
+        let headers = received.try_recv().unwrap();
+        assert_eq!(headers.get(JOURNAL).map(|it| it.to_str().unwrap()), answer["journal"].as_str());
+    }
+}
+
+#[tokio::test]
+async fn a_worker_has_an_outcome_only_if_its_journal_is_complete() {
+    let declined = || Err(FinalError::new("Declined", "no funds").into());
+    let cases: [(_, Result<(), BoxError>, _); 5] = [
+        ("complete", Ok(()), "complete"),
+        ("complete", declined(), "complete"),
+        ("blocked; step=\"mail\"", Ok(()), "unknown"),
+        ("incomplete", declined(), "unknown"),
+        ("incomplete", Err(NothingSent("refused".into()).into()), "unknown"),
+    ];
+    for (marker, result, call) in cases {
+        let (client, mut calls) = scripted(granted()).await;
+        let run = client.run("jobs", "k", 1, |grant| async move {
+            assert_eq!(grant.journal(), Some("granted"));
+            grant.set_journal_marker(marker);
+            result
+        });
+        assert_eq!(matches!(run.await, Err(Error::Work(_))), call == "unknown");
+        let (_claim, (uri, report)) = (calls.try_recv(), calls.try_recv().unwrap());
+        assert_eq!(uri.path(), format!("/v1/claims/{call}"));
+        assert_eq!(report["journal"], marker);
+    }
+}
