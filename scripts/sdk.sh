@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
 # sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
-# MariaDB and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Java that
-# .ci/install lists.
+# MariaDB and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and Java
+# that .ci/install lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
@@ -13,7 +13,7 @@ tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/sdk
 work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 cd "$root"
-git ls-files -z --cached --others --exclude-standard sdk | xargs -0 cp --parents -t "$work"
+git ls-files -z --cached --others --exclude-standard sdk docs/reference/journal.md | xargs -0 cp --parents -t "$work"
 export PYTHONPATH=$work/site-packages
 
 python_package() (
@@ -69,7 +69,7 @@ go_package() (
 
 # Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
 java_package() (
-    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api tomcat10-embed-core)
+    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api postgresql tomcat10-embed-core)
     local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path
     cd "$work/sdk/java"
     cp -rs /usr/share/maven-repo "$work/maven"

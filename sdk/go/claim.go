@@ -23,8 +23,8 @@ type claim struct {
 	tag string
 }
 
-// attempt is one claim call.
-type attempt struct {
+// claimAttempt is one claim call.
+type claimAttempt struct {
 	body []byte
 	// failure is the latest error of a try, for a caller that cannot wait for the next one.
 	failure atomic.Pointer[error]
@@ -37,7 +37,7 @@ type attempt struct {
 }
 
 // observing returns a sender that notes how each try of the attempt ends.
-func (a *attempt) observing(send sender) sender {
+func (a *claimAttempt) observing(send sender) sender {
 	return func(path string, body []byte, timeout time.Duration) (reply, error) {
 		got, err := send(path, body, timeout)
 		a.mayHaveArrived = a.mayHaveArrived || !errors.As(err, new(notConnected))
@@ -99,13 +99,13 @@ func orCancelled(ctx context.Context, err error) error {
 }
 
 // start sends a new attempt.
-func (c claim) start(ctx context.Context, timeout time.Duration) (*attempt, error) {
-	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return nil, errorf(ErrUnavailable, "%w", err)
+func (c claim) start(ctx context.Context, timeout time.Duration) (*claimAttempt, error) {
+	id, err := randomID()
+	if err != nil {
+		return nil, err
 	}
-	body := c.name.with(c.content).with(object{"attempt": hex.EncodeToString(id[:])})
-	sent := &attempt{body: body.encode(), done: make(chan struct{})}
+	body := c.name.with(c.content).with(object{"attempt": id})
+	sent := &claimAttempt{body: body.encode(), done: make(chan struct{})}
 	unanswered := errors.New("the cluster has not answered")
 	sent.failure.Store(&unanswered)
 	c.send = sent.observing(c.send)
@@ -114,6 +114,14 @@ func (c claim) start(ctx context.Context, timeout time.Duration) (*attempt, erro
 		sent.decided, sent.err = c.decide(ctx, c.query, sent.body, timeout)
 	}()
 	return sent, nil
+}
+
+func randomID() (string, error) {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		return "", errorf(ErrUnavailable, "%w", err)
+	}
+	return hex.EncodeToString(id[:]), nil
 }
 
 func (c claim) decide(
@@ -134,7 +142,7 @@ func (c claim) decide(
 }
 
 // abandon releases whatever an attempt was or will be granted.
-func (c claim) abandon(sent *attempt) {
+func (c claim) abandon(sent *claimAttempt) {
 	c.content = nil
 	query := url.Values{"recover": {"true"}}
 	maps.Copy(query, c.query)

@@ -1,6 +1,7 @@
 // Package oncegate runs work at most once per idempotency key, using an oncegate cluster.
 //
 // [Run] protects a function, [RunBatch] a batch of queue messages, and [Middleware] an HTTP API.
+// A [Journal] lets any of them resume after a crash.
 package oncegate
 
 import (

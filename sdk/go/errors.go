@@ -37,6 +37,12 @@ const (
 	ErrFinal Kind = "final error"
 	// ErrWork means that the work failed in another way, so its outcome is unknown.
 	ErrWork Kind = "outcome unknown"
+	// ErrBlocked means that continuing could repeat an effect. It wraps a [BlockedError].
+	ErrBlocked Kind = "blocked"
+	// ErrSuperseded means that another attempt or an operator has taken the journal.
+	ErrSuperseded Kind = "superseded"
+	// ErrJournal means that a [Journal] was misused, or that its database failed.
+	ErrJournal Kind = "journal"
 )
 
 // Error is the type of every error that this package returns. It wraps the work's error, if any.

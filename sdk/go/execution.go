@@ -137,7 +137,8 @@ func (e *execution) finish(hasReturned bool) {
 	gaveUp := e.status == 0 && e.isInterrupted()
 	e.WriteHeader(http.StatusOK)
 	declared, _ := strconv.Atoi(e.written.Get("Content-Length")) // Absent means zero.
-	switch nothingSent := e.nothingSent.Load(); {
+	// After an attempt has begun, only its journal knows whether anything was sent.
+	switch nothingSent := e.nothingSent.Load() && e.written[journalHeader] == nil; {
 	case hasReturned && nothingSent && e.written.Get("Idempotency-Outcome") == "retryable":
 		e.lease.release()
 		e.response().send(e.writer)
@@ -168,6 +169,8 @@ func (e *execution) report(own *response) {
 	outcome := object{}
 	if own != nil {
 		outcome["response"] = response{own.Status, own.Headers, storable(own.Body)}
+	} else if marker := e.written.Get(journalHeader); marker != markerComplete {
+		e.lease.marker = marker
 	}
 	decided, err := e.lease.report("/complete", outcome)
 	e.lease.stopRenewal()

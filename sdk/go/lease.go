@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"sync"
 	"time"
 )
@@ -17,7 +18,10 @@ type Grant struct {
 	Fence uint64
 	// AttemptNo is 1 for the first execution, and higher after a takeover.
 	AttemptNo int
+	// Journal is the Idempotency-Journal header's value, or "" unless the operation is resumed.
+	Journal string
 
+	slot       *attemptSlot
 	lost       context.Context
 	end        context.CancelCauseFunc
 	mu         sync.Mutex
@@ -67,15 +71,18 @@ type lease struct {
 	claim       claim
 	granted     decision
 	stopRenewal context.CancelFunc
+	// marker is the verdict of the journal, which accompanies the outcome.
+	marker string
 }
 
 func newLease(ctx context.Context, c claim, granted decision) *lease {
 	c.content = nil
 	g := &Grant{Fence: granted.Fence, AttemptNo: granted.AttemptNo, validUntil: validUntil(granted)}
+	g.Journal = granted.Journal
 	g.lost, g.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	g.expiry = time.AfterFunc(time.Until(g.validUntil), func() { g.end(ErrLeaseLost) })
 	renewal, stop := context.WithCancel(context.Background())
-	l := &lease{g, c, granted, stop}
+	l := &lease{grant: g, claim: c, granted: granted, stopRenewal: stop}
 	go l.renew(renewal)
 	return l
 }
@@ -107,12 +114,22 @@ func (l *lease) close() {
 }
 
 func (l *lease) report(path string, outcome object) (decision, error) {
-	request := l.claim.proof(l.granted).with(outcome).encode()
-	return l.claim.call(context.Background(), path, request, l.claim.timeout)
+	request := l.claim.proof(l.granted).with(outcome)
+	if l.marker != "" && l.granted.Journal != "" {
+		request["journal"] = l.marker
+	}
+	return l.claim.call(context.Background(), path, request.encode(), l.claim.timeout)
+}
+
+// finishAttempt ends a worker's attempt, if it began one. An error means an unknown outcome.
+func (l *lease) finishAttempt(status int) (err error) {
+	l.marker, err = l.grant.slot.finish(status)
+	return err
 }
 
 func (l *lease) reportUnknown() {
 	l.close()
+	_ = l.finishAttempt(http.StatusInternalServerError)
 	if _, err := l.report("/unknown", nil); err != nil && details(err).Kind != ErrLeaseLost {
 		l.claim.log.Warn("oncegate: an unknown outcome was not reported", "error", err)
 	}

@@ -39,13 +39,9 @@ func (m Middleware) Handler(next http.Handler) http.Handler {
 		panic("oncegate: Middleware needs a Client and a Caller")
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, original *http.Request) {
-		r := original.Clone(original.Context())
-		defer func() {
-			// The server deletes the temporary files of only the original request.
-			if r.MultipartForm != nil && original.MultipartForm == nil {
-				_ = r.MultipartForm.RemoveAll()
-			}
-		}()
+		// An outer Journal.Handler has read a header that the client may have forged.
+		r := original.Clone(context.WithValue(original.Context(), slotKey{}, nil))
+		defer removeUploads(original, r)
 		r.Header.Del("Idempotency-Fence")
 		r.Header.Del("Idempotency-Attempt")
 		switch r.Method {
@@ -57,8 +53,16 @@ func (m Middleware) Handler(next http.Handler) http.Handler {
 				w.Header().Set("Idempotency-Status", "ignored")
 			}
 		}
+		r.Header.Del(journalHeader)
 		next.ServeHTTP(w, r)
 	})
+}
+
+// removeUploads deletes the temporary files of a copied request, which the server does not see.
+func removeUploads(original, copied *http.Request) {
+	if copied.MultipartForm != nil && original.MultipartForm == nil {
+		_ = copied.MultipartForm.RemoveAll()
+	}
 }
 
 func (m Middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -80,6 +84,9 @@ func (m Middleware) protect(w http.ResponseWriter, r *http.Request, next http.Ha
 	var decided decision
 	if err == nil {
 		held, decided, err = m.claim(r, caller, body).acquire(r.Context())
+	}
+	if r.Header.Del(journalHeader); decided.Journal != "" {
+		r.Header.Set(journalHeader, decided.Journal)
 	}
 	switch {
 	case details(err).Kind == ErrUnavailable:

@@ -30,6 +30,7 @@ type decision struct {
 	AttemptNo int         `json:"attempt_no"`
 	LeaseMs   int64       `json:"lease_ms"`
 	LeftMs    int64       `json:"lease_expires_in_ms"`
+	Journal   string      `json:"journal"`
 	Headers   headerLines `json:"headers"`
 	Response  *response   `json:"response"`
 

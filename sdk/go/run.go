@@ -76,6 +76,10 @@ func Execute[K Key, T any](
 		value, err := replay[T](decided)
 		return Outcome[T]{value, true}, err
 	}
+	held.grant.slot = &attemptSlot{}
+	if decided.Journal != "" {
+		held.grant.slot.header = []string{decided.Journal}
+	}
 	isClassified := false
 	defer func() {
 		if held.close(); !isClassified {
@@ -87,6 +91,9 @@ func Execute[K Key, T any](
 		err = classify(err, j.policy)
 		isClassified = true
 		return Outcome[T]{}, fail(held, err)
+	}
+	if err := held.finishAttempt(http.StatusOK); err != nil {
+		return Outcome[T]{}, err
 	}
 	value, err = store(held, value)
 	isClassified = true
@@ -152,7 +159,7 @@ func store[T any](held *lease, value T) (T, error) {
 	if invalid == nil {
 		outcomes = []object{{"json": encoded}}
 	}
-	if err := complete(held, outcomes...); err != nil {
+	if err := complete(held, http.StatusOK, outcomes...); err != nil {
 		return value, err
 	}
 	if invalid == nil {
@@ -168,27 +175,36 @@ func store[T any](held *lease, value T) (T, error) {
 func fail(held *lease, err error) error {
 	switch mark := marked(err).(type) {
 	case *unsent:
-		held.release()
-		return &Error{Kind: ErrNothingSent, cause: err}
+		if !held.grant.slot.seal() { // Otherwise a step may have had an effect.
+			held.release()
+			return &Error{Kind: ErrNothingSent, cause: err}
+		}
 	case *FinalError:
+		if err = held.finishAttempt(http.StatusOK); err != nil {
+			break
+		}
+		status := http.StatusOK
+		if held.granted.Journal != "" && held.marker == "" {
+			// Without a marker, the cluster must see a rejection: an earlier attempt may have run.
+			status = http.StatusUnprocessableEntity
+		}
 		outcome := func(body []byte) object {
 			headers := headerLines{{"content-type", finalErrorType}}
-			return object{"response": response{http.StatusOK, headers, body}}
+			return object{"response": response{status, headers, body}}
 		}
 		full, short := mark.bodies()
-		if failure := complete(held, outcome(full), outcome(short)); failure != nil {
+		if failure := complete(held, status, outcome(full), outcome(short)); failure != nil {
 			return failure
 		}
 		return storedError(full, false)
-	default:
-		held.reportUnknown()
-		return &Error{Kind: ErrWork, cause: err}
 	}
+	held.reportUnknown()
+	return &Error{Kind: ErrWork, cause: err}
 }
 
 // complete stores the first outcome that is small enough, or else none.
-func complete(held *lease, outcomes ...object) (err error) {
-	omitted := object{"response": object{"status": http.StatusOK, "body_omitted": true}}
+func complete(held *lease, status int, outcomes ...object) (err error) {
+	omitted := object{"response": object{"status": status, "body_omitted": true}}
 	for _, outcome := range append(outcomes, omitted) {
 		if _, err = held.report("/complete", outcome); details(err).Code != "body-too-large" {
 			break

@@ -241,6 +241,9 @@ func connect(settings []any) *oncegate.Client {
 }
 
 func main() {
+	if len(os.Args) > 1 {
+		serveJournal()
+	}
 	input.UseNumber()
 	client = connect(read[[]any]())
 	for {

@@ -17,6 +17,7 @@ import java.io.UncheckedIOException;
 import java.util.EnumSet;
 import java.util.Map;
 import java.util.UUID;
+import java.util.function.Consumer;
 import oncegate.IdempotencyFilter;
 import oncegate.OncegateClient;
 import org.apache.catalina.Context;
@@ -26,16 +27,21 @@ import org.apache.catalina.startup.Tomcat;
 @SuppressWarnings("serial")
 final class Application extends HttpServlet {
   static void serve(OncegateClient client, String contextPath) throws Exception {
+    Tomcat tomcat = start(contextPath, context -> register(client, context));
+    Driver.emit(Map.of("port", tomcat.getConnector().getLocalPort()));
+    tomcat.getServer().await();
+  }
+
+  static Tomcat start(String contextPath, Consumer<ServletContext> register) throws Exception {
     Tomcat tomcat = new Tomcat();
     tomcat.setSilent(true);
     tomcat.setBaseDir("tomcat");
     tomcat.setPort(0);
     tomcat.getConnector().setProperty("address", "127.0.0.1");
     Context context = tomcat.addContext(contextPath, null);
-    context.addServletContainerInitializer((classes, it) -> register(client, it), null);
+    context.addServletContainerInitializer((classes, it) -> register.accept(it), null);
     tomcat.start();
-    Driver.emit(Map.of("port", tomcat.getConnector().getLocalPort()));
-    tomcat.getServer().await();
+    return tomcat;
   }
 
   private static void register(OncegateClient client, ServletContext context) {

@@ -41,6 +41,10 @@ public final class Driver {
   private Driver() {}
 
   public static void main(String[] arguments) throws Exception {
+    if (arguments.length > 0) {
+      JournalApplication.serve();
+      return;
+    }
     client = connect(read());
     JsonNode command = read();
     for (; command.has("operation"); command = read()) {

@@ -1,8 +1,8 @@
 /** Buffers Node.js requests and responses without changing what handlers see. */
 
-import type { OutgoingHttpHeaders } from "node:http";
+import type { OutgoingHttpHeaders, ServerResponse as Response } from "node:http";
 
-import type { Request, Response } from "express";
+import type { Request } from "express";
 
 /** No operation stores a larger body. Buffering stops just beyond it. */
 export const BODY_MAX = 1 << 20;
@@ -109,9 +109,9 @@ function deferClose(res: Response): () => void {
 }
 
 /** Intercepts everything that is written to `res`. Until `lost` aborts, it hides a disconnect. */
-export function holdResponse(res: Response, lost: AbortSignal): HeldResponse {
-  const revealClose = deferClose(res);
-  lost.addEventListener("abort", revealClose);
+export function holdResponse(res: Response, lost?: AbortSignal): HeldResponse {
+  const revealClose = lost ? deferClose(res) : (): void => undefined;
+  lost?.addEventListener("abort", revealClose);
   // eslint-disable-next-line @typescript-eslint/unbound-method -- they are assigned back to `res`
   const { writeHead, flushHeaders, write, end, destroy } = res;
   const outerHeaders = lines(res.getHeaders());
@@ -165,13 +165,16 @@ export function holdResponse(res: Response, lost: AbortSignal): HeldResponse {
     },
   };
   Object.assign(res, interceptors);
+  const outerSent = Object.getOwnPropertyDescriptor(res, "headersSent");
   // Keeps an error handler from appending its page to a partial response.
   Object.defineProperty(res, "headersSent", { configurable: true, get: () => status !== 0 });
 
   function restore(headers: HeaderLines): void {
     Object.assign(res, { writeHead, flushHeaders, write, end, destroy });
     revealClose();
-    Reflect.deleteProperty(res, "headersSent");
+    // The journal holds a response inside the middleware's hold.
+    if (outerSent) Object.defineProperty(res, "headersSent", outerSent);
+    else Reflect.deleteProperty(res, "headersSent");
     for (const name of res.getHeaderNames()) res.removeHeader(name);
     setHeaders(res, headers);
   }

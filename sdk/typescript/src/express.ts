@@ -14,7 +14,7 @@ import {
   UnavailableError,
   UNSENT_RESPONSE,
 } from "./errors.js";
-import type { Lease } from "./lease.js";
+import { JOURNAL, type Lease } from "./lease.js";
 import { type Protocol, withLease } from "./protocol.js";
 
 type Caller = string | number | null | undefined;
@@ -33,7 +33,9 @@ interface Rendered {
   body_base64: string;
 }
 
-type Decision = { state: "pass"; headers: HeaderLines } | { state: "respond"; response: Rendered };
+type Decision =
+  | { state: "pass"; headers: HeaderLines; journal?: string }
+  | { state: "respond"; response: Rendered };
 
 /**
  * Executes POST and PATCH requests once per caller and idempotency key. Mount it after
@@ -47,6 +49,7 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   return (req, res, next) => {
     delete req.headers["idempotency-fence"];
     delete req.headers["idempotency-attempt"];
+    delete req.headers[JOURNAL];
     if (["POST", "PATCH"].includes(req.method)) {
       protect(protocol, options, req, res, next).catch(next);
       return;
@@ -101,6 +104,7 @@ async function protect(
   if ("result" in done) return;
   if (done.other.state === "respond") return respond(res, done.other.response);
   setHeaders(res, done.other.headers);
+  if (done.other.journal) req.headers[JOURNAL] = done.other.journal;
   next();
 }
 
@@ -114,11 +118,14 @@ async function execute(
   // Node.js discards the unread body when the client disconnects.
   if (!req.socket.readable) return lease.release();
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));
+  if (lease.grant.journal) req.headers[JOURNAL] = lease.grant.journal;
   res.locals.grant = lease.grant;
   const held = holdResponse(res, lease.grant.signal);
   next();
   const own = await held.response;
-  if (own?.status === 503 && res.getHeader("idempotency-outcome") === RETRYABLE) {
+  // After an attempt has begun, only its journal knows whether anything was sent.
+  const isUnsent = res.getHeader("idempotency-outcome") === RETRYABLE && !res.hasHeader(JOURNAL);
+  if (own?.status === 503 && isUnsent) {
     await lease.release();
     return held.forward(own.headers);
   }

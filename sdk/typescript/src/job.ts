@@ -10,7 +10,7 @@ import {
 import { checkPolicy, classify, MARKER, type Policy, rebuild, responses } from "./failures.js";
 import { fromBase64, jsonForm } from "./json.js";
 import { type Key, spellings } from "./keys.js";
-import type { Grant, Lease } from "./lease.js";
+import { type AttemptSlot, attemptSlots, type Grant, type Lease } from "./lease.js";
 import { stringify } from "./payload.js";
 import { type Protocol, withLease } from "./protocol.js";
 
@@ -49,7 +49,6 @@ interface Replay {
 
 type Done = { result: PromiseSettledResult<unknown>[] } | { other: Replay };
 
-const OMITTED = { response: { status: 200, body_omitted: true } };
 const UNCHANGED: Serializer<unknown> = { encode: (it) => it, decode: (it: unknown) => it };
 
 export async function runJob(
@@ -99,15 +98,7 @@ async function perform(
   policy: Policy,
   serializer: Serializer<unknown>,
 ): Promise<unknown> {
-  let result: unknown;
-  try {
-    result = await work(lease.grant);
-  } catch (error) {
-    const effect = classify(error, policy);
-    if (effect === "final") await store(lease, responses(error), error);
-    else await (effect === "release" ? lease.release() : lease.reportUnknown());
-    throw error;
-  }
+  const result = await runWork(lease, work, policy);
   const completions: object[] = [];
   let value: unknown;
   try {
@@ -123,14 +114,49 @@ async function perform(
   return value;
 }
 
+/** Runs the work and finishes its attempt, if it began one. Reports and throws any failure. */
+async function runWork(
+  lease: Lease,
+  work: (grant: Grant) => unknown,
+  policy: Policy,
+): Promise<unknown> {
+  const slot: AttemptSlot = {};
+  attemptSlots.set(lease.grant, slot);
+  let outcome: unknown;
+  let effect: "result" | ReturnType<typeof classify> = "result";
+  try {
+    outcome = await work(lease.grant);
+  } catch (error) {
+    [outcome, effect] = [error, classify(error, policy)];
+  }
+  attemptSlots.delete(lease.grant);
+  const isKnown = effect === "result" || effect === "final";
+  const { marker, failure } = slot.attempt ? await slot.attempt.end(isKnown ? 200 : 500) : {};
+  lease.marker = marker;
+  if (isKnown && failure) [outcome, effect] = [failure, "unknown"];
+  if (effect === "result") return outcome;
+  // Without a marker, the cluster must see a rejection: an earlier attempt may have run.
+  const status = lease.grant.journal && !marker ? 422 : 200;
+  if (effect === "final") await store(lease, responses(outcome, status), outcome, status);
+  // Once an attempt has begun, another of its steps may have had an effect.
+  else await (effect === "release" && !slot.attempt ? lease.release() : lease.reportUnknown());
+  throw outcome;
+}
+
 /** Completes the key with the first of `completions` that is small enough, or without a body. */
-async function store(lease: Lease, completions: object[], result: unknown): Promise<void> {
-  for (const completion of [...completions, OMITTED]) {
+async function store(
+  lease: Lease,
+  completions: object[],
+  result: unknown,
+  status = 200,
+): Promise<void> {
+  const omitted = { response: { status, body_omitted: true } };
+  for (const completion of [...completions, omitted]) {
     try {
       return void (await lease.complete(completion));
     } catch (error) {
       if (error instanceof LeaseLostError || !(error instanceof OncegateError)) throw error;
-      if (completion === OMITTED || error.code !== "body-too-large") {
+      if (completion === omitted || error.code !== "body-too-large") {
         throw new NotRecordedError(result, error);
       }
     }

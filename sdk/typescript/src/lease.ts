@@ -15,7 +15,24 @@ export interface Grant {
   readonly leaseLost: boolean;
   /** Aborts with a `LeaseLostError` if the lease is lost while the work runs. */
   readonly signal: AbortSignal;
+  /** The value of the `Idempotency-Journal` header, if the operation is resumed. */
+  readonly journal?: string;
 }
+
+export const JOURNAL = "idempotency-journal";
+
+/** An attempt's marker, and the reason if that is not `complete`. Both need a journal. */
+export interface Ending {
+  marker?: string;
+  failure?: Error;
+}
+
+export interface AttemptSlot {
+  attempt?: { end(status: number): Promise<Ending> };
+}
+
+/** Where running work leaves the attempt that it began, for the client to finish. */
+export const attemptSlots = new WeakMap<Grant, AttemptSlot>();
 
 interface Time {
   monotonic: number;
@@ -44,6 +61,7 @@ export interface Claimed {
   lease_expires_in_ms: number;
   lease_ms?: number;
   handle?: string;
+  journal?: string;
   headers?: [string, string][];
 }
 
@@ -60,6 +78,8 @@ function validUntil({ lease_expires_in_ms }: Claimed, sent: Time): Time {
 export class Lease {
   readonly grant: Grant;
   readonly claimed: Claimed;
+  /** The verdict of a worker's journal, which accompanies the outcome. */
+  marker?: string;
   readonly #calls: Calls;
   readonly #proof: object;
   readonly #lost = new AbortController();
@@ -76,6 +96,7 @@ export class Lease {
     this.grant = {
       fence: claimed.fence,
       attemptNo: claimed.attempt_no,
+      journal: claimed.journal,
       get leaseLost(): boolean {
         return check().aborted;
       },
@@ -91,7 +112,8 @@ export class Lease {
   }
 
   async complete<T>(outcome: object): Promise<T> {
-    return (await this.#calls.call("/complete", { ...this.#proof, ...outcome })).body as T;
+    const request = { ...this.#proof, ...outcome, journal: this.marker };
+    return (await this.#calls.call("/complete", request)).body as T;
   }
 
   /** Frees the key because the work had no effect. */
@@ -101,7 +123,8 @@ export class Lease {
 
   /** If this fails, the lease expires. */
   async reportUnknown(): Promise<void> {
-    await this.#calls.call("/unknown", this.#proof).catch(() => undefined);
+    const request = { ...this.#proof, journal: this.marker };
+    await this.#calls.call("/unknown", request).catch(() => undefined);
   }
 
   /** Renews the lease until `work` settles. */

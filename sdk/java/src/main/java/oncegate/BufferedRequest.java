@@ -4,7 +4,6 @@ import jakarta.servlet.AsyncContext;
 import jakarta.servlet.ReadListener;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.ServletInputStream;
-import jakarta.servlet.ServletRequest;
 import jakarta.servlet.ServletResponse;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
@@ -21,7 +20,6 @@ import java.util.Enumeration;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.UnaryOperator;
 
 /** A request whose body is read to just beyond the limit, and put back for the application. */
 final class BufferedRequest extends GrantHeadersRequest {
@@ -31,9 +29,7 @@ final class BufferedRequest extends GrantHeadersRequest {
   private final byte[] peeked;
   private final Body body;
   private final boolean hasUnparsedForm;
-  private ServletResponse response;
-  private UnaryOperator<AsyncContext> asyncHook = UnaryOperator.identity();
-  private AsyncContext async;
+  private final ServletResponse response;
   private Map<String, String[]> parameters;
   private BufferedReader reader;
 
@@ -66,26 +62,9 @@ final class BufferedRequest extends GrantHeadersRequest {
     return peeked;
   }
 
-  /** Makes asynchronous processing use a held response, and passes its context through a hook. */
-  void hold(ServletResponse held, UnaryOperator<AsyncContext> hook) {
-    response = held;
-    asyncHook = hook;
-  }
-
   @Override
   public AsyncContext startAsync() {
     return startAsync(this, response);
-  }
-
-  @Override
-  public AsyncContext startAsync(ServletRequest request, ServletResponse wrapped) {
-    async = asyncHook.apply(super.startAsync(request, wrapped));
-    return async;
-  }
-
-  @Override
-  public AsyncContext getAsyncContext() {
-    return async == null ? super.getAsyncContext() : async;
   }
 
   @Override

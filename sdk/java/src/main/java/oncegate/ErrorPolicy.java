@@ -49,7 +49,11 @@ record ErrorPolicy(Map<Class<?>, Function<Throwable, RuntimeException>> rules) {
     return null;
   }
 
-  /** Notes that an exception is leaving a run. */
+  static boolean isNothingSent(Throwable thrown, long workStarted) {
+    return NONE.classify(thrown, workStarted) instanceof NothingSentException;
+  }
+
+  /** Notes that an exception is leaving a run or a step. */
   static <X extends Throwable> X escape(X error) {
     causes(error).forEach(cause -> ESCAPED.put(cause, System.nanoTime()));
     return error;

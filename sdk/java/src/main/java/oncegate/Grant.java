@@ -1,16 +1,20 @@
 package oncegate;
 
+import java.util.Optional;
+
 /** The right to execute one key. Its lease is renewed in the background. */
 public final class Grant {
   private final long fence;
   private final int attemptNo;
+  private final AttemptSlot slot;
   private long validUntil;
   private boolean hasEnded;
 
-  Grant(long fence, int attemptNo, long validUntil) {
+  Grant(long fence, int attemptNo, String journal, long validUntil) {
     this.fence = fence;
     this.attemptNo = attemptNo;
     this.validUntil = validUntil;
+    slot = new AttemptSlot(journal);
   }
 
   /** Exceeds every earlier fence of this key. Have your database reject lower ones. */
@@ -23,6 +27,11 @@ public final class Grant {
     return attemptNo;
   }
 
+  /** Returns the value of the Idempotency-Journal header, if the operation is resumed. */
+  public Optional<String> journal() {
+    return slot.header();
+  }
+
   /** Returns whether the lease has ended or is about to. If so, start no further side effect. */
   public synchronized boolean isLeaseLost() {
     return hasEnded || System.nanoTime() - validUntil >= 0;
@@ -33,6 +42,10 @@ public final class Grant {
     if (isLeaseLost()) {
       throw new OncegateException.LeaseLost("the lease was lost while the work was running");
     }
+  }
+
+  AttemptSlot slot() {
+    return slot;
   }
 
   /** A lease that the work may have seen as lost stays lost. */

@@ -17,6 +17,7 @@ class GrantHeadersRequest extends HttpServletRequestWrapper {
     super(request);
     replaced.put("idempotency-fence", List.of());
     replaced.put("idempotency-attempt", List.of());
+    replaced.put(JournalHeader.NAME, List.of());
   }
 
   void setHeaders(Headers headers) {

@@ -19,7 +19,7 @@ import java.util.Locale;
  * container, which knows their rules, and which sends nothing before the body.
  */
 final class HeldResponse extends HttpServletResponseWrapper {
-  private final Execution execution;
+  private final HeldExchange exchange;
   private final ByteArrayOutputStream buffer = new ByteArrayOutputStream();
   private final Body body = new Body();
   private int status = SC_OK;
@@ -33,9 +33,9 @@ final class HeldResponse extends HttpServletResponseWrapper {
   /** Takes the remainder of the body once the outcome is reported. */
   private volatile OutputStream rest;
 
-  HeldResponse(HttpServletResponse response, Execution execution) {
+  HeldResponse(HttpServletResponse response, HeldExchange exchange) {
     super(response);
-    this.execution = execution;
+    this.exchange = exchange;
   }
 
   /** Reports and sends the response, which the application has finished. */
@@ -198,7 +198,7 @@ final class HeldResponse extends HttpServletResponseWrapper {
 
   private void forward() throws IOException {
     discard();
-    if (!execution.report(status, buffer.toByteArray())) {
+    if (!exchange.report(status, buffer.toByteArray())) {
       return;
     }
     if (isError) {
@@ -248,7 +248,7 @@ final class HeldResponse extends HttpServletResponseWrapper {
 
     @Override
     public void setWriteListener(WriteListener listener) {
-      execution.async().start(() -> {
+      exchange.async().start(() -> {
         try {
           listener.onWritePossible();
         } catch (IOException | RuntimeException error) {

@@ -69,6 +69,8 @@ public final class IdempotencyFilter implements Filter {
       execution.dispatch(chain, request, response);
     } else if (request.getAttribute(FILTERED) == null && type != DispatcherType.ERROR) {
       request.setAttribute(FILTERED, true);
+      // An earlier JournalFilter has read a header that the client may have forged.
+      request.removeAttribute(JournalFilter.STATE);
       filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
     } else {
       chain.doFilter(request, response);
@@ -98,6 +100,10 @@ public final class IdempotencyFilter implements Filter {
       return;
     }
     Headers added = Headers.of(claimed.body().path("headers"));
+    if (claimed.body().hasNonNull("journal")) {
+      List<String> journal = List.of(claimed.body().get("journal").asText());
+      request.setHeaders(new Headers(Map.of(JournalHeader.NAME, journal)));
+    }
     if (claimed.lease() != null) {
       Execution execution = new Execution(claimed.lease(), response);
       request.setAttribute(EXECUTION, execution);
@@ -118,7 +124,7 @@ public final class IdempotencyFilter implements Filter {
     try {
       chain.doFilter(request, response);
     } catch (ServletException | RuntimeException error) {
-      if (response.isCommitted() || !Execution.isNothingSent(error, started)) {
+      if (response.isCommitted() || !ErrorPolicy.isNothingSent(error, started)) {
         throw error;
       }
       outer.replaceAll(response);
@@ -141,7 +147,9 @@ public final class IdempotencyFilter implements Filter {
     }
     String key = request.getHeader("Idempotency-Key");
     String tag = key == null ? Keys.digest(request.peeked()) : key;
-    Map<String, Object> content = Headers.of(request).describe(request.peeked());
+    // The cluster needs the headers as they were sent, to recognize a gateway in front.
+    Headers sent = Headers.of((HttpServletRequest) request.getRequest());
+    Map<String, Object> content = sent.describe(request.peeked());
     return new Claim(protocol, List.of(name), content, routing, tag);
   }
 

@@ -14,9 +14,6 @@ import oncegate.Operation.Work;
 
 /** A claim for a call of the work, and the storage of its outcome. */
 record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
-  private static final Map<String, Object> OMITTED =
-      Map.of("response", Map.of("status", 200, "body_omitted", true));
-
   <E extends Exception> Outcome<T> run(Work<T, E> work) throws E {
     return Background.join(start(work));
   }
@@ -30,11 +27,22 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     }
     long started = System.nanoTime();
     try {
-      return store(lease, work.run(lease.grant()));
+      T result = work.run(lease.grant());
+      checkNotFuture(result);
+      lease.finishAttempt().ifPresent(unfinished -> {
+        throw unfinished;
+      });
+      return store(lease, result);
     } catch (Throwable error) {
       fail(lease, error, policy.classify(error, started));
       ErrorPolicy.escape(error);
       throw error;
+    }
+  }
+
+  static void checkNotFuture(Object result) {
+    if (result instanceof Future<?> || result instanceof CompletionStage<?>) {
+      throw new OncegateException("the work returned a future; it must wait for its result");
     }
   }
 
@@ -55,9 +63,6 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     List<Map<String, Object>> outcomes = new ArrayList<>();
     Supplier<Outcome<T>> stored;
     try {
-      if (result instanceof Future<?> || result instanceof CompletionStage<?>) {
-        throw new OncegateException("the work returned a future; it must wait for its result");
-      }
       RawValue json = values.encode(result);
       outcomes.add(Map.of("json", json));
       T decoded = values.decode(Json.bytes(json), resultType);
@@ -69,7 +74,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     }
     Supplier<Outcome<T>> outcome = stored;
     return Background.submit(() -> {
-      complete(lease, outcomes, result);
+      complete(lease, 200, outcomes, result);
       return outcome.get();
     });
   }
@@ -77,19 +82,29 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
   /** Reports an exception of the work, and throws instead if it is final. */
   private void fail(Lease lease, Throwable error, RuntimeException classified) {
     if (classified instanceof FinalException failure) {
+      lease.finishAttempt().ifPresent(unfinished -> {
+        Background.run(lease::reportUnknown);
+        throw unfinished;
+      });
       List<byte[]> bodies = failure.bodies(values);
-      List<Map<String, Object>> outcomes = bodies.stream().map(FinalException::outcome).toList();
-      Background.run(() -> complete(lease, outcomes, null));
+      // Without a marker, the cluster must see a rejection: an earlier attempt may have run.
+      AttemptSlot slot = lease.grant().slot();
+      int status = slot.header().isPresent() && slot.seal().isEmpty() ? 422 : 200;
+      var outcomes = bodies.stream().map(it -> FinalException.outcome(status, it)).toList();
+      Background.run(() -> complete(lease, status, outcomes, null));
       throw ErrorPolicy.escape(FinalException.parse(bodies.get(0), false).causedBy(error));
     }
-    Background.run(classified == null ? lease::reportUnknown : lease::release);
+    // Once an attempt has begun, another of its steps may have had an effect.
+    boolean isUnknown = lease.grant().slot().seal().isPresent() || classified == null;
+    Background.run(isUnknown ? lease::reportUnknown : lease::release);
   }
 
   /** Stores the first outcome that is small enough, or else none. */
-  private static void complete(Lease lease, List<Map<String, Object>> outcomes, Object result) {
+  private static void complete(
+      Lease lease, int status, List<Map<String, Object>> outcomes, Object result) {
     try {
       if (outcomes.stream().noneMatch(outcome -> tryComplete(lease, outcome))) {
-        lease.complete(OMITTED);
+        lease.complete(Map.of("response", Map.of("status", status, "body_omitted", true)));
       }
     } catch (OncegateException.LeaseLost error) {
       throw new OncegateException.LeaseLost(error.getMessage()).causedBy(error).withResult(result);

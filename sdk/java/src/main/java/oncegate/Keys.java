@@ -49,9 +49,12 @@ final class Keys {
   }
 
   static String digest(byte[] content) {
+    return Base64.getUrlEncoder().withoutPadding().encodeToString(sha256(content));
+  }
+
+  static byte[] sha256(byte[] content) {
     try {
-      byte[] digest = MessageDigest.getInstance("SHA-256").digest(content);
-      return Base64.getUrlEncoder().withoutPadding().encodeToString(digest);
+      return MessageDigest.getInstance("SHA-256").digest(content);
     } catch (NoSuchAlgorithmException error) {
       throw new IllegalStateException(error);
     }

@@ -3,6 +3,7 @@ package oncegate;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
@@ -31,7 +32,8 @@ final class Lease {
     granted = decision.body();
     proof = proof(name, granted);
     int attemptNo = granted.path("attempt_no").asInt();
-    grant = new Grant(granted.path("fence").asLong(), attemptNo, validUntil());
+    String journal = granted.path("journal").textValue();
+    grant = new Grant(granted.path("fence").asLong(), attemptNo, journal, validUntil());
     scheduleRenewal();
   }
 
@@ -57,13 +59,19 @@ final class Lease {
   }
 
   JsonNode complete(Map<String, ?> outcome) {
-    return protocol.call("/complete", Json.with(proof, outcome), protocol.timeout()).body();
+    return protocol.call("/complete", Json.with(marked(200), outcome), protocol.timeout()).body();
+  }
+
+  /** Finishes a worker's attempt, if it began one. Returns why its outcome is unknown, if it is. */
+  Optional<JournalException> finishAttempt() {
+    grant.slot().finish(200);
+    return grant.slot().seal().map(Attempt::failure);
   }
 
   void reportUnknown() {
     close();
     try {
-      protocol.call("/unknown", proof, protocol.timeout());
+      protocol.call("/unknown", marked(500), protocol.timeout());
     } catch (OncegateException error) {
       if (!(error instanceof OncegateException.LeaseLost)) {
         Background.LOG.log(Level.WARNING, "an unknown outcome was not reported", error);
@@ -92,6 +100,12 @@ final class Lease {
     isClosed = true;
     renewal.cancel(false);
     grant.end();
+  }
+
+  /** Returns the proof, with the marker of a worker's attempt. */
+  private Map<String, Object> marked(int status) {
+    Optional<String> marker = grant.slot().finish(status);
+    return marker.map(it -> Json.with(proof, Map.of("journal", it))).orElse(proof);
   }
 
   private synchronized void scheduleRenewal() {

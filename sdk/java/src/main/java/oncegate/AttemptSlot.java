@@ -1,0 +1,39 @@
+package oncegate;
+
+import java.util.Optional;
+
+/** Passes an attempt from the handler that begins it to the code that finishes it. */
+final class AttemptSlot {
+  private final String header;
+  private Attempt attempt;
+  private boolean isSealed;
+
+  /** The header is null if the request has no journal. */
+  AttemptSlot(String header) {
+    this.header = header;
+  }
+
+  Optional<String> header() {
+    return Optional.ofNullable(header);
+  }
+
+  synchronized Attempt fill(Journal journal) {
+    if (isSealed) {
+      throw new JournalException(
+          "an attempt begins once, before the outcome, from a request or a worker's grant");
+    }
+    isSealed = true;
+    attempt = new Attempt(journal, header);
+    return attempt;
+  }
+
+  /** Keeps an attempt from beginning later, and returns the one that has begun. */
+  synchronized Optional<Attempt> seal() {
+    isSealed = true;
+    return Optional.ofNullable(attempt);
+  }
+
+  Optional<String> finish(int status) {
+    return seal().flatMap(it -> it.finish(status));
+  }
+}

@@ -1,0 +1,70 @@
+package oncegate;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.nio.ByteBuffer;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.UUID;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** The content of an Idempotency-Journal request header. Times are in milliseconds. */
+record JournalHeader(
+    String key, String digest, long since, long retention, long provider, boolean isRestored) {
+  static final String NAME = "idempotency-journal";
+
+  private static final Pattern IDENTIFIER = Pattern.compile("\"([ !#-\\[\\]-~]{1,128})\"");
+  private static final Pattern INTEGER = Pattern.compile("([0-9]{1,15})");
+  private static final Pattern FLAG = Pattern.compile("\\?([01])");
+  private static final Pattern PARAMETER =
+      Pattern.compile("; *([a-z*][a-z0-9_.*-]*)(?:=(\"(?:[^\"\\\\]|\\\\.)*+\"|[^;\", ]+))?");
+  private static final Pattern ITEM = Pattern.compile(IDENTIFIER + "((?:" + PARAMETER + ")*+)");
+
+  static JournalHeader parse(String header) {
+    Matcher item = match(ITEM, header.strip(), "value");
+    Map<String, String> given = new HashMap<>(Map.of("restored", "?0"));
+    PARAMETER.matcher(item.group(2)).results()
+        .forEach(it -> given.put(it.group(1), it.group(2) == null ? "?1" : it.group(2)));
+    return new JournalHeader(
+        item.group(1),
+        read(given, "digest", IDENTIFIER),
+        Long.parseLong(read(given, "since", INTEGER)),
+        1000 * Long.parseLong(read(given, "retention", INTEGER)),
+        1000 * Long.parseLong(read(given, "provider", INTEGER)),
+        read(given, "restored", FLAG).equals("1"));
+  }
+
+  /** The key has the form of a random UUID, which some providers require. */
+  static String providerKey(String journalKey, long began, String step) {
+    byte[] hash = Keys.sha256((journalKey + "\n" + began + "\n" + step).getBytes(UTF_8));
+    hash[6] = (byte) (hash[6] & 0x0f | 0x40);
+    hash[8] = (byte) (hash[8] & 0x3f | 0x80);
+    ByteBuffer bits = ByteBuffer.wrap(hash);
+    return new UUID(bits.getLong(), bits.getLong()).toString();
+  }
+
+  /** Returns the statement parameters of another attempt of the request. */
+  Map<String, Object> newAttempt() {
+    return Map.of(
+        "key", key,
+        "digest", digest,
+        "since", since,
+        "retention_ms", retention,
+        "expires_at", since + retention,
+        "restored", isRestored ? 1 : 0,
+        "attempt", UUID.randomUUID().toString().replace("-", ""));
+  }
+
+  private static String read(Map<String, String> given, String name, Pattern form) {
+    return match(form, given.getOrDefault(name, ""), name).group(1);
+  }
+
+  private static Matcher match(Pattern form, String text, String part) {
+    Matcher matcher = form.matcher(text);
+    if (!matcher.matches()) {
+      throw new JournalException("the Idempotency-Journal header has no valid " + part);
+    }
+    return matcher;
+  }
+}

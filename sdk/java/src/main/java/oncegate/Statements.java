@@ -1,0 +1,142 @@
+package oncegate;
+
+/** The statements of the journal contract, which docs/reference/journal.md explains. */
+final class Statements {
+  static final String SCHEMA = """
+      CREATE TABLE IF NOT EXISTS oncegate_journals (
+          journal_key varchar(128) PRIMARY KEY,
+          began bigint NOT NULL,
+          since bigint NOT NULL,
+          digest varchar(128) NOT NULL,
+          state varchar(16) NOT NULL,
+          holder varchar(64),
+          retention_ms bigint NOT NULL,
+          expires_at bigint NOT NULL
+      );
+      CREATE INDEX IF NOT EXISTS oncegate_journals_expiry ON oncegate_journals (expires_at);
+      CREATE TABLE IF NOT EXISTS oncegate_steps (
+          journal_key varchar(128) NOT NULL,
+          began bigint NOT NULL,
+          name varchar(128) NOT NULL,
+          kind varchar(16) NOT NULL,
+          started_by varchar(64) NOT NULL,
+          started_at bigint NOT NULL,
+          result text,
+          PRIMARY KEY (journal_key, began, name),
+          FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+      );
+      """;
+
+  static final String CREATE = """
+      INSERT INTO oncegate_journals
+          (journal_key, began, since, digest, state, holder, retention_ms, expires_at)
+      SELECT :key, :since, :since, :digest, 'open', :attempt, :retention_ms, :expires_at
+      WHERE NOW_MS < :expires_at
+      ON CONFLICT DO NOTHING
+      """;
+
+  static final String TAKE_OVER = """
+      UPDATE oncegate_journals
+      SET holder = :attempt, since = :since, retention_ms = :retention_ms,
+          expires_at = GREATEST(expires_at, :expires_at)
+      WHERE journal_key = :key AND digest = :digest AND since <= :since
+          AND (state = 'open' OR (state = 'finished' AND (since = :since OR :restored = 1)))
+      """;
+
+  static final String REPLACE = """
+      UPDATE oncegate_journals
+      SET holder = :attempt, began = :since, since = :since, digest = :digest, state = 'open',
+          retention_ms = :retention_ms, expires_at = :expires_at
+      WHERE journal_key = :key AND state <> 'open' AND since < :since AND :restored = 0
+      """;
+
+  static final String CLEAR = """
+      DELETE FROM oncegate_steps WHERE journal_key = :key AND began < :since
+      """;
+
+  static final String LOAD = """
+      SELECT j.holder, j.state, j.began, j.since, j.digest,
+          s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms
+      FROM oncegate_journals j
+      LEFT JOIN oncegate_steps s ON s.journal_key = j.journal_key AND s.began = j.began
+      WHERE j.journal_key = :key
+      ORDER BY s.started_at, s.name
+      """;
+
+  static final String START = """
+      INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at)
+      SELECT journal_key, began, :name, :kind, holder, NOW_MS FROM oncegate_journals
+      WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+      FOR UPDATE
+      """;
+
+  static final String RECORD = """
+      UPDATE oncegate_steps SET result = :result
+      WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+      """;
+
+  static final String RESULT = """
+      SELECT result FROM oncegate_steps WHERE journal_key = :key AND began = :began AND name = :name
+      """;
+
+  static final String WITHDRAW = """
+      DELETE FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began AND name = :name
+          AND started_by = :attempt AND result IS NULL
+      """;
+
+  static final String LIMIT = """
+      SELECT set_config('idle_in_transaction_session_timeout', :idle_ms, true)
+      """;
+
+  static final String FINISH = """
+      UPDATE oncegate_journals
+      SET state = 'finished', holder = NULL,
+          expires_at = GREATEST(expires_at, NOW_MS + retention_ms)
+      WHERE journal_key = :key AND holder = :attempt
+      """;
+
+  static final String PRUNE = """
+      DELETE FROM oncegate_journals
+      WHERE state <> 'open' AND expires_at < :now AND journal_key IN (
+          SELECT journal_key FROM (
+              SELECT journal_key FROM oncegate_journals
+              WHERE state <> 'open' AND expires_at < :now LIMIT 1000
+          ) AS expired
+      )
+      """;
+
+  static final String CLOSE = """
+      UPDATE oncegate_journals
+      SET state = 'closed', holder = NULL,
+          expires_at = GREATEST(expires_at, NOW_MS + retention_ms)
+      WHERE journal_key = :key AND state = 'open'
+      """;
+
+  static final String DISCARD = """
+      DELETE FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND state = 'closed' FOR UPDATE
+          )
+      """;
+
+  static final String REOPEN = """
+      UPDATE oncegate_journals SET state = 'open' WHERE journal_key = :key AND state = 'closed'
+      """;
+
+  static final String NOW = """
+      SELECT NOW_MS AS now
+      """;
+
+  static final String HAS_TABLES = """
+      SELECT 1 WHERE to_regclass('oncegate_steps') IS NOT NULL
+      """;
+
+  static final String LOCK_SCHEMA = """
+      SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))
+      """;
+
+  private Statements() {}
+}

@@ -1,0 +1,29 @@
+import { OncegateError } from "../errors.js";
+
+export const STEP_NAME = /^[!#-[\]-~]{1,128}$/;
+
+/** The journal was misused or could not be reached, so the attempt cannot finish. */
+export class JournalError extends OncegateError {
+  /** The `Idempotency-Journal` response header for this error. */
+  readonly marker: string = "incomplete";
+}
+
+/** Continuing could repeat an effect, so an operator must resolve the request. */
+export class BlockedError extends JournalError {
+  override readonly marker: string;
+  /** Missing if the attempt could not begin. */
+  readonly step?: string;
+
+  constructor(reason: string, step?: string) {
+    super(`the request is blocked${step ? ` on step ${JSON.stringify(step)}` : ""}: ${reason}`);
+    this.step = step;
+    this.marker = STEP_NAME.test(step ?? "") ? `blocked; step="${step}"` : "blocked";
+  }
+}
+
+/** Another attempt or an operator has taken the journal. */
+export class SupersededError extends JournalError {
+  constructor() {
+    super("another attempt or an operator has taken the journal");
+  }
+}

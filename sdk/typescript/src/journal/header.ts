@@ -1,0 +1,56 @@
+/** The `Idempotency-Journal` request header, and the keys that are derived from it. */
+
+import { createHash, randomBytes } from "node:crypto";
+
+import { JournalError } from "./errors.js";
+
+const IDENTIFIER = /"([ !#-[\]-~]{1,128})"/;
+const PARAMETER = /; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;", ]+))?/g;
+const ITEM = new RegExp(`^${IDENTIFIER.source}((?:${PARAMETER.source})*)$`);
+
+/** One attempt of a request. The members are named like the parameters of the statements. */
+export interface Identity {
+  key: string;
+  digest: string;
+  since: bigint;
+  retention_ms: bigint;
+  provider_ms: bigint;
+  expires_at: bigint;
+  restored: number;
+  attempt: string;
+}
+
+/** Parses the header, and gives the attempt a new ID. */
+export function identify(header: string): Identity {
+  const malformed = (): never => {
+    const shown = JSON.stringify(header.slice(0, 400));
+    throw new JournalError(`the Idempotency-Journal header is malformed: ${shown}`);
+  };
+  const [, key, parameters] = ITEM.exec(header.trim()) ?? malformed();
+  const given = new Map([["restored", "?0"]]);
+  for (const [, name, value = "?1"] of parameters.matchAll(PARAMETER)) given.set(name, value);
+  const read = (name: string, form: RegExp): string => {
+    const match = given.get(name)?.match(form);
+    return match && match[0] === match.input ? match[1] : malformed();
+  };
+  const integer = (name: string): bigint => BigInt(read(name, /(\d{1,15})/));
+  const [since, retention_ms] = [integer("since"), 1000n * integer("retention")];
+  return {
+    key,
+    digest: read("digest", IDENTIFIER),
+    since,
+    retention_ms,
+    provider_ms: 1000n * integer("provider"),
+    expires_at: since + retention_ms,
+    restored: Number(read("restored", /\?([01])/)),
+    attempt: randomBytes(16).toString("hex"),
+  };
+}
+
+/** The key has the form of a random UUID, which some providers require. */
+export function providerKey(journalKey: string, began: bigint, step: string): string {
+  const hash = createHash("sha256").update(`${journalKey}\n${began}\n${step}`).digest();
+  hash[6] = (hash[6] & 0x0f) | 0x40;
+  hash[8] = (hash[8] & 0x3f) | 0x80;
+  return hash.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
