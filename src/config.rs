@@ -381,6 +381,11 @@ impl Operation {
         self.headers.iter().chain(of_fields)
     }
 
+    /// Like [`Self::terms`], as the internal type.
+    pub(crate) fn record_policy(&self) -> protocol::internal::RecordPolicy {
+        self.terms().into()
+    }
+
     /// The policy stored with this operation's records.
     pub fn terms(&self) -> RecordPolicy {
         RecordPolicy {

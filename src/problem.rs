@@ -8,8 +8,9 @@ use axum::response::{IntoResponse, Response};
 use cluster::{Certainty, SubmitError};
 use http::header::{ALLOW, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use protocol::internal::Outcome;
 use protocol::key::{KeyError, NaturalKeyError};
-use protocol::{Millis, Outcome, Timestamp};
+use protocol::{Millis, Timestamp};
 use serde_json::Value;
 
 pub(crate) use browser::Audience;
@@ -98,7 +99,7 @@ impl Problem {
     ///
     /// `Spent` maps to `outcome-indeterminate`, because the caller cannot prove that nothing was
     /// sent.
-    pub fn refusal(outcome: &Outcome, now: Timestamp) -> Option<Self> {
+    pub(crate) fn of_outcome(outcome: &Outcome, now: Timestamp) -> Option<Self> {
         let problem = match outcome {
             Outcome::InProgress { lease_until } => Self::in_progress(lease_until.since(now)),
             Outcome::Reused { .. } => Self::reused(Vec::new()),

@@ -19,8 +19,9 @@ mod zones;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::Qualifier;
-use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
+use protocol::{RecordName, ShardPosition, Timestamp};
 
 use crate::clock::{AcceptError, Clock, ClusterTime};
 use crate::config::Secret;
@@ -80,93 +81,6 @@ impl Client {
 
     pub(crate) fn control(&self) -> &ControlPlane {
         &self.inner.control
-    }
-
-    /// Submits `command` to its shard's leader and waits until it is durable on a majority.
-    ///
-    /// Definite failures to reach the leader are retried until `deadline`; indefinite ones never
-    /// are. Forgetting a record returns only when no replica can replay it, up to two seconds
-    /// later.
-    ///
-    /// # Errors
-    /// See [`SubmitError::certainty`].
-    pub async fn submit(
-        &self,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
-        let qualifier = match command {
-            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
-            Command::Resolve { .. } if self.feature_version() >= RECORD_ANNEX => {
-                Some(Qualifier::KeepDetails)
-            }
-            _ => None,
-        };
-        self.inner.router.submit(command, qualifier, deadline).await
-    }
-
-    /// Like [`Client::submit`], but a nearer replica may replay a completed request from its
-    /// applied state. The replay may miss a recent revision of the outcome.
-    ///
-    /// # Errors
-    /// See [`SubmitError::certainty`].
-    pub async fn submit_or_repeat(
-        &self,
-        claim: Claim,
-        deadline: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
-        self.inner.router.submit_or_repeat(claim, self.qualifier, deadline).await
-    }
-
-    /// Serves a claim from the local replica: a stored response or a fingerprint mismatch. Returns
-    /// `None` if the claim needs [`Client::submit`], as it always does on a standalone gateway.
-    ///
-    /// The result may miss a recent revision of the outcome.
-    pub async fn replay_local(&self, claim: &Claim) -> Option<CommandOutput> {
-        self.inner.router.replay_local(claim, self.qualifier).await.map(|(output, _)| output)
-    }
-
-    /// Like [`Client::replay_local`], but may block the calling thread on a disk read.
-    pub fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
-        self.inner.router.answer_applied(claim, self.qualifier)
-    }
-
-    /// Reads a record linearizably, through the log.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried.
-    pub async fn read(
-        &self,
-        name: &RecordName,
-        deadline: Instant,
-    ) -> Result<RecordLookup, SubmitError> {
-        self.inner.router.read(name, deadline).await
-    }
-
-    /// Lists up to `limit` (at most 100) indeterminate records after `after`, oldest first, across
-    /// all shards. Reads the leaders' applied state, so a record being resolved may still appear.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried.
-    pub async fn unsettled(
-        &self,
-        after: Option<(Timestamp, RecordName)>,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
-        self.inner.router.list_indeterminate(after, limit, deadline).await
-    }
-
-    /// Like [`Client::unsettled`], for the shards that this process leads. Sends no messages.
-    ///
-    /// # Errors
-    /// `Stopping` when the records cannot be read.
-    pub async fn indeterminate_led(
-        &self,
-        after: Option<(Timestamp, RecordName)>,
-        limit: usize,
-    ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
-        self.inner.router.indeterminate_led(after, limit).await
     }
 
     /// Transfers a shard's leadership to `to`. No command is lost; new ones wait for the new
@@ -254,5 +168,74 @@ impl Client {
     /// `Stopping` when the records cannot be read.
     pub async fn digest(&self, shard: ShardId) -> Result<Option<ShardDigest>, SubmitError> {
         self.inner.control.status.digest(shard).await
+    }
+}
+
+/// The methods of [`Client`] that take or return records and commands, with their internal types.
+#[derive(Clone, Copy)]
+pub struct RecordClient<'a>(pub &'a Client);
+
+impl RecordClient<'_> {
+    /// See [`Client::submit`].
+    pub async fn submit(
+        self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        let qualifier = match command {
+            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.0.qualifier,
+            Command::Resolve { .. } if self.0.feature_version() >= RECORD_ANNEX => {
+                Some(Qualifier::KeepDetails)
+            }
+            _ => None,
+        };
+        self.0.inner.router.submit(command, qualifier, deadline).await
+    }
+
+    /// See [`Client::submit_or_repeat`].
+    pub async fn submit_or_repeat(
+        self,
+        claim: Claim,
+        deadline: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        self.0.inner.router.submit_or_repeat(claim, self.0.qualifier, deadline).await
+    }
+
+    /// See [`Client::replay_local`].
+    pub async fn replay_local(self, claim: &Claim) -> Option<CommandOutput> {
+        self.0.inner.router.replay_local(claim, self.0.qualifier).await.map(|(output, _)| output)
+    }
+
+    /// See [`Client::answer_applied`].
+    pub fn answer_applied(self, claim: &Claim) -> Option<CommandOutput> {
+        self.0.inner.router.answer_applied(claim, self.0.qualifier)
+    }
+
+    /// See [`Client::read`].
+    pub async fn read(
+        self,
+        name: &RecordName,
+        deadline: Instant,
+    ) -> Result<RecordLookup, SubmitError> {
+        self.0.inner.router.read(name, deadline).await
+    }
+
+    /// See [`Client::unsettled`].
+    pub async fn unsettled(
+        self,
+        after: Option<(Timestamp, RecordName)>,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
+        self.0.inner.router.list_indeterminate(after, limit, deadline).await
+    }
+
+    /// See [`Client::indeterminate_led`].
+    pub async fn indeterminate_led(
+        self,
+        after: Option<(Timestamp, RecordName)>,
+        limit: usize,
+    ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
+        self.0.inner.router.indeterminate_led(after, limit).await
     }
 }

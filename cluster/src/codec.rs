@@ -7,10 +7,11 @@
 //!
 //! | constant | type | stored or sent |
 //! | --- | --- | --- |
+//! | [`ENVELOPE`] | any [`Enveloped`] type | replaces the formats in `legacy` from version 8 |
 //! | [`IDENTITY`] | `storage::identity::Identity` | file `node` of a data directory |
 //! | [`RECORDS_HEAD`] | `storage::records::Head` | record store, one per shard |
 //! | [`TALLY`] | `storage::records::Tally` | record store, one per shard and group |
-//! | [`RECORD`] | `protocol::Record` | record store; records in snapshots |
+//! | [`RECORD`] | `protocol::internal::Record` | record store; records in snapshots |
 //! | [`SHARD_META`] | `raft::head::Head<Machine>` | record store, within the head; snapshots |
 //! | [`EXTENDED_SHARD_META`] | `raft::head::ShardMeta` | [`SHARD_META`] from feature version 7 |
 //! | [`META`] | `raft::head::MetaHead` | record store, within the head; snapshots |
@@ -33,8 +34,8 @@
 //! | [`CENSUS`], [`CENSUS_PAGE`] | `control::census` | between processes |
 //! | [`FEATURE_REPORT`] | `router::feature_table` | between processes |
 //! | [`ENTRY`] | `raft::wire::EntryHead`, then the batch | log |
-//! | [`BATCH`] | `protocol::Batch` | log entries |
-//! | [`EXTENDED_BATCH`] | `protocol::machine::LogEntry` | [`BATCH`] from feature version 7 |
+//! | [`BATCH`] | `protocol::internal::Batch` | log entries |
+//! | [`EXTENDED_BATCH`] | `protocol::internal::machine::LogEntry` | [`BATCH`] from feature version 7 |
 //! | [`PROMISE`] | `raft::wire::Promise` | log |
 //! | [`INTEGRITY_LEDGER`], [`INTEGRITY_REPORT`] | `raft::integrity` | log; between nodes |
 //! | [`LEDGER_WITH_DISPUTES`], [`REPORT_WITH_EVIDENCE`] | the same | from feature version 7 |
@@ -85,6 +86,7 @@
 //! frames (`transport::frame`) and the handshake (`transport::handshake`). Each module documents
 //! its format. Record store keys are in `storage::records::keys`.
 
+mod encoding;
 pub(crate) mod sealed;
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -92,6 +94,8 @@ use bincode::error::DecodeError;
 use bytes::{Buf, Bytes};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
+
+pub(crate) use encoding::{Encoding, Enveloped};
 
 /// The size limit of an encoded value. It fits a record with 16 revisions, each with headers and a
 /// 1 MiB body.
@@ -114,6 +118,8 @@ pub(crate) const WIRE: u16 = crate::features::SUPPORTED;
 /// The oldest one. It never rises, so that any release can be upgraded directly.
 pub(crate) const WIRE_OLDEST: u16 = 4;
 
+/// The version byte of every [`Enveloped`] value. It differs from all legacy versions.
+pub(crate) const ENVELOPE: u8 = 64;
 pub(crate) const IDENTITY: u8 = 1;
 pub(crate) const RECORDS_HEAD: u8 = 1;
 pub(crate) const TALLY: u8 = 1;

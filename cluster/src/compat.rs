@@ -3,6 +3,8 @@
 //! Each module here is re-exported, hidden from the documentation, by the public module of the same
 //! name. `tests/released_paths.rs` checks that every released path resolves.
 
+pub(crate) mod records;
+
 pub(crate) mod config {
     #[doc(hidden)]
     pub use crate::types::{NodeId, Quota};

@@ -10,6 +10,11 @@
 //! it at different times: the format of the log entry decides.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use protocol::Record;
+use protocol::cause::Cause;
 
 use crate::types::NodeId;
 
@@ -68,6 +73,37 @@ pub const ENVELOPES: u16 = 8;
 
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = 8;
+
+/// The oldest version in which every replica can store `record`.
+pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
+    match protocol::internal::to_legacy(record) {
+        None => ENVELOPES,
+        Some(Record::Live(it))
+            if it.print.has_annex()
+                || it.print.is_provisional()
+                || it.cause() == Cause::Quarantined =>
+        {
+            RECORD_ANNEX
+        }
+        Some(Record::Live(it)) if it.print.details().is_some() => RECORD_DETAILS,
+        Some(_) => BASELINE,
+    }
+}
+
+/// The active version as one process knows it. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct ActiveVersion(Arc<AtomicU16>);
+
+impl ActiveVersion {
+    pub(crate) fn get(&self) -> u16 {
+        self.0.load(Ordering::Relaxed).max(BASELINE)
+    }
+
+    /// Raises the version, and returns whether it was lower.
+    pub(crate) fn raise(&self, version: u16) -> bool {
+        self.0.fetch_max(version, Ordering::Relaxed).max(BASELINE) < version
+    }
+}
 
 /// The progress of an upgrade, as one process sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,6 +18,7 @@ mod codec;
 mod compat;
 mod control;
 mod health;
+mod legacy;
 pub mod meta;
 mod node;
 mod raft;
@@ -32,9 +33,10 @@ mod types;
 
 pub use client::Client;
 pub use client::remote::Remote;
-pub use client::scan::{ScanCursor, ScanPage};
+pub use client::scan::ScanCursor;
 pub use client::shard_sets::StartedSets;
 pub use clock::{AcceptError, Clock, ClusterTime, SystemClock};
+pub use compat::records::{IndeterminateRecord, RecordLookup, ScanPage, SearchPage};
 pub use config::{NodeConfig, NodeOptions, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
 pub use control::census::{CensusGroup, CensusPage, CensusRequest};
 pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
@@ -43,9 +45,7 @@ pub use error::{Certainty, StartError, SubmitError};
 pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
 pub use meta::placement;
 pub use node::{Node, remembered_peers};
-pub use raft::{
-    IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, SearchPage, ShardDigest,
-};
+pub use raft::{RAFT_LOG_TARGET, ReplicaStatus, ShardDigest};
 pub use runtime::failpoint;
 pub use runtime::metric_names::register_metrics;
 pub use shard::TransferError;
@@ -54,6 +54,14 @@ pub use types::{NodeId, Quota, RecordCount, ShardId};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;
+
+/// Access to records with the types of [`protocol::internal`]. Any release may change this module.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::client::RecordClient;
+    pub use crate::client::scan::ScanPage;
+    pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
+}
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.
 pub const STORAGE_LOG_TARGETS: &[&str] = &["fjall", "lsm_tree"];

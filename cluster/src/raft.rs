@@ -50,8 +50,9 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
+use protocol::internal::{CommandOutput, Record};
 use protocol::machine::ShardExtension;
-use protocol::{CommandOutput, Record, RecordName, ShardPosition, Timestamp};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -72,7 +73,6 @@ pub(crate) use self::indeterminate::Transitions;
 use self::integrity::Gate;
 pub(crate) use self::integrity::{Fault, Integrity, Report as IntegrityReport};
 pub(crate) use self::leadership::Leadership;
-pub(crate) use self::log_entry::encode_log_entry;
 use self::log_store::LogStore;
 use self::match_hints::MatchHints;
 pub(crate) use self::membership::{MembershipProgress, drop_replica};

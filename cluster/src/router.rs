@@ -23,12 +23,14 @@ mod time_sync;
 pub(crate) mod timing;
 mod usage;
 
+use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
+use protocol::internal::{Command, CommandOutput};
 use protocol::naming::Qualifier;
-use protocol::{Command, CommandOutput, RecordName, ShardPosition};
+use protocol::{RecordName, ShardPosition};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -40,11 +42,12 @@ use self::feature_table::FeatureTable;
 pub(crate) use self::formats::formats;
 pub(crate) use self::forward::RemoteLeader;
 use self::forward::{under_one_policy, unless_leader_changed, wait_until_visible};
+pub(crate) use self::hedged_read::FollowerReplay;
 use self::leader_cache::LeaderCache;
 use self::shard_table::ShardTable;
 use self::timing::deadline_after;
 use crate::clock::{self, ClockGuard};
-use crate::codec;
+use crate::codec::{self, Encoding, Enveloped};
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::meta::placement::SlotTable;
@@ -58,11 +61,12 @@ use crate::types::{NodeId, ShardId};
 
 /// A forwarded command.
 #[derive(Serialize, Deserialize)]
-struct Forward<C = Command> {
-    command: C,
+pub(crate) struct Forward<'a> {
+    pub(crate) command: Cow<'a, Command>,
+    pub(crate) qualifier: Option<Qualifier>,
     /// How long the caller still waits, in milliseconds; a duration, since the nodes' clocks
     /// differ.
-    timeout_ms: u64,
+    pub(crate) timeout_ms: u64,
 }
 
 /// A forwarded read.
@@ -337,7 +341,7 @@ impl Router {
         }
         let remote = self.remote_leader(leader, id);
         // Pinned here, because futures passed by value are stored twice.
-        let response = pin!(remote.submit(command, qualifier, deadline));
+        let response = pin!(remote.submit(command, qualifier, self.features.encoding(), deadline));
         let changed = pin!(self.leader_changed(id, Some(leader), SUSPECT_AFTER));
         self.note_response(&remote, unless_leader_changed(response, changed).await)
     }
@@ -370,12 +374,13 @@ impl Router {
     pub(crate) fn serve_submit(&self, id: ShardId, body: &[u8], reply: Reply) {
         // A node that has no replica of the shard does not lead it.
         let Some(shard) = self.shard(id) else { return reply.refuse() };
-        let Ok((forward, qualifier)) = forward::decode_command(body) else {
+        let Ok(forward) = Forward::decode(body) else {
             tracing::warn!(shard = id.0, "forwarded command is unreadable");
             return reply.refuse();
         };
         let deadline = deadline_after(forward.timeout_ms);
-        shard.submit(forward.command, qualifier, deadline, Responder::Peer(reply));
+        let respond = Responder::Peer(reply, Encoding::of(body));
+        shard.submit(forward.command.into_owned(), forward.qualifier, deadline, respond);
     }
 
     /// Serves a read that another process forwarded.
@@ -385,10 +390,11 @@ impl Router {
             tracing::warn!(shard = id.0, "forwarded read is unreadable");
             return reply.refuse();
         };
+        let encoding = self.features.encoding();
         task::spawn(async move {
             let deadline = deadline_after(forward.timeout_ms);
             let found = read_here(&shard, forward.name, deadline).await;
-            reply.send(codec::encode(codec::READ_RESPONSE, &found).into());
+            reply.send(found.encode(encoding).into());
         });
     }
 }

@@ -17,8 +17,8 @@ mod waiters;
 use std::sync::Arc;
 use std::time::Instant;
 
+use protocol::internal::{Command, CommandOutput};
 use protocol::naming::Qualifier;
-use protocol::{Command, CommandOutput};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -31,6 +31,7 @@ pub(crate) use self::quota::Quotas;
 pub(crate) use self::waiters::Responder;
 use crate::clock::ClockGuard;
 use crate::error::SubmitError;
+use crate::features::ActiveVersion;
 use crate::raft::Replica;
 use crate::runtime::metric_names::OVERLOAD;
 use crate::runtime::task;
@@ -85,12 +86,14 @@ impl ShardHandle {
         quotas: Arc<Quotas>,
         admission: Admission,
         proposals: Proposals,
+        version: ActiveVersion,
     ) -> Self {
         let (mailbox, queue) = mpsc::channel(MAILBOX_MAX);
         // One transfer at a time: after the first, this node is no longer the leader.
         let (transfers, request) = mpsc::channel(1);
         task::spawn(
-            Actor::new(replica.clone(), guard, disk, quotas, proposals, queue, request).run(),
+            Actor::new(replica.clone(), guard, disk, quotas, proposals, version, queue, request)
+                .run(),
         );
         Self { replica, mailbox, transfers, admission }
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::Generation;
+use crate::internal::record::Generation;
 
 /// Why a record became indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Generation {
     /// Why the outcome is unknown: the last cause that any attempt reported, or else lease expiry.
     /// Only meaningful if the generation is or was indeterminate.
     pub fn cause(&self) -> Cause {
-        self.print.cause().unwrap_or(match self.print.details() {
+        self.cause.unwrap_or(match self.print.details() {
             Some(_) => Cause::LeaseExpired,
             None => Cause::Unrecorded,
         })
@@ -75,7 +75,9 @@ impl Generation {
     /// Records a cause. A generation without details is unchanged, so that replicas of the first
     /// release derive the same record from the same log.
     pub(crate) fn caused_by(mut self, cause: Cause) -> Self {
-        self.print.set_cause(cause);
+        if self.print.details().is_some() {
+            self.cause = Some(cause);
+        }
         self
     }
 }

@@ -19,7 +19,7 @@ pub mod outline;
 mod parameters;
 mod prune;
 mod query;
-mod request_digest;
+pub(crate) mod request_digest;
 pub mod rules;
 mod scan;
 mod string;
@@ -40,11 +40,12 @@ use rules::BodyCoverage;
 
 pub use multipart::parts_named;
 pub use outline::OutlineKey;
-pub use request_digest::{DETAILS_BYTES_MAX, DetailsTooLarge, FingerprintInput, RequestDigest};
+pub use request_digest::{DETAILS_BYTES_MAX, DetailsTooLarge, FingerprintInput};
 pub use rules::{Place, Rules};
 
 #[doc(hidden)]
 pub use crate::compat::fingerprint::*;
+pub use crate::legacy::request_digest::RequestDigest;
 
 /// The maximum length of an opaque fingerprint in bytes, enough for common digests and encodings.
 pub const OPAQUE_MAX: usize = 128;

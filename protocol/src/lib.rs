@@ -10,33 +10,31 @@
 
 #![forbid(unsafe_code)]
 
-pub mod annex;
 pub mod cause;
-pub mod command;
-pub mod decide;
 pub mod derived;
-pub mod execution;
-pub mod extension;
 pub mod fields;
 pub mod fingerprint;
+#[doc(hidden)]
+pub mod internal;
 pub mod key;
 pub mod lease;
-pub mod machine;
-pub mod naming;
 pub mod policy;
-pub mod reconcile;
-pub mod record;
 pub mod response;
 pub mod scope;
 pub mod time;
 
 mod compat;
+mod legacy;
+
+pub use legacy::{
+    annex, command, decide, execution, extension, machine, naming, reconcile, record,
+};
 
 pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ShardPosition};
-pub use decide::decide;
 pub use fingerprint::Fingerprint;
 pub use key::IdempotencyKey;
 pub use lease::{Fence, HolderId, Token};
+pub use legacy::decide::decide;
 pub use machine::{Machine, RecordStore};
 pub use record::{Record, RecordPolicy};
 pub use response::StoredResponse;

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use protocol::fingerprint::{FingerprintInput, OutlineKey, RequestDigest, Rules};
+use protocol::fingerprint::{FingerprintInput, OutlineKey, Rules};
+use protocol::internal::RequestDigest;
 use protocol::{Fingerprint, RecordName};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;

@@ -11,9 +11,10 @@ mod rules;
 
 use std::collections::BTreeMap;
 
-use protocol::command::{Command, Outcome};
-use protocol::decide::{Context, Decision, Next, RecordStatus, decide, standing};
-use protocol::{Record, RecordName, Timestamp};
+use protocol::internal::Record;
+use protocol::internal::command::{Command, Outcome};
+use protocol::internal::decide::{Context, Decision, Next, RecordStatus, decide, standing};
+use protocol::{RecordName, Timestamp};
 
 use expect::Case;
 use kinds::Kinds;

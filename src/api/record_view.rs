@@ -1,8 +1,8 @@
 //! The JSON representation of records.
 
 use protocol::Timestamp;
-use protocol::decide::{RecordStatus, standing};
-use protocol::record::{Generation, Record, Resolution, Revision, State};
+use protocol::internal::decide::{RecordStatus, standing};
+use protocol::internal::record::{Generation, Record, Resolution, Revision, State};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

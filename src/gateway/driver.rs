@@ -14,12 +14,12 @@ use cluster::SubmitError;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use protocol::cause::Cause;
-use protocol::command::{Claim, Command, Grant, Replay};
-use protocol::execution::{
+use protocol::internal::command::{Claim, Command, Grant, Replay};
+use protocol::internal::execution::{
     Action, ClientResponse, Disposition, Event, Execution, RecordAt, Upstream as UpstreamEvent,
 };
-use protocol::fingerprint::RequestDigest;
-use protocol::{Millis, Outcome, RecordName};
+use protocol::internal::{Outcome, RequestDigest};
+use protocol::{Millis, RecordName};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::Instrument;
@@ -171,10 +171,10 @@ impl Driver {
 
     fn execute(&mut self, action: Action) -> ControlFlow<()> {
         match action {
-            Action::Submit { number, command: Command::Unknown { name, grant } }
+            Action::Submit { number, command: Command::Unknown { name, grant, .. } }
                 if self.job.backend.stores_details() =>
             {
-                self.submit(number, Command::unknown_because(name, grant, self.cause));
+                self.submit(number, Command::Unknown { name, grant, cause: self.cause });
             }
             Action::Submit { number, command } => self.submit(number, command),
             Action::Read { number, name } => self.read(number, name),

@@ -12,10 +12,11 @@ use cluster::SubmitError;
 use http::{HeaderMap, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
-use protocol::execution::{ClientResponse, Disposition, UnknownCause};
+use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
+use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
 use protocol::policy::{Effect, ResponseSource};
 use protocol::response::{BodySummary, StoredBody};
-use protocol::{Command, CommandOutput, Fence, Outcome, Record, RecordName, Timestamp};
+use protocol::{Fence, RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 
 use super::classify::{self, RouteAction};
@@ -281,13 +282,15 @@ impl Finished<'_> {
         let status = self.response.as_ref().map(|(head, _)| head.status.as_u16());
         match self.disposition(memory) {
             Disposition::Store(response) => Command::Complete { name, grant, response },
-            Disposition::Retryable => Command::Release { name, grant },
-            Disposition::Unknown if store.stores_details() => Command::unknown_because(
+            Disposition::Retryable => {
+                Command::Release { name, grant, evidence: ReleaseEvidence::Response }
+            }
+            Disposition::Unknown if store.stores_details() => Command::Unknown {
                 name,
                 grant,
-                status.map_or(Cause::Reset, Cause::UpstreamStatus),
-            ),
-            Disposition::Unknown => Command::Unknown { name, grant },
+                cause: status.map_or(Cause::Reset, Cause::UpstreamStatus),
+            },
+            Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
         }
     }
 
@@ -344,7 +347,7 @@ impl Finished<'_> {
         let Record::Live(generation) = &**record else { return None };
         let is_own = (generation.id..generation.fence).contains(&self.grant.fence);
         let is_live = |it: &Replay| it.retain_until.is_none_or(|until| decided.basis.time < until);
-        Replay::of(generation).filter(|replay| is_own && is_live(replay))
+        Replay::stored_in(generation).filter(|replay| is_own && is_live(replay))
     }
 }
 

@@ -9,7 +9,8 @@ use std::time::Instant;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use protocol::{Record, RecordName, Token};
+use protocol::internal::Record;
+use protocol::{RecordName, Token};
 use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 

@@ -7,10 +7,11 @@ use axum::response::Response;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use protocol::command::Replay;
-use protocol::execution::{ClientResponse, UnknownCause};
-use protocol::record::{Record, Retention, State};
+use protocol::internal::Outcome;
+use protocol::internal::execution::{ClientResponse, UnknownCause};
+use protocol::internal::record::{Record, Retention, State};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Millis, Outcome, Timestamp};
+use protocol::{Millis, Timestamp};
 
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
@@ -150,7 +151,7 @@ fn problem(response: ClientResponse, terms: &ResponseOptions) -> Problem {
         ClientResponse::Forgetting { free_in } => Outcome::Forgetting { until: now.plus(free_in) },
         other => return failed(&other),
     };
-    let problem = Problem::refusal(&refused, now)
+    let problem = Problem::of_outcome(&refused, now)
         .unwrap_or_else(|| Problem::new(Code::Internal, "unexpected claim outcome"));
     match refused {
         Outcome::Indeterminate => problem.with_status(terms.indeterminate_status),

@@ -18,10 +18,11 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, response};
 use protocol::command::Grant;
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::policy::Effect;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Claim, Command, CommandOutput, Millis, Outcome, RecordName};
+use protocol::{Millis, RecordName};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
@@ -214,7 +215,7 @@ impl Observer {
                     StoredResponse { status, headers: vec![], body: StoredBody::Omitted };
                 Command::Complete { name, grant, response }
             }
-            None => Command::Release { name, grant },
+            None => Command::Release { name, grant, evidence: ReleaseEvidence::Shadow },
         };
         let backend = &self.gateway.shared.backend;
         if submit::command(backend, command, Instant::now() + SUBMIT_TIMEOUT).await.is_err() {

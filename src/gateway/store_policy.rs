@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, response};
 use protocol::Millis;
-use protocol::execution::Disposition;
+use protocol::internal::execution::Disposition;
 use protocol::policy::Effect;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 

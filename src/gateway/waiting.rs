@@ -10,9 +10,10 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use http::request::Parts;
-use protocol::reconcile::Reconciliation;
-use protocol::record::{Generation, State};
-use protocol::{Millis, Record, RecordName};
+use protocol::internal::Record;
+use protocol::internal::reconcile::Reconciliation;
+use protocol::internal::record::{Generation, State};
+use protocol::{Millis, RecordName};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;

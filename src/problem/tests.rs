@@ -138,7 +138,7 @@ fn every_refusal_has_a_problem_and_no_success_has_one() {
         (Outcome::Conflict, Code::StateConflict),
     ];
     for (outcome, code) in refusals {
-        let problem = Problem::refusal(&outcome, Timestamp::ZERO).expect("a refusal");
+        let problem = Problem::of_outcome(&outcome, Timestamp::ZERO).expect("a refusal");
         assert_eq!(problem.code(), code, "{outcome:?}");
     }
     for outcome in [
@@ -150,7 +150,7 @@ fn every_refusal_has_a_problem_and_no_success_has_one() {
         Outcome::Revised { revision: 1 },
         Outcome::Nothing,
     ] {
-        assert!(Problem::refusal(&outcome, Timestamp::ZERO).is_none(), "{outcome:?}");
+        assert!(Problem::of_outcome(&outcome, Timestamp::ZERO).is_none(), "{outcome:?}");
     }
 }
 

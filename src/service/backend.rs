@@ -8,7 +8,7 @@ mod calls;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::features::FORMER_NAMINGS;
+use cluster::features::{ENVELOPES, FORMER_NAMINGS};
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::{Client, ShardDigest, SubmitError};
 use protocol::naming::Qualifier;
@@ -67,7 +67,9 @@ impl Store {
         match self {
             Self::Cluster(client, _) => client.feature_version() >= version,
             Self::Custom(custom) => {
-                custom.admin().is_some_and(|it| it.features().active >= version)
+                // The released traits cannot carry the fields that envelopes add.
+                version < ENVELOPES
+                    && custom.admin().is_some_and(|it| it.features().active >= version)
             }
         }
     }

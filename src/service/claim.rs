@@ -5,8 +5,9 @@ use std::sync::Arc;
 use http::HeaderMap;
 use protocol::annex::QuarantineRule;
 use protocol::fingerprint::OutlineKey;
-use protocol::record::RecordPolicy;
-use protocol::{Claim, Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
+use protocol::internal::Claim;
+use protocol::internal::record::RecordPolicy;
+use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
 use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};
@@ -41,7 +42,7 @@ impl<'a> ClaimBuilder<'a> {
         route: &'a RouteMatch<'a>,
         record: &'a NamedRecord,
     ) -> Self {
-        let (lease, terms) = (route.operation.lease, route.operation.terms());
+        let (lease, terms) = (route.operation.lease, route.operation.record_policy());
         Self { policy, route, record, attempt: None, lease, terms, origin: None }
     }
 
@@ -82,15 +83,15 @@ impl<'a> ClaimBuilder<'a> {
         let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
         let rule = self.quarantine_rule(store);
         let mut prepared = self.finish(store, input, |_| name)?;
-        let Claim { name, print, .. } = &mut prepared.claim;
+        let claim = &mut prepared.claim;
         if is_indexed {
-            let details = Details::decode(name, details.as_deref(), Fence::new(0, 0));
-            print.set_search_terms(details.terms());
+            let details = Details::decode(&claim.name, details.as_deref(), Fence::new(0, 0));
+            claim.set_search_terms(details.terms());
         }
         if let Some(details) = details {
-            print.set_details(details).expect("encoded details are bounded");
+            claim.print.set_details(details).expect("encoded details are bounded");
         }
-        print.set_quarantine_rule(rule);
+        claim.quarantine = rule;
         Ok(prepared)
     }
 
@@ -164,6 +165,9 @@ impl<'a> ClaimBuilder<'a> {
             },
             seen: store.seen(&name)?,
             print: request_digest,
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: self.lease,
             terms: self.terms,
             naming: self.policy.naming_version(),

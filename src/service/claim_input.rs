@@ -9,7 +9,8 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
 use protocol::Fingerprint;
-use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestDigest, RequestParts, Rules};
+use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestParts, Rules};
+use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
@@ -199,9 +200,6 @@ impl ClaimInput {
         let mut request_digest =
             differs.then(|| self.digest(stored.rules(), is_graphql(stored)))?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
-        request_digest.set_provisional(own.is_provisional());
-        request_digest.set_search_terms(own.search_terms().to_vec());
-        request_digest.set_quarantine_rule(own.quarantine_rule());
         (request_digest.fingerprint == stored.fingerprint).then_some(request_digest)
     }
 

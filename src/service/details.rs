@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use protocol::derived::derived_key;
-use protocol::record::Generation;
+use protocol::internal::record::Generation;
 use protocol::{Fence, IdempotencyKey, RecordName};
 
 pub(crate) use self::origin::{Origin, TraceContext, name_gateway};

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::SubmitError;
-use protocol::command::Verdict;
-use protocol::extension::Extension;
+use protocol::internal::command::Verdict;
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::record::State;
-use protocol::{Claim, Command, CommandOutput, Fence, Outcome, Record, RecordName};
+use protocol::{Fence, RecordName};
 
 use self::envelope::{
     DecryptError, decrypt_details, decrypt_response, encrypt_details, encrypt_response,
@@ -127,9 +127,9 @@ impl Encryption {
         let name = self.stored_name(&claim.name)?;
         if let Some(keys) = self.encrypting() {
             encrypt_details(keys.primary(), &name, &mut claim.print);
-            if !claim.print.search_terms().is_empty() {
-                let terms = claim.print.search_terms().iter().map(|it| keys.primary().term(*it));
-                claim.print.set_search_terms(terms.collect());
+            if !claim.search_terms.is_empty() {
+                let terms = claim.search_terms.iter().map(|it| keys.primary().term(*it));
+                claim.set_search_terms(terms.collect());
             }
             claim.name = name.clone();
         } else if self.hides_keys() {
@@ -141,15 +141,9 @@ impl Encryption {
 
     /// Converts a command to its stored form and returns its stored name.
     fn encrypt(&self, command: &mut Command) -> Result<RecordName, SubmitError> {
-        let extension = command.extension();
-        if let Some(Extension::Erase { .. }) = extension {
-            // The name comes from a scan of the store, and may predate key digests.
-            return Ok(command.name().clone());
-        }
         let (name, response) = match command {
             Command::Claim(claim) => return self.encrypt_claim(claim),
             Command::Import(import) => (&mut import.name, Some(&mut import.response)),
-            Command::Revise { name, .. } if extension.is_some() => (name, None),
             Command::Complete { name, response, .. }
             | Command::Revise { name, response, .. }
             | Command::Resolve { name, verdict: Verdict::Completed(response), .. } => {
@@ -159,8 +153,11 @@ impl Encryption {
             | Command::Renew { name, .. }
             | Command::Release { name, .. }
             | Command::Unknown { name, .. }
+            | Command::Withdraw { name, .. }
             | Command::Forget { name, .. }
             | Command::Expire { name } => (name, None),
+            // The name comes from a scan of the store, and may predate key digests.
+            Command::Erase { name, .. } => return Ok(name.clone()),
             // A backup is in stored form already.
             Command::Restore { name, .. } => return Ok(name.clone()),
         };

@@ -4,13 +4,15 @@
 use std::time::{Duration, Instant};
 
 use cluster::features::RECORD_ANNEX;
+use cluster::internal::{IndeterminateRecord, RecordClient};
 use cluster::meta::Quarantine;
-use cluster::{Client, ClusterTime, IndeterminateRecord, SubmitError};
+use cluster::{Client, ClusterTime, SubmitError};
 use futures_util::future::try_join_all;
+use protocol::Timestamp;
 use protocol::annex::QuarantineRule;
+use protocol::internal::Command;
 use protocol::lease::DRAIN_MARGIN;
 use protocol::naming::Qualifier;
-use protocol::{Command, Timestamp};
 
 const PAGE: usize = 100;
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,10 +81,11 @@ async fn pass(client: &Client) -> Result<(), SubmitError> {
     };
     let (freeing, mut after) = (client.qualified(Qualifier::QuarantineEnded { epoch }), None);
     loop {
-        let page = client.indeterminate_led(after, PAGE).await?;
+        let page = RecordClient(client).indeterminate_led(after, PAGE).await?;
         let deadline = Instant::now() + SUBMIT_TIMEOUT;
         let names = page.iter().filter(is_free).map(|listed| listed.name.clone());
-        let frees = names.map(|name| freeing.submit(Command::Expire { name }, deadline));
+        let frees =
+            names.map(|name| RecordClient(&freeing).submit(Command::Expire { name }, deadline));
         try_join_all(Vec::from_iter(frees)).await?;
         after = page.get(PAGE - 1).map(|last| (last.since, last.name.clone()));
         if after.is_none() {

@@ -19,8 +19,9 @@ use std::time::Duration;
 
 use cluster::SubmitError;
 use futures_util::future::join_all;
-use protocol::reconcile::Reconciliation;
-use protocol::{Millis, Record, RecordName, Timestamp};
+use protocol::internal::Record;
+use protocol::internal::reconcile::Reconciliation;
+use protocol::{Millis, RecordName, Timestamp};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 

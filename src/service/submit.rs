@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{Certainty, SubmitError};
-use protocol::fingerprint::RequestDigest;
-use protocol::{Claim, Command, CommandOutput, Fingerprint, Outcome, ShardPosition};
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, RequestDigest};
+use protocol::{Fingerprint, ShardPosition};
 
 use crate::config::ReplayMode;
 use crate::net::offload;

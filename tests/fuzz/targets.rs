@@ -6,9 +6,8 @@ use std::path::Path;
 use cluster::testing::formats::formats;
 use oncegate::config::terms::PublishedTerms;
 use oncegate::config::{Policy, Severity};
-use protocol::fingerprint::{
-    FingerprintInput, OutlineKey, Place, RequestDigest, RequestParts, Rules,
-};
+use protocol::fingerprint::{FingerprintInput, OutlineKey, Place, RequestParts, Rules};
+use protocol::internal::RequestDigest;
 use protocol::key::is_quoted;
 use protocol::{Fingerprint, IdempotencyKey, RecordName};
 use serde_json::value::RawValue;

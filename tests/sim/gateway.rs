@@ -6,15 +6,17 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use cluster::internal::RecordClient;
 use cluster::{Certainty, Client, SubmitError};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use protocol::command::Claim;
-use protocol::execution::{
+use protocol::internal::command::Claim;
+use protocol::internal::execution::{
     Action, ClientResponse, Disposition, Event, Execution, Failure, RecordAt, Upstream as News,
 };
+use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::response::StoredBody;
-use protocol::{Command, CommandOutput, Fence, Millis, Outcome, RecordName, StoredResponse};
+use protocol::{Fence, Millis, RecordName, StoredResponse};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -108,7 +110,8 @@ impl Driver {
         if !injected_bugs::gives_up(action) || !injected_bugs::looks_first() {
             return injected_bugs::gives_up(action);
         }
-        let found = in_time(self.node.read(&self.claim.name, now() + READ_WAIT)).await;
+        let found =
+            in_time(RecordClient(&self.node).read(&self.claim.name, now() + READ_WAIT)).await;
         found.is_ok_and(|found| !injected_bugs::is_held(found.record.as_ref(), &self.claim))
     }
 }
@@ -153,7 +156,8 @@ impl Run {
         let command = Box::new(command);
         if let Command::Claim(claim) = &*command {
             // Simulated disk reads complete at once.
-            if let Some(decided) = node.replay_local(claim).now_or_never().flatten() {
+            if let Some(decided) = RecordClient(&node).replay_local(claim).now_or_never().flatten()
+            {
                 let received = Received { reply: Ok(decided), later: None };
                 let word = Word::Submitted { number, command, received };
                 return self.replies.push(Box::pin(std::future::ready(word)));
@@ -203,7 +207,7 @@ impl Run {
     fn read(&mut self, number: u32, name: RecordName) {
         let node = self.driver.node.clone();
         self.replies.push(Box::pin(async move {
-            let reply = in_time(node.read(&name, now() + READ_WAIT)).await;
+            let reply = in_time(RecordClient(&node).read(&name, now() + READ_WAIT)).await;
             let reply = reply
                 .map(|found| RecordAt { at: found.basis.time, record: found.record.map(Box::new) })
                 .map_err(failure);

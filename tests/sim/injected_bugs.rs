@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use cluster::failpoint::{Bug, is_planted, plant};
-use protocol::command::Claim;
-use protocol::execution::{Action, ClientResponse, Event, Failure};
+use protocol::internal::command::Claim;
+use protocol::internal::execution::{Action, ClientResponse, Event, Failure};
+use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
 use protocol::record::State;
-use protocol::{Command, CommandOutput, Millis, Outcome, Record, RecordName, ShardPosition};
+use protocol::{Millis, RecordName, ShardPosition};
 
 use super::{checks, run, text};
 
@@ -191,7 +192,8 @@ pub(crate) fn status(status: u16) -> u16 {
 /// The release, and its fence, that a buggy gateway submits after a failed renewal.
 pub(crate) fn release_instead(command: &Command, failed: bool) -> Option<(Command, u64)> {
     let Command::Renew { name, grant, .. } = command else { return None };
-    let release = Command::Release { name: name.clone(), grant: *grant };
+    let release =
+        Command::Release { name: name.clone(), grant: *grant, evidence: ReleaseEvidence::NotSent };
     let is_injected = failed && is_planted(Bug::ReleasesOnFailedRenewal);
     is_injected.then(|| (release, grant.fence.as_number()))
 }

@@ -4,7 +4,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::{Command, Fence};
+use protocol::Fence;
+use protocol::cause::Cause;
+use protocol::internal::Command;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -235,7 +237,8 @@ impl Users {
         let attempt = random.random();
         let held = self.takes(random, name, attempt).await?;
         self.execute(name, held);
-        let unknown = Command::Unknown { name: name_of(name), grant: held.grant };
+        let unknown =
+            Command::Unknown { name: name_of(name), grant: held.grant, cause: Cause::Reported };
         self.tell(random, unknown).await;
         Some(held.grant.fence)
     }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::{Command, Outcome};
+use protocol::internal::{Command, Outcome, ReleaseEvidence};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
@@ -109,7 +110,8 @@ impl Users {
     pub(super) async fn give_back(&self, random: &mut StdRng, name: &Name, grant: Grant) -> bool {
         let fence = grant.fence.as_number();
         self.world.history.add(What::Released { name: name.clone(), fence });
-        let release = Command::Release { name: name_of(name), grant };
+        let release =
+            Command::Release { name: name_of(name), grant, evidence: ReleaseEvidence::NotSent };
         matches!(self.tell(random, release).await, Some(Outcome::Released))
     }
 
@@ -129,7 +131,8 @@ impl Users {
         match random.random_range(0..20) {
             0 | 1 => ClientResult::Gone,
             2 | 3 => {
-                let unknown = Command::Unknown { name: name_of(name), grant };
+                let unknown =
+                    Command::Unknown { name: name_of(name), grant, cause: Cause::Reported };
                 if let Some(Outcome::Unknown { .. }) = self.tell(random, unknown).await {
                     self.renew_again(random, name, grant).await;
                 }

@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::Client;
-use protocol::command::{Claim, Verdict as Decision};
-use protocol::record::{OnUnknown, RecordPolicy, Retention, State};
-use protocol::{
-    Command, Fence, Fingerprint, HolderId, IdempotencyKey, Millis, Outcome, Record, RecordName,
-    Scope, Token,
-};
+use cluster::internal::RecordClient;
+use protocol::internal::command::{Claim, Verdict as Decision};
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
+use protocol::internal::{Command, Outcome, Record};
+use protocol::{Fence, Fingerprint, HolderId, IdempotencyKey, Millis, RecordName, Scope, Token};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
@@ -184,7 +183,7 @@ impl Users {
             let result = machine.spawn(async move {
                 let claim = Command::Claim(claim(&process, &name, 0, attempt).ok()?);
                 let until = gateway::now() + Duration::from_secs(2);
-                process.submit(claim, until).await.ok()
+                RecordClient(&process).submit(claim, until).await.ok()
             });
             let result = result.await.ok().flatten().map(|decided| decided.outcome);
             if let Some(Outcome::Granted { .. }) = result {
@@ -252,7 +251,10 @@ impl Users {
 
     async fn resolve(&self, random: &mut StdRng) {
         let listed = self.with_node(random, |node| async move {
-            node.unsettled(None, 20, gateway::now() + Duration::from_secs(2)).await.ok()
+            RecordClient(&node)
+                .unsettled(None, 20, gateway::now() + Duration::from_secs(2))
+                .await
+                .ok()
         });
         let Some(listed) = listed.await else { return };
         // The newest record's request may still be executing.
@@ -355,7 +357,9 @@ impl Users {
         let (machine, process) = self.world.process(node)?;
         let name = name_of(name);
         let found = machine
-            .spawn(async move { process.read(&name, gateway::now() + timeout).await })
+            .spawn(
+                async move { RecordClient(&process).read(&name, gateway::now() + timeout).await },
+            )
             .await
             .ok()?
             .ok()?;
@@ -431,6 +435,9 @@ pub(super) fn claim(
         name: record,
         holder: HolderId::of(b"simulated", &attempt.to_be_bytes()),
         print: Fingerprint { version: 1, digest: [payload; 32] }.into(),
+        search_terms: Vec::new(),
+        provisional: false,
+        quarantine: None,
         operation: None,
         lease: lease_of(attempt),
         terms: RecordPolicy {

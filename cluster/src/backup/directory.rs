@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::{Record, RecordName, Timestamp};
+use protocol::internal::Record;
+use protocol::{RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use super::coverage::Coverage;
 use super::manifest::{FILE, Manifest, ShardEntry, create, sync};
 use super::{BackupError, ObjectStore, Progress, failed, unusable};
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::meta::{PolicyDocument, PolicyTerms, ShardSet};
 use crate::raft::ShardState;
 use crate::storage::identity::LOST_AND_FOUND;
@@ -174,7 +175,8 @@ impl Backup {
     ///
     /// # Errors
     /// If the shard's file cannot be read.
-    pub fn for_each_record(
+    #[doc(hidden)]
+    pub fn visit_records(
         &self,
         shard: ShardId,
         mut visit: impl FnMut(&RecordName, &Record),
@@ -376,7 +378,7 @@ impl Chunks {
         entries: Vec<(Bytes, Bytes)>,
     ) -> Result<Vec<(RecordName, Record)>, BackupError> {
         let records = entries.into_iter().map(|(name, record)| {
-            let record = codec::decode(codec::RECORD, &record).map_err(|it| self.damaged(&it))?;
+            let record = Record::decode(&record).map_err(|it| self.damaged(&it))?;
             Ok((RecordName::from_bytes(name.to_vec()), record))
         });
         records.collect()

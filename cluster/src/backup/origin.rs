@@ -6,7 +6,8 @@
 
 use std::collections::HashSet;
 
-use protocol::{Record, RecordName, Timestamp};
+use protocol::internal::Record;
+use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -125,6 +126,6 @@ fn is_same_change(one: Option<&PolicyDocument>, other: Option<&PolicyDocument>) 
 }
 
 fn digest(name: &RecordName, record: &Record) -> [u8; 32] {
-    let record = codec::encode(codec::RECORD, record);
+    let record = codec::encode(codec::ENVELOPE, record);
     Sha256::new().chain_update(name.as_bytes()).chain_update(record).finalize().into()
 }

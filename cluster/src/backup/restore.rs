@@ -3,19 +3,20 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::cause::Cause;
 use protocol::command::ShardCommand;
-use protocol::{Command, Outcome, Record, RecordName, Timestamp};
+use protocol::internal::{Command, Outcome, Record};
+use protocol::{RecordName, Timestamp};
 
 use super::directory::Backup;
 use super::manifest::{Manifest, ShardEntry};
 use super::origin::restored_from;
 use super::{BackupError, Progress, of, unusable};
 use crate::client::Client;
+use crate::client::RecordClient;
 use crate::clock;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
-use crate::features::{METADATA_ANNEX, RECORD_ANNEX, RECORD_DETAILS};
+use crate::features::{METADATA_ANNEX, version_for};
 use crate::meta::{Change, MetaCommand, StoredConstant};
 use crate::raft::ShardState;
 use crate::router::shard_commands::persist;
@@ -212,7 +213,7 @@ impl<'a> Restoration<'a> {
             let count = records.len() as u64;
             let puts = records.into_iter().map(|(name, record)| {
                 // The new shard does not know the clock steps of the old one.
-                let corrected = shard.extension.clock.corrected(&record, shard.state.time);
+                let corrected = shard.extension.clock.correct(&record, shard.state.time);
                 self.put(name, corrected.unwrap_or(record))
             });
             stream::iter(puts).buffer_unordered(IN_FLIGHT).try_collect::<Vec<()>>().await?;
@@ -239,19 +240,11 @@ impl<'a> Restoration<'a> {
 
     /// Restores one record. The command is idempotent.
     async fn put(&self, name: RecordName, record: Record) -> Result<(), BackupError> {
-        match &record {
-            Record::Live(it) if it.print.has_annex() || it.cause() == Cause::Quarantined => {
-                self.require_feature(RECORD_ANNEX).await?;
-            }
-            Record::Live(it) if it.print.details().is_some() => {
-                self.require_feature(RECORD_DETAILS).await?;
-            }
-            _ => {}
-        }
+        self.require_feature(version_for(&record)).await?;
         let command = Command::Restore { name, record: Box::new(record) };
         let until = soon();
         let error = loop {
-            match self.client.submit(command.clone(), until).await {
+            match RecordClient(self.client).submit(command.clone(), until).await {
                 Ok(decided) if decided.outcome == Outcome::Kept => return Ok(()),
                 Ok(_) => return Err(BackupError::Used(self.client.shard_of(command.name()))),
                 Err(error) if clock::now() >= until || error == SubmitError::NameTooLong => {

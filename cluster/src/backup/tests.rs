@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use protocol::record::{Record, Tombstone, Watermark};
+use protocol::internal::record::{Record, Tombstone, Watermark};
 use protocol::{RecordName, Timestamp};
 
 use super::directory::Backup;
@@ -40,7 +40,7 @@ fn keep(backup: &mut Backup, shard: u16, records: u64) {
     let mut file = backup.write(ShardId(shard)).unwrap();
     for number in 0..records {
         let name = Bytes::from(number.to_be_bytes().to_vec());
-        let entries = vec![(name, Bytes::from(codec::encode(codec::RECORD, &record(number))))];
+        let entries = vec![(name, Bytes::from(codec::encode(codec::ENVELOPE, &record(number))))];
         let mut bytes = Vec::new();
         Chunk { entries, next: None }.encode_into(&mut bytes);
         file.add(&bytes, 1).unwrap();

@@ -3,11 +3,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::{Record, RecordName};
+use protocol::RecordName;
+use protocol::internal::Record;
 use serde::{Deserialize, Serialize};
 
-use super::Client;
-use crate::codec;
+use super::RecordClient;
+use crate::codec::Enveloped;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
 use crate::storage::records::Chunk;
@@ -31,29 +32,29 @@ pub struct ScanPage {
     pub next: Option<ScanCursor>,
 }
 
-impl Client {
-    /// Reads one page of one shard, as a backup does, and returns the records of `tenant` in it. If
-    /// a cursor has expired or is used twice, its shard is read again from the start.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried with the same cursor.
+impl RecordClient<'_> {
+    /// See [`Client::scan`](super::Client::scan).
     pub async fn scan(
-        &self,
+        self,
         tenant: &str,
         cursor: ScanCursor,
         deadline: Instant,
     ) -> Result<ScanPage, SubmitError> {
         // Shards that were dropped meanwhile were empty.
         let start_of = |first: u16| {
-            self.shards().find(|id| id.0 >= first).map(|id| ScanCursor { shard: id.0, view: None })
+            self.0
+                .shards()
+                .find(|id| id.0 >= first)
+                .map(|id| ScanCursor { shard: id.0, view: None })
         };
         let shard = ShardId(cursor.shard);
         let restart = ScanPage { records: Vec::new(), next: start_of(shard.0) };
         let (node, page) = match cursor.view {
             _ if restart.next.as_ref().is_none_or(|it| it.shard != shard.0) => return Ok(restart),
-            None => self.first_page(shard, &PageRequest::First { known: None }, deadline).await?,
+            None => self.0.first_page(shard, &PageRequest::First { known: None }, deadline).await?,
             Some((node, view, name)) => {
                 match self
+                    .0
                     .next_page(node, shard, &PageRequest::Behind { view, name }, deadline)
                     .await
                 {
@@ -68,7 +69,7 @@ impl Client {
         for (name, record) in chunk.entries {
             let name = RecordName::from_bytes(name.into());
             if name.tenant() == Some(tenant) {
-                let record = codec::decode(codec::RECORD, &record);
+                let record = Record::decode(&record);
                 records.push((name, record.map_err(|_| SubmitError::Lost)?));
             }
         }

@@ -5,20 +5,15 @@ use std::time::Instant;
 use futures_util::future::try_join_all;
 use protocol::RecordName;
 
-use super::Client;
+use super::RecordClient;
 use crate::control::queries::{Answer, Query};
 use crate::error::SubmitError;
 use crate::raft::SearchPage;
 
-impl Client {
-    /// The next records after `after` that have one of the
-    /// [search terms](protocol::Record::search_terms). Reads the leaders' applied state. Requires
-    /// [`LEADER_QUERIES`](crate::features::LEADER_QUERIES).
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried.
+impl RecordClient<'_> {
+    /// See [`Client::search`](super::Client::search).
     pub async fn search(
-        &self,
+        self,
         terms: Vec<u64>,
         after: Option<RecordName>,
         deadline: Instant,
@@ -26,21 +21,17 @@ impl Client {
         self.search_all(&Query::WithTerms { terms, after }, deadline).await
     }
 
-    /// Like [`Client::search`], for the records that have no search terms. Each step reads about
-    /// 1 MiB of every shard.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried.
+    /// See [`Client::scan_unindexed`](super::Client::scan_unindexed).
     pub async fn scan_unindexed(
-        &self,
+        self,
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
         self.search_all(&Query::WithoutTerms { after }, deadline).await
     }
 
-    async fn search_all(&self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {
-        let answers = self.shards().map(|id| self.inner.control.queries.ask(id, query, until));
+    async fn search_all(self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {
+        let answers = self.0.shards().map(|id| self.0.inner.control.queries.ask(id, query, until));
         let mut merged = SearchPage::default();
         for answer in try_join_all(answers).await? {
             let Answer::Search(page) = answer else { return Err(SubmitError::Lost) };

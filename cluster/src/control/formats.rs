@@ -5,8 +5,9 @@ use protocol::machine::ShardExtension;
 use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
 use super::metadata::{ChangeResult, ForwardChange, OperationsResult};
-use super::queries::{Query, QueryResult};
+use super::queries::{Answer, Query};
 use crate::codec;
+use crate::legacy::Response;
 use crate::meta::{AnnexChange, LayoutProposal, MetaCommand, NamingsChange};
 use crate::testing::formats::Format;
 
@@ -29,6 +30,6 @@ pub(crate) fn formats() -> Vec<Format> {
             "forwarded annex change",
         ),
         Format::of::<(Query, u64), { codec::QUERY }>("query"),
-        Format::of::<QueryResult, { codec::ANSWER }>("query answer"),
+        Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),
     ]
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout_at;
 use super::report::BackupStatus;
 use super::scan_limiter::ScanLimiter;
 use crate::clock;
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
 use crate::raft::{ChangeCursor, ChangePage, RecordPage, Replica, SearchPage};
 use crate::router::Router;
@@ -47,10 +47,10 @@ pub(crate) enum Query {
 
 /// Likewise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum Answer<P = SearchPage> {
     Changes(ChangePage),
     Records(RecordPage),
-    Search(SearchPage),
+    Search(P),
     BackupStatus(Option<BackupStatus>),
 }
 
@@ -89,7 +89,7 @@ impl Queries {
         let (remote, timeout) = (self.router.remote_leader(leader, id), time_left(until)?);
         let request = (query, timeout.as_millis() as u64);
         let reply = remote.call::<_, { codec::QUERY }>(Opcode::Query, &request, timeout).await;
-        let decode = |reply: Bytes| codec::decode(codec::ANSWER, &reply).ok();
+        let decode = |reply: Bytes| QueryResult::decode(&reply).ok();
         let answer = reply.and_then(|reply| decode(reply).unwrap_or(Err(SubmitError::Lost)));
         self.router.note_response(&remote, answer)
     }
@@ -101,7 +101,7 @@ impl Queries {
         };
         task::spawn(async move {
             let answer = self.answer(id, query, deadline_after(timeout_ms)).await;
-            reply.send(codec::encode(codec::ANSWER, &answer).into());
+            reply.send(answer.encode(self.router.features.encoding()).into());
         });
     }
 

@@ -76,7 +76,7 @@ async fn follow(
         if !placement.has(own) {
             leaving.extend((!dropped.contains(&id)).then_some(id));
         } else if inner.router.shard(id).is_none() {
-            let shard = inner.starter.shard(id, &inner.quotas).await?;
+            let shard = inner.starter.shard(id, &inner.quotas, &inner.router).await?;
             inner.router.put(id, Some(Arc::new(shard)));
             dropped.remove(&id);
             tracing::info!(shard = id.0, "replica added");
@@ -113,7 +113,7 @@ async fn leave(inner: &Inner, id: ShardId, begin: Instant) -> Result<bool, Start
     }
     let shard = match shard {
         Some(shard) => shard,
-        None => Arc::new(inner.starter.shard(id, &inner.quotas).await?),
+        None => Arc::new(inner.starter.shard(id, &inner.quotas, &inner.router).await?),
     };
     inner.router.put(id, Some(shard));
     Ok(false)

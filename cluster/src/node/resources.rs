@@ -111,6 +111,7 @@ impl ReplicaFactory {
         &self,
         shard: ShardId,
         quotas: &Arc<Quotas>,
+        router: &Router,
     ) -> Result<ShardHandle, StartError> {
         self.integrity.add_shards(shard.0 + 1);
         let (engine, batcher) = self.engines.assign(shard);
@@ -118,9 +119,10 @@ impl ReplicaFactory {
             self.parts(shard, self.stores.wal.shard(shard).batched(batcher), engine.clone());
         let (guard, disk, quotas) = (self.guard.clone(), self.disk.clone(), quotas.clone());
         let (admission, proposals) = (self.admission.clone(), self.proposals.clone());
+        let version = router.features.active.clone();
         let started = engine.spawn(async move {
             let replica = Replica::start(parts).await?;
-            Ok(ShardHandle::start(replica, guard, disk, quotas, admission, proposals))
+            Ok(ShardHandle::start(replica, guard, disk, quotas, admission, proposals, version))
         });
         started.await.map_err(|error| StartError::Engine(format!("shard {shard}: {error}")))?
     }
@@ -159,7 +161,7 @@ impl ReplicaFactory {
         for id in router.groups().filter(|id| *id != ShardId::META && !self.is_damaged(*id)) {
             let placement = metadata.shards.get(usize::from(id.0));
             if has_all || placement.is_some_and(|placement| placement.has(self.node)) {
-                match self.shard(id, &quotas).await {
+                match self.shard(id, &quotas, router).await {
                     Ok(shard) => drop(router.put(id, Some(Arc::new(shard)))),
                     Err(error @ StartError::Damaged { .. }) => {
                         self.set_aside(id, error, &metadata)?;

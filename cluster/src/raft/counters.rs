@@ -5,7 +5,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use protocol::{Fence, Machine};
+use protocol::Fence;
+use protocol::internal::Machine;
 
 use super::Replica;
 use crate::error::SubmitError;

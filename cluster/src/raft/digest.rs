@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use protocol::internal::Record;
 use protocol::machine::ShardExtension;
 use protocol::record::State;
-use protocol::{Record, RecordName, Timestamp};
+use protocol::{RecordName, Timestamp};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -12,7 +13,7 @@ use super::head::ShardMeta;
 use super::record_store::ApplyError;
 use super::snapshot::CHUNK_BYTES;
 use super::{Replica, Stopped};
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 
@@ -84,7 +85,7 @@ fn live_operations(
     let mut total = 0;
     for chunk in view.chunks(CHUNK_BYTES) {
         for (name, bytes) in &chunk?.entries {
-            let record: Record = codec::decode(codec::RECORD, bytes)?;
+            let record: Record = Record::decode(bytes)?;
             let Some(generation) = record.generation() else { continue };
             let lapsed = matches!(
                 generation.state,

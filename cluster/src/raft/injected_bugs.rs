@@ -2,13 +2,14 @@
 
 mod rules;
 
-use protocol::machine::{ExtendedMachine, LogEntry};
-use protocol::record::{Generation, State};
-use protocol::{Batch, Command, CommandOutput, Record, RecordStore, Timestamp};
+use protocol::Timestamp;
+use protocol::internal::machine::{ExtendedMachine, LogEntry};
+use protocol::internal::record::{Generation, State};
+use protocol::internal::{Batch, Command, CommandOutput, Record, RecordStore};
 
 use super::record_store::{ApplyError, PendingRecords};
 use crate::clock::{Clock, SystemClock};
-use crate::codec;
+use crate::codec::Enveloped;
 use crate::runtime::failpoint::{Bug, is_planted};
 use crate::storage::records::Chunk;
 use crate::testing::simulation;
@@ -78,7 +79,7 @@ pub(super) fn thinned(mut chunk: Chunk) -> Chunk {
     }
     if is_planted(Bug::SnapshotWithoutInFlight) {
         chunk.entries.retain(|(_, bytes)| {
-            let record = codec::decode::<Record>(codec::RECORD, bytes);
+            let record = Record::decode(bytes);
             let Ok(Record::Live(generation)) = record else { return true };
             !matches!(generation.state, State::InFlight { .. })
         });

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use protocol::decide::{RecordStatus, standing};
-use protocol::{Record, RecordName, ShardPosition, Timestamp};
+use protocol::internal::Record;
+use protocol::internal::decide::{RecordStatus, standing};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::record_store::{self, ApplyError};
 use super::snapshot::CHUNK_BYTES;
 use super::{IndeterminateRecord, RecordLookup, Replica, Stopped};
-use crate::codec;
+use crate::codec::Enveloped;
 use crate::runtime::{metric_names, task};
 use crate::storage::records::{Index, Probe, RecordsError, ShardRecords};
 
@@ -111,7 +112,7 @@ impl Replica {
             let mut names = Vec::new();
             for name in entries.into_iter().map(|(_, name)| RecordName::from_bytes(name)) {
                 let record = record_store::read(&records, &name)?;
-                if record.and_then(|it| extension.clock.corrected(&it, mark.time)).is_some() {
+                if record.and_then(|it| extension.clock.correct(&it, mark.time)).is_some() {
                     names.push(name);
                 }
             }
@@ -160,7 +161,7 @@ impl Replica {
             let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
             for chunk in view.chunks(CHUNK_BYTES) {
                 for (name, record) in chunk?.entries {
-                    let record = codec::decode(codec::RECORD, &record)?;
+                    let record = Record::decode(&record)?;
                     if !visit(&mut state, RecordName::from_bytes(name.into()), &record) {
                         return Ok(state);
                     }

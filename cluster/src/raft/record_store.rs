@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use protocol::{Command, Record, RecordName, RecordStore};
+use protocol::RecordName;
+use protocol::internal::machine::LogEntry;
+use protocol::internal::{Command, Record, RecordStore};
 
 use super::indeterminate::Transitions;
-use crate::codec::{self, CodecError};
+use crate::codec::{self, CodecError, Encoding, Enveloped};
 use crate::meta::AuditId;
 use crate::storage::records::{
     Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Tally, WriteBatch,
@@ -39,13 +41,32 @@ pub(super) struct PendingRecords {
     pub(super) transitions: Transitions,
     /// Whether a command may have erased or forgotten a response.
     pub(super) erases: bool,
+    /// That of the entry being applied, so that every replica stores the same bytes.
+    encoding: Encoding,
 }
 
 impl PendingRecords {
     pub(super) fn new(records: &ShardRecords) -> Self {
         let (batch, transitions) = (records.batch(), Transitions::default());
         let (records, known) = (records.clone(), HashMap::default());
-        Self { records, known, batch, bytes: 0, transitions, erases: false }
+        Self {
+            records,
+            known,
+            batch,
+            bytes: 0,
+            transitions,
+            erases: false,
+            encoding: Encoding::Legacy,
+        }
+    }
+
+    /// Decodes the entry that is applied next.
+    pub(super) fn begin_entry(&mut self, bytes: &[u8]) -> Result<LogEntry, CodecError> {
+        let entry = LogEntry::decode(bytes)?;
+        let erases = |it: &Command| matches!(it, Command::Forget { .. } | Command::Erase { .. });
+        self.erases |= entry.batch.commands.iter().any(erases);
+        self.encoding = Encoding::of(bytes);
+        Ok(entry)
     }
 
     /// Loads the records of `commands` from memory. Returns `false` if one needs a disk read.
@@ -145,7 +166,7 @@ impl RecordStore for PendingRecords {
         }
         let share = |record: Option<&Record>| record.map(|record| share(name, record));
         self.batch.move_share(share(before), share(after));
-        self.write(name, after.map(|record| codec::encode(codec::RECORD, record).into()));
+        self.write(name, after.map(|record| record.encode(self.encoding).into()));
         Ok(())
     }
 }
@@ -159,7 +180,7 @@ pub(super) fn read(
 }
 
 pub(super) fn decode(stored: Option<&[u8]>) -> Result<Option<Record>, ApplyError> {
-    Ok(stored.map(|bytes| codec::decode(codec::RECORD, bytes)).transpose()?)
+    Ok(stored.map(Record::decode).transpose()?)
 }
 
 /// The approximate fixed overhead of a record and its index entries. Changing it would invalidate
@@ -191,7 +212,7 @@ pub(super) fn derived(name: &[u8], bytes: &[u8]) -> Result<Derived, CodecError> 
         Some(codec::AUDIT_ENTRY) => return unindexed(Share { group: UNUSED.into(), bytes: 0 }),
         _ => {}
     }
-    let record: Record = codec::decode(codec::RECORD, bytes)?;
+    let record: Record = Record::decode(bytes)?;
     let entries = index_entries(&record).collect();
     Ok(Derived { entries, share: share(&RecordName::from_bytes(name.to_vec()), &record) })
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use protocol::RecordName;
+use protocol::internal::Record;
 use protocol::record::State;
 use protocol::response::StoredBody;
-use protocol::{Record, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::record_store;
@@ -16,7 +17,7 @@ use crate::storage::records::Index;
 const STEP_BYTES: usize = 1 << 20;
 
 /// One step of a search, in name order. Responses are reduced to their statuses.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SearchPage {
     /// The records that were found.

@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use protocol::extension::Extension;
-use protocol::machine::{ExtendedMachine, LogEntry};
-use protocol::{Command, ShardPosition, Timestamp};
+use protocol::internal::machine::{ExtendedMachine, LogEntry};
+use protocol::{ShardPosition, Timestamp};
 use tokio::sync::watch;
 
 use super::applied_time::AppliedTime;
@@ -18,10 +17,10 @@ use super::counters::SharedCounters;
 use super::head::{Head, ShardMeta};
 use super::indeterminate::Transitions;
 use super::integrity::Checksums;
+use super::meta_store;
 use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::SnapshotData;
 use super::types::{Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use super::{log_entry, meta_store};
 use crate::meta::MetaState;
 use crate::runtime::task;
 use crate::storage::records::{RecordsError, RecordsView, ShardRecords};
@@ -260,7 +259,7 @@ impl StateMachine {
             let applied = self.apply_entry(&mut pending, entry.log_id, &entry.payload)?;
             return Ok((pending, applied));
         };
-        let (mut machine, decoded) = (machine.clone(), log_entry::decode(&body.0)?);
+        let (mut machine, decoded) = (machine.clone(), pending.begin_entry(&body.0)?);
         let (in_memory, index) = (pending.preload(&decoded.batch.commands), entry.log_id.index);
         let work = move || {
             decide(&mut machine, &mut pending, index, decoded).map(|it| (machine, pending, it))
@@ -288,7 +287,8 @@ impl StateMachine {
             }
             EntryPayload::Normal(body) => match &mut self.content {
                 Content::Shard(machine) => {
-                    decide(machine, pending, log_id.index, log_entry::decode(&body.0)?)?
+                    let entry = pending.begin_entry(&body.0)?;
+                    decide(machine, pending, log_id.index, entry)?
                 }
                 Content::Meta(meta) => Applied::Changed(meta_store::apply(meta, pending, &body.0)?),
             },
@@ -316,10 +316,6 @@ fn decide(
     index: u64,
     entry: LogEntry,
 ) -> Result<Applied, ApplyError> {
-    pending.erases |= entry.batch.commands.iter().any(|command| {
-        matches!(command, Command::Forget { .. })
-            || matches!(command.extension(), Some(Extension::Erase { .. }))
-    });
     #[cfg(not(feature = "testing"))]
     let outputs = machine.apply(pending, index, &entry);
     #[cfg(feature = "testing")]

@@ -5,11 +5,11 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
 use openraft::raft::responder::Responder;
-use protocol::CommandOutput;
+use protocol::internal::CommandOutput;
 
 use crate::meta::Refusal;
 
-/// An encoded [`protocol::machine::LogEntry`] or metadata change. Cheap to clone.
+/// An encoded [`protocol::internal::machine::LogEntry`] or metadata change. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct EncodedBatch(pub(crate) Bytes);
 

@@ -1,7 +1,6 @@
 //! Tracks the active feature version and the versions that peers support.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -11,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::timing::{AGE_MAX, POLL_INTERVAL};
 use crate::clock;
-use crate::codec;
-use crate::features::{BASELINE, FeatureStatus, SUPPORTED};
+use crate::codec::{self, Encoding};
+use crate::features::{ActiveVersion, BASELINE, FeatureStatus, SUPPORTED};
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Caller, Request, Transport};
 use crate::types::NodeId;
@@ -32,7 +31,7 @@ pub(super) struct FeatureReport {
 
 #[derive(Default)]
 pub(crate) struct FeatureTable {
-    active: AtomicU16,
+    pub(crate) active: ActiveVersion,
     peers: Mutex<Peers>,
 }
 
@@ -47,12 +46,17 @@ struct Peers {
 impl FeatureTable {
     /// The active feature version. It may lag behind the meta group, but is never ahead of it.
     pub(crate) fn active(&self) -> u16 {
-        self.active.load(Ordering::Relaxed).max(BASELINE)
+        self.active.get()
+    }
+
+    /// The encoding that every member is known to read.
+    pub(crate) fn encoding(&self) -> Encoding {
+        Encoding::at(self.active())
     }
 
     /// Records that the meta group has committed `version`.
     pub(super) fn advance(&self, version: u16) {
-        if self.active.fetch_max(version, Ordering::Relaxed).max(BASELINE) < version {
+        if self.active.raise(version) {
             tracing::info!(version, "cluster feature version is active");
         }
     }

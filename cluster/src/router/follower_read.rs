@@ -8,9 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::decide::answer_applied;
+use protocol::ShardPosition;
+use protocol::internal::decide::answer_applied;
+use protocol::internal::{Claim, CommandOutput, Record};
 use protocol::naming::Qualifier;
-use protocol::{Claim, CommandOutput, Record, ShardPosition};
 
 use super::Router;
 use super::confirmation::{Confirmation, Entry};
@@ -66,7 +67,7 @@ impl Router {
     ) -> Option<CommandOutput> {
         // A later naming may have given the name to another caller.
         if shard.replica().counters().latest_naming > claim.naming
-            || qualifier.is_some_and(|it| !it.admits(position.time, Some(record)))
+            || qualifier.is_some_and(|it| !it.applies_to(position.time, Some(record)))
         {
             return None;
         }

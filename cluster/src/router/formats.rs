@@ -1,17 +1,16 @@
 //! The router's wire formats, for tests and fuzzing.
 
-use protocol::naming::Qualifier;
-use protocol::{Claim, Command};
+use protocol::{Claim, CommandOutput};
 
+use super::ForwardRead;
 use super::confirmation::{Confirmation, former};
 use super::feature_table::FeatureReport;
-use super::hedged_read::FollowerReplay;
-use super::list::{ForwardList, ListResult};
+use super::list::ForwardList;
 use super::name_lookup::{NameLookup, NameLookupResult};
 use super::shard_commands::{ForwardShardCommand, ShardCommandResult};
 use super::usage::{Usage, UsageRequest};
-use super::{Forward, ForwardRead, ReadResult, SubmitResult};
 use crate::codec;
+use crate::legacy::{AgedReplay, PlainForward, QualifiedForward, Response};
 use crate::meta::{History, Meta, Summary};
 use crate::shard::TransferError;
 use crate::testing::formats::Format;
@@ -20,20 +19,20 @@ use crate::types::NodeId;
 pub(crate) fn formats() -> Vec<Format> {
     vec![
         Format::of::<Meta, { codec::META_SHOWN }>("what the cluster is told"),
-        Format::of::<Forward, { codec::FORWARD }>("command on its way"),
-        Format::of::<SubmitResult, { codec::RESPONSE }>("answer to a command"),
+        Format::of::<PlainForward, { codec::FORWARD }>("command on its way"),
+        Format::of::<Response<CommandOutput>, { codec::RESPONSE }>("answer to a command"),
         Format::of::<ForwardRead, { codec::FORWARD_READ }>("read on its way"),
-        Format::of::<ReadResult, { codec::READ_RESPONSE }>("answer to a read"),
+        Format::of::<Response<crate::RecordLookup>, { codec::READ_RESPONSE }>("answer to a read"),
         Format::of::<ForwardList, { codec::FORWARD_LIST }>("list on its way"),
-        Format::of::<ListResult, { codec::LIST_RESPONSE }>("answer to a list"),
+        Format::of::<Response<Vec<crate::IndeterminateRecord>>, { codec::LIST_RESPONSE }>(
+            "answer to a list",
+        ),
         Format::of::<Confirmation, { codec::CONFIRMED }>("what a leader confirms"),
         Format::of::<former::Confirmation, { codec::former::CONFIRMED }>(
             "what a leader confirms, before",
         ),
         Format::of::<Claim, { codec::FOLLOWER_READ }>("claim that may be a repeat"),
-        Format::of::<Option<FollowerReplay>, { codec::FOLLOWER_READ_RESPONSE }>(
-            "answer to a repeat",
-        ),
+        Format::of::<AgedReplay, { codec::FOLLOWER_READ_RESPONSE }>("answer to a repeat"),
         Format::of::<ForwardShardCommand, { codec::FORWARD_SHARD_COMMAND }>("order on its way"),
         Format::of::<ShardCommandResult, { codec::SHARD_COMMAND_RESPONSE }>("answer to an order"),
         Format::of::<NodeId, { codec::TRANSFER_LEADER }>("who is to lead"),
@@ -47,9 +46,7 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<(Summary, History), { codec::META_SUMMARY_WITH_HISTORY }>(
             "metadata summary with history",
         ),
-        Format::of::<Forward<(Command, Qualifier)>, { codec::FORWARD_QUALIFIED }>(
-            "forwarded qualified command",
-        ),
+        Format::of::<QualifiedForward, { codec::FORWARD_QUALIFIED }>("forwarded qualified command"),
         Format::of::<NameLookup, { codec::NAME_LOOKUP }>("name lookup"),
         Format::of::<NameLookupResult, { codec::NAME_STATUS }>("name status"),
     ]

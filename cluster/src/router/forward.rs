@@ -1,18 +1,20 @@
 //! Forwards requests to remote shard leaders, and retries them.
 
+use std::borrow::Cow;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use protocol::RecordName;
+use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::naming::Qualifier;
-use protocol::{Command, CommandOutput, Outcome, RecordName};
 use rand::RngExt;
 use serde::Serialize;
 
 use super::timing::{AGE_MAX, time_left};
 use super::{Forward, ForwardRead, ReadResult, Router};
 use crate::clock;
-use crate::codec::{self, CodecError};
+use crate::codec::{self, Encoding, Enveloped};
 use crate::error::{Certainty, SubmitError};
 use crate::runtime::random;
 use crate::shard::{SubmitResult, TransferError};
@@ -47,19 +49,15 @@ impl RemoteLeader<'_> {
         &self,
         command: &Command,
         qualifier: Option<Qualifier>,
+        encoding: Encoding,
         deadline: Instant,
     ) -> SubmitResult {
         let timeout = time_left(deadline)?;
         let timeout_ms = timeout.as_millis() as u64;
-        let body = match qualifier {
-            None => codec::encode(codec::FORWARD, &Forward { command, timeout_ms }),
-            Some(qualifier) => {
-                let forward = Forward { command: (command, qualifier), timeout_ms };
-                codec::encode(codec::FORWARD_QUALIFIED, &forward)
-            }
-        };
+        let body =
+            Forward { command: Cow::Borrowed(command), qualifier, timeout_ms }.encode(encoding);
         let reply = self.send(Opcode::Submit, body.into(), timeout).await?;
-        codec::decode::<SubmitResult>(codec::RESPONSE, &reply).map_err(|_| SubmitError::Lost)?
+        SubmitResult::decode(&reply).map_err(|_| SubmitError::Lost)?
     }
 
     /// Reads a record through the log.
@@ -68,7 +66,7 @@ impl RemoteLeader<'_> {
         let forward = ForwardRead { name: name.clone(), timeout_ms: timeout.as_millis() as u64 };
         let reply =
             self.call::<_, { codec::FORWARD_READ }>(Opcode::Read, &forward, timeout).await?;
-        codec::decode::<ReadResult>(codec::READ_RESPONSE, &reply).map_err(|_| SubmitError::Lost)?
+        ReadResult::decode(&reply).map_err(|_| SubmitError::Lost)?
     }
 
     /// Requests a leadership transfer.
@@ -108,16 +106,6 @@ impl RemoteLeader<'_> {
             CallError::Lost => SubmitError::Lost,
         })
     }
-}
-
-/// Decodes what [`RemoteLeader::submit`] sent.
-pub(super) fn decode_command(body: &[u8]) -> Result<(Forward, Option<Qualifier>), CodecError> {
-    if codec::version_of(body) != Some(codec::FORWARD_QUALIFIED) {
-        return Ok((codec::decode(codec::FORWARD, body)?, None));
-    }
-    let Forward { command: (command, qualifier), timeout_ms } =
-        codec::decode(codec::FORWARD_QUALIFIED, body)?;
-    Ok((Forward { command, timeout_ms }, Some(qualifier)))
 }
 
 impl Router {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::Qualifier;
-use protocol::{Claim, Command, CommandOutput};
 use serde::{Deserialize, Serialize};
 
 use super::Router;
 use super::timing::AGE_MAX;
 use crate::clock;
-use crate::codec;
+use crate::codec::Enveloped;
 use crate::runtime::task;
 use crate::shard::SubmitResult;
 use crate::transport::rpc::Opcode;
@@ -19,9 +19,9 @@ use crate::types::{NodeId, ShardId};
 
 /// A replay from applied state, and the age of its read index.
 #[derive(Serialize, Deserialize)]
-pub(super) struct FollowerReplay {
-    decided: CommandOutput,
-    age_ms: u64,
+pub(crate) struct FollowerReplay {
+    pub(crate) decided: CommandOutput,
+    pub(crate) age_ms: u64,
 }
 
 impl Router {
@@ -64,11 +64,10 @@ impl Router {
         let id = self.shard_of(&claim.name);
         let nearest = self.nearest_replica(id)?;
         let requested = clock::now();
-        let body = codec::encode(codec::FOLLOWER_READ, claim).into();
+        let body = claim.encode(self.features.encoding()).into();
         let request = Request { kind: Opcode::FollowerRead.into(), shard: id, body };
         let reply = self.transport.call(nearest, request, AGE_MAX).await.ok()?;
-        let repeated =
-            codec::decode::<Option<FollowerReplay>>(codec::FOLLOWER_READ_RESPONSE, &reply);
+        let repeated = Option::<FollowerReplay>::decode(&reply);
         if repeated.is_err() {
             tracing::warn!(node = nearest.0, "follower read response is unreadable");
         }
@@ -89,7 +88,7 @@ impl Router {
 
     /// Serves [`Opcode::FollowerRead`].
     pub(crate) fn serve_follower_read(self: Arc<Self>, body: &[u8], reply: Reply) {
-        let Ok(claim) = codec::decode::<Claim>(codec::FOLLOWER_READ, body) else {
+        let Ok(claim) = Claim::decode(body) else {
             tracing::warn!("follower read request is unreadable");
             return reply.refuse();
         };
@@ -98,7 +97,7 @@ impl Router {
                 // Rounded up, so that the age is never understated.
                 FollowerReplay { decided, age_ms: age.as_millis() as u64 + 1 }
             });
-            reply.send(codec::encode(codec::FOLLOWER_READ_RESPONSE, &repeated).into());
+            reply.send(repeated.encode(self.features.encoding()).into());
         });
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use protocol::extension::Extension;
-use protocol::{Claim, Command, HolderId, IdempotencyKey, RecordName};
+use protocol::internal::{Claim, Command, ReleaseEvidence};
+use protocol::{HolderId, IdempotencyKey, RecordName};
 
 use super::ReadResult;
 use crate::error::{Certainty, SubmitError};
@@ -18,17 +18,12 @@ pub(super) fn twisted(mut command: Command) -> Command {
     {
         claim.name = without_tenant(&claim.name);
     }
-    if is_planted(Bug::ReleasedAfterSent)
-        && let Some(Extension::Unknown { grant, .. }) = command.extension()
-    {
-        return Command::Release { name: command.name().clone(), grant };
-    }
     match command {
         Command::Complete { name, grant, response } if is_planted(Bug::TenantLeftOut) => {
             Command::Complete { name: without_tenant(&name), grant, response }
         }
-        Command::Unknown { name, grant } if is_planted(Bug::ReleasedAfterSent) => {
-            Command::Release { name, grant }
+        Command::Unknown { name, grant, .. } if is_planted(Bug::ReleasedAfterSent) => {
+            Command::Release { name, grant, evidence: ReleaseEvidence::NotSent }
         }
         other => other,
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::timing::{deadline_after, time_left};
 use super::{RemoteLeader, Router};
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
 use crate::raft::IndeterminateRecord;
 use crate::runtime::task;
@@ -90,6 +90,7 @@ impl Router {
             tracing::warn!(shard = id.0, "forwarded list is unreadable");
             return reply.refuse();
         };
+        let encoding = self.features.encoding();
         task::spawn(async move {
             let limit = (forward.limit as usize).min(LIST_MAX);
             let listed = shard.replica().list_indeterminate(forward.after, limit);
@@ -98,7 +99,7 @@ impl Router {
                 Ok(listed) => listed.map_err(|_| SubmitError::Stopping),
                 Err(_) => Err(SubmitError::TimedOut),
             };
-            reply.send(codec::encode(codec::LIST_RESPONSE, &listed).into());
+            reply.send(listed.encode(encoding).into());
         });
     }
 }
@@ -125,6 +126,6 @@ impl RemoteLeader<'_> {
         let reply = self
             .call::<_, { codec::FORWARD_LIST }>(Opcode::ListIndeterminate, &forward, timeout)
             .await?;
-        codec::decode::<ListResult>(codec::LIST_RESPONSE, &reply).map_err(|_| SubmitError::Lost)?
+        ListResult::decode(&reply).map_err(|_| SubmitError::Lost)?
     }
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
+use protocol::internal::Command;
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::{Command, Fence, RecordName};
+use protocol::{Fence, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::discovery::SUSPECT_AFTER;
@@ -80,7 +81,7 @@ impl Router {
         until: Instant,
     ) -> NameLookupResult {
         if self.features.active() < FORMER_NAMINGS {
-            return Ok(NameStatus::new(self.read(name, until).await?.record.as_ref(), NO_FENCE));
+            return Ok(NameStatus::of(self.read(name, until).await?.record.as_ref(), NO_FENCE));
         }
         let id = self.shard_of(name);
         let lookup = |source| NameLookup { name: name.clone(), naming, source, timeout_ms: 0 };
@@ -143,7 +144,7 @@ impl Router {
             Source::Log => drop(submit_here(&shard, expire, None, until).await?),
             Source::RaisingFences(floor) => {
                 submit_here(&shard, expire, Some(Qualifier::FenceFloor(floor)), until).await?;
-                return Ok(NameStatus::new(None, shard.replica().counters().last_fence));
+                return Ok(NameStatus::of(None, shard.replica().counters().last_fence));
             }
         }
         self.applied_status(id, &lookup.name, lookup.naming).await
@@ -166,7 +167,7 @@ impl Router {
         after.require_naming(naming)?;
         let is_kept = self.shard(id).is_some_and(|current| Arc::ptr_eq(&current, &shard));
         match record {
-            Ok(record) if is_kept => Ok(NameStatus::new(record.as_ref(), after.last_fence)),
+            Ok(record) if is_kept => Ok(NameStatus::of(record.as_ref(), after.last_fence)),
             _ => Err(SubmitError::NoLeader),
         }
     }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use protocol::command::ShardCommand;
-use protocol::{Batch, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
+use protocol::internal::machine::LogEntry;
+use protocol::internal::{Batch, Command, CommandOutput};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::timing::{deadline_after, time_left};
 use super::{RemoteLeader, Router};
 use crate::clock;
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
-use crate::raft::encode_log_entry;
 use crate::runtime::task;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
@@ -71,7 +72,7 @@ impl Router {
         let no_op = Command::Expire { name: RecordName::from_bytes(Vec::new()) };
         let batch = Batch { at: Timestamp::ZERO, order: Some(order), commands: vec![no_op] };
         let (done, applied) = oneshot::channel();
-        let body = encode_log_entry(&batch.into());
+        let body = LogEntry::from(batch).encode(self.features.encoding()).into();
         let response = |decided: Result<Vec<CommandOutput>, SubmitError>| {
             let first = |decided: Vec<CommandOutput>| decided.first().map(|first| first.basis);
             let position = decided.and_then(|decided| first(decided).ok_or(SubmitError::Lost));

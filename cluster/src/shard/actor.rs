@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use protocol::decide::RecordStatus;
-use protocol::machine::{Directive, LogEntry};
-use protocol::{Command, RecordName, Timestamp};
+use protocol::internal::Command;
+use protocol::internal::machine::{Directive, LogEntry};
+use protocol::{RecordName, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
@@ -22,8 +23,10 @@ use super::repair::Repair;
 use super::stamper::{Stamp, Stamper};
 use super::waiters::Waiters;
 use crate::clock::{self, ClockGuard};
+use crate::codec::{Encoding, Enveloped};
 use crate::error::SubmitError;
-use crate::raft::{Replica, encode_log_entry};
+use crate::features::ActiveVersion;
+use crate::raft::Replica;
 use crate::runtime::metric_names;
 use crate::storage::space::DiskWatch;
 
@@ -55,18 +58,21 @@ pub(super) struct Actor {
     waiting: VecDeque<Submit>,
     entries: InflightEntries,
     proposals: Proposals,
+    version: ActiveVersion,
     expiry: Interval,
     #[cfg(feature = "testing")]
     exchange: injected_bugs::Exchange,
 }
 
 impl Actor {
+    #[allow(clippy::too_many_arguments, reason = "each one is a distinct dependency")]
     pub(super) fn new(
         replica: Replica,
         guard: Arc<ClockGuard>,
         disk: Arc<DiskWatch>,
         quotas: Arc<Quotas>,
         proposals: Proposals,
+        version: ActiveVersion,
         mailbox: mpsc::Receiver<Submit>,
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
@@ -83,6 +89,7 @@ impl Actor {
             waiting: VecDeque::new(),
             entries: InflightEntries::new(),
             proposals,
+            version,
             expiry,
             #[cfg(feature = "testing")]
             exchange: injected_bugs::Exchange::default(),
@@ -313,7 +320,7 @@ impl Actor {
     /// append the entry.
     async fn propose(&mut self, entry: LogEntry, waiters: Waiters, permit: ProposalPermit) {
         metrics::histogram!(metric_names::ENTRY_COMMANDS).record(entry.batch.commands.len() as f64);
-        let encoded = encode_log_entry(&entry);
+        let encoded = entry.encode(Encoding::at(self.version.get())).into();
         let in_flight = self.proposals.begin();
         self.entries.begin();
         #[cfg(feature = "testing")]

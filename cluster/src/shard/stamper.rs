@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use protocol::internal::machine::{ClockReading, Directive, LogEntry};
+use protocol::internal::{Batch, Command, Record};
 use protocol::lease::MAX_CLOCK_SKEW;
-use protocol::machine::{ClockReading, Directive, LogEntry};
 use protocol::record::State;
-use protocol::{Batch, Command, Record, RecordName, Timestamp};
+use protocol::{RecordName, Timestamp};
 use tokio::time::timeout;
 
 use crate::clock::{self, ClockGuard};

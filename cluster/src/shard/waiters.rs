@@ -1,10 +1,10 @@
 //! Delivers exactly one result to each caller waiting on a log entry.
 
-use protocol::CommandOutput;
+use protocol::internal::CommandOutput;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::SubmitResult;
-use crate::codec;
+use crate::codec::{Encoding, Enveloped};
 use crate::error::SubmitError;
 use crate::transport::Reply;
 
@@ -12,8 +12,8 @@ use crate::transport::Reply;
 pub(crate) enum Responder {
     /// A caller on this node.
     Local(oneshot::Sender<SubmitResult>),
-    /// The node that forwarded the command.
-    Peer(Reply),
+    /// The node that forwarded the command, and the encoding that it used.
+    Peer(Reply, Encoding),
 }
 
 impl Responder {
@@ -21,7 +21,7 @@ impl Responder {
     pub(crate) fn send(self, response: SubmitResult) {
         match self {
             Self::Local(caller) => drop(caller.send(response)),
-            Self::Peer(reply) => reply.send(codec::encode(codec::RESPONSE, &response).into()),
+            Self::Peer(reply, encoding) => reply.send(response.encode(encoding).into()),
         }
     }
 
@@ -29,7 +29,7 @@ impl Responder {
     pub(crate) fn is_closed(&self) -> bool {
         match self {
             Self::Local(caller) => caller.is_closed(),
-            Self::Peer(reply) => reply.is_closed(),
+            Self::Peer(reply, _) => reply.is_closed(),
         }
     }
 }
@@ -90,7 +90,8 @@ impl Drop for Waiters {
 mod tests {
     use std::sync::Arc;
 
-    use protocol::{Outcome, ShardPosition};
+    use protocol::ShardPosition;
+    use protocol::internal::Outcome;
     use tokio::sync::Semaphore;
     use tokio::sync::oneshot::Receiver;
 

@@ -134,7 +134,7 @@ impl Outline {
     }
 
     /// Returns the size in bytes, or zero if there is no outline.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.len()
     }
 

@@ -1,7 +1,5 @@
 //! The request digest stored in a record.
 
-mod encoding;
-
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -9,47 +7,31 @@ use super::body::CanonicalBody;
 use super::outline::{Outline, OutlineKey};
 use super::rules::Rules;
 use super::{Fingerprint, RequestParts};
-use crate::annex::Annex;
-use crate::cause::Cause;
 
 /// The size limit of [`RequestDigest::details`].
 pub const DETAILS_BYTES_MAX: usize = 4096;
 
 /// The rules of digests that store none.
-static DEFAULT_RULES: Rules = Rules::DEFAULT;
+pub(crate) static DEFAULT_RULES: Rules = Rules::DEFAULT;
 
 /// A fingerprint, the rules used to compute it, an outline of the body and details for operators.
 ///
 /// Only the fingerprint determines whether two requests match. The rules allow a comparable
 /// fingerprint to be computed, and the outline identifies the fields that differ.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RequestDigest {
     /// Digest of the request.
     pub fingerprint: Fingerprint,
     /// The other fields, boxed to keep the digest small. `None` if all are defaults.
-    notes: Option<Box<Notes>>,
+    pub(crate) notes: Option<Box<Notes>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Notes {
-    rules: Rules,
-    outline: Outline,
-    /// Encoded separately; see [`encoding`].
-    #[serde(skip)]
-    details: Option<Details>,
-    /// Encoded in the tag.
-    #[serde(skip)]
-    provisional: bool,
-    /// Encoded separately. Never empty.
-    #[serde(skip)]
-    annex: Option<Box<Annex>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Details {
+pub(crate) struct Notes {
+    pub(crate) rules: Rules,
+    pub(crate) outline: Outline,
     #[serde(with = "serde_bytes")]
-    request: Vec<u8>,
-    cause: Option<Cause>,
+    pub(crate) details: Vec<u8>,
 }
 
 /// The details exceed [`DETAILS_BYTES_MAX`].
@@ -59,15 +41,11 @@ pub struct DetailsTooLarge;
 
 impl Notes {
     const fn new(rules: Rules, outline: Outline) -> Self {
-        Self { rules, outline, details: None, provisional: false, annex: None }
+        Self { rules, outline, details: Vec::new() }
     }
 
     fn is_default(&self) -> bool {
-        self.details.is_none()
-            && !self.provisional
-            && self.annex.is_none()
-            && self.outline.bytes() == 0
-            && self.rules.are_default()
+        self.details.is_empty() && self.outline.bytes() == 0 && self.rules.are_default()
     }
 }
 
@@ -81,6 +59,10 @@ pub enum FingerprintInput<'a> {
 }
 
 impl RequestDigest {
+    pub(crate) fn new(fingerprint: Fingerprint, notes: Notes) -> Self {
+        Self { fingerprint, notes: (!notes.is_default()).then(|| notes.into()) }
+    }
+
     /// Computes the digest of `subject`. An HTTP request must list every header named by `rules`.
     pub fn of(subject: &FingerprintInput<'_>, rules: &Rules, key: &OutlineKey) -> Self {
         let body = subject.body(rules);
@@ -99,7 +81,7 @@ impl RequestDigest {
     /// Returns the description of the request for operators. The state machine never interprets
     /// or compares it, and a generation keeps that of its first claim.
     pub fn details(&self) -> Option<&[u8]> {
-        Some(&self.notes.as_ref()?.details.as_ref()?.request)
+        Some(&self.notes.as_ref()?.details[..]).filter(|details| !details.is_empty())
     }
 
     /// Replaces the details, or removes them if `request` is empty. A digest with details can be
@@ -112,64 +94,22 @@ impl RequestDigest {
         if request.len() > DETAILS_BYTES_MAX {
             return Err(DetailsTooLarge);
         }
-        let details = (!request.is_empty()).then(|| Details { request, cause: self.cause() });
-        self.update_notes(|notes| notes.details = details);
+        let default = || Box::new(Notes::new(Rules::DEFAULT, Outline::default()));
+        self.notes.get_or_insert_with(default).details = request;
+        self.notes.take_if(|notes| notes.is_default());
         Ok(())
     }
 
-    /// In a claim, whether it requests a provisional grant. In a record, whether the current grant
-    /// is still provisional. See [`Command::withdraw`](crate::Command::withdraw).
-    pub fn is_provisional(&self) -> bool {
-        self.notes.as_ref().is_some_and(|notes| notes.provisional)
-    }
-
-    /// Sets [`Self::is_provisional`]. A provisional digest can be decoded only from feature
-    /// version 7.
-    pub fn set_provisional(&mut self, provisional: bool) {
-        if provisional != self.is_provisional() {
-            self.update_notes(|notes| notes.provisional = provisional);
-        }
-    }
-
-    fn update_notes(&mut self, update: impl FnOnce(&mut Notes)) {
-        let default = || Box::new(Notes::new(Rules::DEFAULT, Outline::default()));
-        update(self.notes.get_or_insert_with(default));
-        self.notes.take_if(|notes| notes.is_default());
-    }
-
-    pub(crate) fn annex(&self) -> Option<&Annex> {
-        self.notes.as_ref()?.annex.as_deref()
-    }
-
-    pub(crate) fn update_annex(&mut self, update: impl FnOnce(&mut Annex)) {
-        self.update_notes(|notes| {
-            update(notes.annex.get_or_insert_default());
-            notes.annex.take_if(|annex| **annex == Annex::default());
-        });
-    }
-
-    pub(crate) fn cause(&self) -> Option<Cause> {
-        self.notes.as_ref()?.details.as_ref()?.cause
-    }
-
-    /// Stores `cause` with the details, if there are any.
-    pub(crate) fn set_cause(&mut self, cause: Cause) {
-        if let Some(details) = self.notes.as_mut().and_then(|notes| notes.details.as_mut()) {
-            details.cause = Some(cause);
-        }
-    }
-
-    /// Returns the digest without its outline, details and annex.
+    /// Returns the digest without its outline and details.
     pub(crate) fn erased(&self) -> Self {
         let notes = Notes::new(self.rules().clone(), Outline::default());
-        Self { fingerprint: self.fingerprint, notes: (!notes.is_default()).then(|| notes.into()) }
+        Self::new(self.fingerprint, notes)
     }
 
-    /// Returns the size of the rules, outline, details and search terms in bytes.
+    /// Returns the size of the rules, outline and details in bytes.
     pub fn bytes(&self) -> usize {
         self.notes.as_ref().map_or(0, |notes| notes.rules.bytes() + notes.outline.bytes())
             + self.details().map_or(0, <[u8]>::len)
-            + size_of_val(self.search_terms())
     }
 
     /// Whether a mismatch with `other` could be caused by different rules. Always false if this

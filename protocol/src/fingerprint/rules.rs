@@ -140,7 +140,7 @@ impl Rules {
     }
 
     /// Returns the total size of the selectors and header names.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let places = match &self.counted {
             Selection::All => &[][..],
             Selection::AllBut(places) | Selection::Only(places) => places,

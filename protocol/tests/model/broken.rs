@@ -1,9 +1,9 @@
 //! Injects shard bugs by altering the inputs or outputs of the production decision code.
 
 use protocol::ShardPosition;
-use protocol::command::{Claim, Command, Outcome};
+use protocol::internal::command::{Claim, Command, Outcome};
+use protocol::internal::record::{Generation, Record, State, Tombstone, Watermark};
 use protocol::lease::{Fence, TOMBSTONE_LIFE};
-use protocol::record::{Generation, Record, State, Tombstone, Watermark};
 use protocol::time::Timestamp;
 
 use super::config::Config;

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use protocol::Fingerprint;
-use protocol::command::{Command, CommandOutput, Outcome};
-use protocol::execution::{Action, ClientResponse, Event, Execution, Failure, RecordAt};
+use protocol::internal::ReleaseEvidence;
+use protocol::internal::command::{Command, CommandOutput, Outcome};
+use protocol::internal::execution::{Action, ClientResponse, Event, Execution, Failure, RecordAt};
 use protocol::lease::{Fence, PAUSE, claim_ttl};
 use protocol::record::State;
 use protocol::time::Millis;
@@ -95,7 +96,11 @@ impl World {
                 reply = Ok(CommandOutput { outcome: Outcome::Released, basis: position });
             }
             (Some(Variant::ReleasesOnFailedRenewal), Command::Renew { name, grant, .. }) => {
-                let release = Command::Release { name: name.clone(), grant: *grant };
+                let release = Command::Release {
+                    name: name.clone(),
+                    grant: *grant,
+                    evidence: ReleaseEvidence::NotSent,
+                };
                 self.send(gateway, u32::MAX, Arc::new(ShardRequest::Command(release)));
                 self.gateways[gateway].leave();
                 return;

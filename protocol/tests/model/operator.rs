@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::command::{Command, Verdict};
+use protocol::internal::command::{Command, Verdict};
 
 use super::config::Config;
 use super::shard::live;

@@ -8,16 +8,18 @@
 use std::collections::{BTreeSet, HashSet};
 
 use protocol::annex::QuarantineRule;
-use protocol::command::{Grant, ShardCommand, Verdict};
-use protocol::fingerprint::RequestDigest;
-use protocol::machine::MemoryRecords;
+use protocol::internal::command::{Grant, ShardCommand, Verdict};
+use protocol::internal::machine::MemoryRecords;
+use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::internal::{
+    Batch, Claim, Command, Machine, Outcome, Record, RecordStore, ReleaseEvidence, RequestDigest,
+};
 use protocol::naming::Qualifier;
-use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::response::StoredBody;
 use protocol::{
-    Batch, Claim, Command, Fence, Fingerprint, HolderId, Machine, Millis, Outcome, Record,
-    RecordName, RecordStore, ShardPosition, StoredResponse, Timestamp, Token,
+    Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, StoredResponse, Timestamp,
+    Token,
 };
 
 const LEASE: Millis = Millis::from_secs(2);
@@ -117,7 +119,6 @@ impl World {
     fn claim(&self, request: u8, now: Timestamp, rule: Option<QuarantineRule>) -> Command {
         let mut print = RequestDigest::from(Fingerprint { version: 1, digest: [request; 32] });
         print.set_details(vec![request]).unwrap();
-        print.set_quarantine_rule(rule);
         let (on_unknown, retention) = (OnUnknown::FailClosed, Retention::Forever);
         Command::Claim(Claim {
             name: name(),
@@ -125,6 +126,9 @@ impl World {
             holder: HolderId::of(&[self.machine.epoch], &self.machine.grants.to_be_bytes()),
             seen: self.position(now),
             print,
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: rule,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: MAX_EXECUTION },
             naming: 0,
@@ -175,7 +179,14 @@ impl World {
     fn holder_steps(&self, goals: &mut BTreeSet<&str>, steps: &mut Vec<Self>) {
         let Some((request, grant)) = self.grant else { return };
         let mut world = Self { grant: None, ..self.clone() };
-        steps.push(world.apply(Command::Release { name: name(), grant }, None).0);
+        steps.push(
+            world
+                .apply(
+                    Command::Release { name: name(), grant, evidence: ReleaseEvidence::NotSent },
+                    None,
+                )
+                .0,
+        );
         world.executions[usize::from(request)].push(Some(grant.fence));
         goals.insert(RAN);
         let complete = Command::Complete { name: name(), grant, response: response() };

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use protocol::command::Command;
-use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
+use protocol::internal::command::Command;
+use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::time::Millis;
 
 use super::config::Config;

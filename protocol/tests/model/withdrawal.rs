@@ -6,14 +6,11 @@
 use std::collections::HashSet;
 
 use protocol::command::Grant;
-use protocol::decide::{Context, Next, decide};
-use protocol::fingerprint::RequestDigest;
+use protocol::internal::decide::{Context, Next, decide};
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::internal::{Claim, Command, Outcome, Record, RequestDigest};
 use protocol::lease::claim_ttl;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::{
-    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, Record, RecordName,
-    ShardPosition, Timestamp, Token,
-};
+use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
 
 const LEASE: Millis = Millis::from_secs(5);
 /// One tick outlasts a claim's TTL, and two outlast its lease.
@@ -79,8 +76,7 @@ fn token(request: usize) -> Token {
 impl Config {
     fn claim(&self, request: usize, seen: ShardPosition) -> Command {
         let (attempt, is_provisional) = self.requests[request];
-        let mut request_digest = RequestDigest::from(Fingerprint::UNKNOWN);
-        request_digest.set_provisional(is_provisional);
+        let request_digest = RequestDigest::from(Fingerprint::UNKNOWN);
         let (on_unknown, retention) = (self.on_unknown, Retention::Forever);
         Command::Claim(Claim {
             name: name(),
@@ -88,6 +84,9 @@ impl Config {
             holder: HolderId::of(b"worker", &[attempt]),
             seen,
             print: request_digest,
+            search_terms: Vec::new(),
+            provisional: is_provisional,
+            quarantine: None,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: LEASE },
             naming: 0,
@@ -174,7 +173,8 @@ impl World {
             steps.push(applied);
         }
         if let (Phase::Withdrawing | Phase::Finished, Some(seen)) = (phase, copy) {
-            let (mut applied, outcome) = self.apply(&Command::withdraw(name(), token(request)));
+            let (mut applied, outcome) =
+                self.apply(&Command::Withdraw { name: name(), token: token(request) });
             let is_released = outcome == Outcome::Released;
             applied.withdrawn.extend(self.held().filter(|_| is_released));
             let is_closed = self.now > seen.time.plus(claim_ttl(LEASE));

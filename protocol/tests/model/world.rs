@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::command::{Claim, Command};
+use protocol::internal::command::{Claim, Command};
+use protocol::internal::reconcile::Reconciliation;
+use protocol::internal::record::Record;
 use protocol::lease::{Fence, HolderId, Token};
-use protocol::reconcile::Reconciliation;
-use protocol::record::Record;
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::scope::RecordName;
 use protocol::time::{Millis, Timestamp};
@@ -201,6 +201,9 @@ impl World {
             holder: holder(gateway),
             seen: ShardPosition { epoch, index, time },
             print: fingerprint(config.requests[gateway]).into(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: Millis::new(config.lease),
             terms: config.terms(),
             token: Token::new([gateway as u8; 16]),

@@ -1,14 +1,13 @@
 //! A gateway's attempt: look up the former names, claim or import, and report the outcome.
 
-use protocol::command::{Grant, Import};
-use protocol::decide::{RecordStatus, answer_applied, standing};
+use protocol::cause::Cause;
+use protocol::internal::command::{Grant, Import};
+use protocol::internal::decide::{RecordStatus, answer_applied, standing};
+use protocol::internal::record::{OnUnknown, Retention, State};
+use protocol::internal::{Claim, Command, Outcome, RecordPolicy, ReleaseEvidence};
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::record::{OnUnknown, Retention, State};
 use protocol::response::StoredBody;
-use protocol::{
-    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, RecordPolicy, ShardPosition,
-    StoredResponse, Token,
-};
+use protocol::{Fence, Fingerprint, HolderId, Millis, ShardPosition, StoredResponse, Token};
 
 use super::config::{Config, Goal, Name, Variant};
 use super::shard::{INDEX, Origin, Shard, record_name};
@@ -143,6 +142,9 @@ impl Attempt {
             holder: holder_id(self.holder),
             seen: ShardPosition { epoch: machine.epoch, index: INDEX, time: machine.time },
             print: Fingerprint::UNKNOWN.into(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: LEASE,
             terms: terms(config),
             naming: if config.has(Variant::NoBarrier) { machine.naming } else { target.version },
@@ -158,6 +160,7 @@ impl Attempt {
             name: record_name(target.name),
             operation: None,
             print: Fingerprint::UNKNOWN.into(),
+            search_terms: Vec::new(),
             terms: terms(config),
             response: RESPONSE,
             retain_until: Some(shard.machine.time.plus(TICK)),
@@ -279,8 +282,12 @@ impl World {
                 let name = record_name(held);
                 let command = match step {
                     AttemptStep::Complete => Command::Complete { name, grant, response: RESPONSE },
-                    AttemptStep::Release => Command::Release { name, grant },
-                    AttemptStep::ReportUnknown => Command::Unknown { name, grant },
+                    AttemptStep::Release => {
+                        Command::Release { name, grant, evidence: ReleaseEvidence::NotSent }
+                    }
+                    AttemptStep::ReportUnknown => {
+                        Command::Unknown { name, grant, cause: Cause::Reported }
+                    }
                     _ => return None,
                 };
                 self.leader(held).apply(command, None);
@@ -359,7 +366,7 @@ impl World {
     ) -> Option<Outcome> {
         let record = replica.record(target.name)?;
         let qualifier = attempt.qualifier(config, target);
-        let is_admitted = qualifier.is_none_or(|it| it.admits(self.now, Some(record)))
+        let is_admitted = qualifier.is_none_or(|it| it.applies_to(self.now, Some(record)))
             || config.has(Variant::ReplayIgnoresQualifier);
         let is_current =
             replica.machine.naming <= target.version || config.has(Variant::ReplayIgnoresNaming);
@@ -407,7 +414,14 @@ impl World {
             Outcome::Granted { .. } | Outcome::Superseded | Outcome::Restoring => attempt.phase,
             Outcome::OtherNaming { .. } => self.first_phase(config, request, true),
             Outcome::Spent { grant } => {
-                self.leader(name).apply(Command::Release { name: record_name(name), grant }, None);
+                self.leader(name).apply(
+                    Command::Release {
+                        name: record_name(name),
+                        grant,
+                        evidence: ReleaseEvidence::NotSent,
+                    },
+                    None,
+                );
                 attempt.phase
             }
             _ => return,

@@ -5,11 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use protocol::command::ShardCommand;
+use protocol::internal::record::Generation;
+use protocol::internal::{Batch, Command, Machine, Outcome, Record, RecordStore};
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::record::Generation;
-use protocol::{
-    Batch, Command, Fence, Machine, Outcome, Record, RecordName, RecordStore, Timestamp,
-};
+use protocol::{Fence, RecordName, Timestamp};
 
 use super::config::Name;
 
@@ -74,7 +73,7 @@ impl Shard {
     }
 
     pub(crate) fn status(&self, name: Name) -> NameStatus {
-        NameStatus::new(self.record(name), self.machine.last_fence())
+        NameStatus::of(self.record(name), self.machine.last_fence())
     }
 
     /// Applies a command at the shard's time. A generation that it starts gets `origin`.

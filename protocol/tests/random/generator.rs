@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use protocol::command::{Claim, Grant, Verdict};
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::cause::Cause;
+use protocol::internal::command::{Claim, Grant, Verdict};
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::internal::{Batch, Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{
-    Batch, Command, CommandOutput, Fence, Fingerprint, HolderId, Millis, Outcome, RecordName,
-    ShardPosition, Timestamp, Token,
-};
+use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -76,8 +75,12 @@ impl Generator {
                 let response = self.response();
                 Command::Complete { grant: self.grant(&name), response, name }
             }
-            60..66 => Command::Release { grant: self.grant(&name), name },
-            66..73 => Command::Unknown { grant: self.grant(&name), name },
+            60..66 => Command::Release {
+                grant: self.grant(&name),
+                name,
+                evidence: ReleaseEvidence::NotSent,
+            },
+            66..73 => Command::Unknown { grant: self.grant(&name), name, cause: Cause::Reported },
             73..81 => Command::Resolve {
                 fence: self.grant(&name).fence,
                 verdict: match self.rng.random_bool(0.4) {
@@ -109,6 +112,9 @@ impl Generator {
             holder: holder(attempt),
             seen: self.seen(),
             print: Fingerprint { version: 1, digest: [self.pick(&[1, 1, 1, 1, 2]); 32] }.into(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: Millis::new(self.pick(&[0, 2000, 3000, 5000, 10_000, 20_000])),
             terms: RecordPolicy {
                 retention: match self.pick(&[1000, 8000, 30_000, 0]) {

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::command::{Claim, Grant, Replay, Verdict};
-use protocol::{Batch, Command, Fence, Outcome, RecordName, StoredResponse};
+use protocol::internal::command::{Claim, Grant, Replay, Verdict};
+use protocol::internal::{Batch, Command, Outcome};
+use protocol::{Fence, RecordName, StoredResponse};
 
 use super::key::{Held, Key, NEVER};
 
@@ -57,6 +58,7 @@ impl Naive {
                 }
             }
             Command::Complete { grant, response, .. } => self.complete(&mut key, grant, response),
+            Command::Withdraw { .. } | Command::Erase { .. } => unreachable!("never generated"),
             Command::Release { grant, .. } => self.release(&mut key, grant),
             Command::Unknown { grant, .. } => self.unknown(&mut key, grant),
             Command::Import(_) | Command::Restore { .. } => unreachable!("it is not generated"),

@@ -17,13 +17,14 @@
 
 use std::collections::BTreeMap;
 
-use protocol::command::{Claim, Grant, Import, Verdict};
-use protocol::fingerprint::RequestDigest;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::cause::Cause;
+use protocol::internal::command::{Claim, Grant, Import, Verdict};
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::internal::{Command, ReleaseEvidence, RequestDigest};
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{
-    Command, Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition,
-    StoredResponse as Response, Timestamp, Token,
+    Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, StoredResponse as Response,
+    Timestamp, Token,
 };
 
 /// The parser state of a script.
@@ -65,8 +66,14 @@ impl Script {
             "complete" => {
                 Command::Complete { name, grant: self.grant(&words), response: words.response() }
             }
-            "release" => Command::Release { name, grant: self.grant(&words) },
-            "unknown" => Command::Unknown { name, grant: self.grant(&words) },
+            "release" => Command::Release {
+                name,
+                grant: self.grant(&words),
+                evidence: ReleaseEvidence::NotSent,
+            },
+            "unknown" => {
+                Command::Unknown { name, grant: self.grant(&words), cause: Cause::Reported }
+            }
             "resolve" => Command::Resolve {
                 name,
                 fence: words.fence(),
@@ -91,6 +98,7 @@ impl Script {
                 name,
                 operation: None,
                 print: words.request_digest(),
+                search_terms: Vec::new(),
                 terms: words.terms(),
                 response: words.response(),
                 retain_until: words.named.get("until").map(|text| time_of(text)),
@@ -120,6 +128,9 @@ impl Script {
             holder: HolderId::of(b"script", words.named["by"].as_bytes()),
             seen,
             print: words.request_digest(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: span(words.or("lease", "10s")),
             terms: words.terms(),
             token: Token::new([self.claims; 16]),

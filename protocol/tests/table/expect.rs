@@ -1,11 +1,12 @@
 //! Maps the keywords in `rows.txt` to expected outcomes and records.
 
-use protocol::command::{Grant, Outcome, Replay};
-use protocol::record::{
+use protocol::internal::Command;
+use protocol::internal::command::{Grant, Outcome, Replay};
+use protocol::internal::record::{
     Generation, Record, Resolution, Retention, Revision, State, Tombstone, Watermark,
 };
 use protocol::response::StoredResponse;
-use protocol::{Command, Millis, Timestamp, Token};
+use protocol::{Millis, Timestamp, Token};
 
 use super::fixture::{self, DECIDED_AT, INDEX, LEASE, MAX_EXECUTION, NOW, at, fence};
 
@@ -135,6 +136,11 @@ impl Case<'_> {
             token: Token::new([9; 16]),
             holder: Some(claim.holder),
             print: claim.print.clone(),
+            search_terms: Vec::new(),
+            provisional: false,
+            cause: None,
+            trail: None,
+            release: None,
             terms: fixture::claimed_terms(),
             first_granted_at: at(NOW),
             granted_at: at(NOW),

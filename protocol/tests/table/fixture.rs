@@ -2,9 +2,11 @@
 //!
 //! Constants are duplicated here so that the tests catch an incorrect value in the crate.
 
-use protocol::command::{Claim, Command, Grant, Verdict};
+use protocol::cause::Cause;
 use protocol::decide::Context;
-use protocol::record::{
+use protocol::internal::ReleaseEvidence;
+use protocol::internal::command::{Claim, Command, Grant, Verdict};
+use protocol::internal::record::{
     Generation, OnUnknown, Record, RecordPolicy, Resolution, Retention, Revision, State, Tombstone,
     Watermark,
 };
@@ -89,6 +91,11 @@ fn generation(facts: &Facts, state: State) -> Generation {
         token: Token::new([7; 16]),
         holder: (facts.get("holder") != Some(&"none")).then(|| holder("own")),
         print: fingerprint(1).into(),
+        search_terms: Vec::new(),
+        provisional: false,
+        cause: None,
+        trail: None,
+        release: None,
         terms: RecordPolicy {
             retention: retention(facts),
             on_unknown,
@@ -147,8 +154,10 @@ pub(crate) fn command(facts: &mut Facts, record: &Facts) -> Command {
             grant: grant(facts),
             response: stored_response(facts, record),
         },
-        "release" => Command::Release { name, grant: grant(facts) },
-        "unknown" => Command::Unknown { name, grant: grant(facts) },
+        "release" => {
+            Command::Release { name, grant: grant(facts), evidence: ReleaseEvidence::NotSent }
+        }
+        "unknown" => Command::Unknown { name, grant: grant(facts), cause: Cause::Reported },
         "resolve" => Command::Resolve {
             name,
             fence: fence(pick(facts, "fence", &[50, 40, 77])),
@@ -195,6 +204,9 @@ fn claim(facts: &Facts, name: RecordName) -> Claim {
         holder: holder(facts["attempt"]),
         seen,
         print: fingerprint(if facts["print"] == "same" { 1 } else { 2 }).into(),
+        search_terms: Vec::new(),
+        provisional: false,
+        quarantine: None,
         lease: Millis::new(pick(facts, "ask", &[LEASE, LEASE + 2])),
         terms: claimed_terms(),
         token: Token::new([9; 16]),

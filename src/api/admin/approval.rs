@@ -10,12 +10,13 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use protocol::command::Import;
-use protocol::decide::{RecordStatus, standing};
 use protocol::fingerprint::Fingerprint;
-use protocol::record::{self, OnUnknown, Record, RecordPolicy, Retention};
+use protocol::internal::command::Import;
+use protocol::internal::decide::{RecordStatus, standing};
+use protocol::internal::record::{self, OnUnknown, Record, RecordPolicy, Retention};
+use protocol::internal::{Command, Outcome};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Command, Fence, Millis, Outcome, RecordName, Scope, Timestamp, Token};
+use protocol::{Fence, Millis, RecordName, Scope, Timestamp, Token};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -176,6 +177,7 @@ impl Proposal<'_> {
             name: slot.name.clone(),
             operation: None,
             print: Fingerprint::UNKNOWN.into(),
+            search_terms: Vec::new(),
             terms: RecordPolicy {
                 retention: Retention::For(VALIDITY),
                 // A restore drops such records, so it cannot revive a rejected request.
@@ -320,7 +322,7 @@ fn log(call: &Call<'_>, log_id: String, request: &PendingApproval, reason: &str,
 
 fn not_applied(outcome: &Outcome, now: Timestamp) -> Problem {
     let raced = matches!(outcome, Outcome::Conflict | Outcome::Stale { .. });
-    Problem::refusal(outcome, now).filter(|_| !raced).unwrap_or_else(|| {
+    Problem::of_outcome(outcome, now).filter(|_| !raced).unwrap_or_else(|| {
         conflict("a request for approval was just made or rejected; retry in a few seconds")
     })
 }

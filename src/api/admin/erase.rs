@@ -9,9 +9,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::ScanCursor;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::record::{self, Revision};
+use protocol::RecordName;
+use protocol::internal::record::{self, Revision};
+use protocol::internal::{Command, Outcome, Record};
 use protocol::response::StoredBody;
-use protocol::{Command, Outcome, Record, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::{Call, reason_of};
@@ -100,11 +101,11 @@ fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize) {
         match &generation.state {
             record::State::Done { revisions, .. } => {
                 if generation.print.details().is_some() || revisions.iter().any(has_content) {
-                    commands.push(Command::erase(name, generation.id));
+                    commands.push(Command::Erase { name, generation: generation.id });
                 }
             }
             _ if generation.tombstone().is_some() => {
-                commands.push(Command::erase(name, generation.id));
+                commands.push(Command::Erase { name, generation: generation.id });
             }
             record::State::Forgotten { .. } => {}
             _ => unfinished += 1,

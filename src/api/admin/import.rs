@@ -6,11 +6,12 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use protocol::command::Import;
 use protocol::fingerprint::OutlineKey;
+use protocol::internal::command::Import;
+use protocol::internal::{Command, Outcome};
 use protocol::naming::Qualifier;
 use protocol::response::StoredBody;
-use protocol::{Command, Fingerprint, Outcome, Timestamp, Token};
+use protocol::{Fingerprint, Timestamp, Token};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -132,7 +133,7 @@ async fn commit(
                           was not changed";
             Err(Problem::new(Code::StateConflict, detail).with_executed(Executed::No))
         }
-        outcome => Err(Problem::refusal(&outcome, now)
+        outcome => Err(Problem::of_outcome(&outcome, now)
             .unwrap_or_else(|| Problem::unavailable("unexpected response from the shard"))),
     }
 }
@@ -189,9 +190,10 @@ async fn build_import(
     }
     let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
     let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
-    let terms = matched.operation.terms();
+    let terms = matched.operation.record_policy();
     let import = Import {
         print: input.request_digest(matched.settings),
+        search_terms: Vec::new(),
         name: record.name,
         operation: record.operation,
         terms,

@@ -10,8 +10,9 @@ use aes_gcm_siv::aead::Aead;
 use aes_gcm_siv::{Aes256GcmSiv, KeyInit, Nonce};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cluster::SearchPage;
-use protocol::{IdempotencyKey, Record, RecordName, Timestamp};
+use cluster::internal::SearchPage;
+use protocol::internal::Record;
+use protocol::{IdempotencyKey, RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 
 use super::record_filter::{LIST_MAX, ListQuery};

@@ -7,10 +7,11 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::{Certainty, SubmitError};
-use protocol::command::Verdict;
-use protocol::decide::{Context, decide};
-use protocol::record::{Record, Resolution};
-use protocol::{Command, CommandOutput, Fence, Outcome, Timestamp};
+use protocol::internal::command::Verdict;
+use protocol::internal::decide::{Context, decide};
+use protocol::internal::record::{Record, Resolution};
+use protocol::internal::{Command, CommandOutput, Outcome};
+use protocol::{Fence, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

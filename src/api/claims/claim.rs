@@ -7,9 +7,10 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use protocol::internal::Outcome;
+use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::lease::LEASE_MIN;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::{Millis, Outcome, Timestamp};
+use protocol::{Millis, Timestamp};
 
 use super::body::{ClaimBody, duration};
 use super::outcome::{GrantResponse, ReplayBody};
@@ -211,7 +212,7 @@ pub(super) fn lease(operation: &Operation, text: &str) -> Result<Millis, Problem
 /// Applies the caller's overrides, which may only be stricter than the operation's settings.
 /// Retention can be shortened down to the policy's minimum, but not extended.
 fn terms(operation: &Operation, body: &ClaimTerms) -> Result<RecordPolicy, Problem> {
-    let mut terms = operation.terms();
+    let mut terms = operation.record_policy();
     if let Some(text) = &body.retention {
         let wanted = duration("retention", text)?;
         let allowed = match terms.retention {

@@ -6,11 +6,13 @@ use std::time::Instant;
 use axum::response::Response;
 use cluster::SubmitError;
 use http::header::CONTENT_LOCATION;
+use protocol::RecordName;
+use protocol::cause::Cause;
 use protocol::command::Grant;
+use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::naming::Qualifier;
 use protocol::record::REVISIONS_MAX;
 use protocol::response::StoredResponse;
-use protocol::{Command, CommandOutput, Outcome, RecordName};
 
 use super::body::{CompleteBody, GrantBody, RenewBody, ResponseBody, ReviseBody, grant};
 use super::claim::{lease, remaining_lease};
@@ -120,7 +122,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
     api.lease_stats.forget(&grant.token);
-    let command = Command::Release { name: target.name, grant };
+    let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
@@ -141,7 +143,7 @@ pub(super) async fn unknown(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
     api.lease_stats.forget(&grant.token);
-    let command = Command::Unknown { name: target.name, grant };
+    let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Unknown { takeover: true } => Ok(outcome::state("claimable")),

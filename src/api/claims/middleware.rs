@@ -10,7 +10,8 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
-use protocol::{Command, Millis, Outcome};
+use protocol::Millis;
+use protocol::internal::{Command, Outcome, ReleaseEvidence};
 
 use super::claim::{check_attempt, lease, remaining_lease};
 use super::outcome::{self, RenewResponse, StateResponse, rendered};
@@ -224,8 +225,13 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let HttpReleaseBody { handle } = extract::body(&call.body)?;
     let Handle { name, grant, .. } = Handle::decode(&handle, &api.policy, &call.identity)?;
     api.lease_stats.forget(&grant.token);
-    let decided =
-        grant::submit(&api, &api.backend, Command::Release { name, grant }, call.deadline).await?;
+    let decided = grant::submit(
+        &api,
+        &api.backend,
+        Command::Release { name, grant, evidence: ReleaseEvidence::Holder },
+        call.deadline,
+    )
+    .await?;
     match decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
         _ => Err(outcome::refused(&decided, StatusCode::CONFLICT)),

@@ -3,7 +3,8 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use protocol::command::{Grant, Replay};
-use protocol::{CommandOutput, Fence, Millis, Outcome, Timestamp, Token};
+use protocol::internal::{CommandOutput, Outcome};
+use protocol::{Fence, Millis, Timestamp, Token};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -145,7 +146,7 @@ fn serialize_into<T: Serialize>(mut bytes: Vec<u8>, document: &T) -> Vec<u8> {
 /// Converts a rejection to a problem. `indeterminate` is the operation's status for
 /// `outcome-indeterminate`.
 pub(super) fn refused(decided: &CommandOutput, indeterminate: StatusCode) -> Problem {
-    let Some(problem) = Problem::refusal(&decided.outcome, decided.basis.time) else {
+    let Some(problem) = Problem::of_outcome(&decided.outcome, decided.basis.time) else {
         // Each command has its own outcomes; any other indicates a bug.
         tracing::error!("unexpected outcome type for a command");
         return Problem::new(Code::Internal, "internal error while running the command");

@@ -1,7 +1,7 @@
 //! Takes a claim to the point where its grant is sent, and withdraws a grant that is not sent.
 //!
 //! A claim can be granted after its request has timed out or its client has left. The key would
-//! become indeterminate although no work started. See [`Command::withdraw`] for why releasing it is
+//! become indeterminate although no work started. See [`Command::Withdraw`] for why releasing it is
 //! safe even if the client has resent the attempt to another process.
 
 use std::sync::Arc;
@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use http::request::Parts;
 use protocol::command::Grant;
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::lease::claim_ttl;
 use protocol::record::State;
-use protocol::{Claim, Command, CommandOutput, Millis, Outcome, Record, RecordName, Timestamp};
+use protocol::{Millis, RecordName, Timestamp};
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -91,7 +92,7 @@ pub(super) struct PendingClaim {
 
 impl PendingClaim {
     pub(super) fn new(backend: &Store, mut claim: Claim) -> Box<Self> {
-        claim.print.set_provisional(backend.withdraws_grants());
+        claim.provisional = backend.withdraws_grants();
         Box::new(Self { backend: backend.clone(), claim, may_hold_grant: false })
     }
 
@@ -118,7 +119,7 @@ impl PendingClaim {
         loop {
             let decided = self.submit(input, replay, deadline).await?;
             match decided.outcome {
-                _ if !self.claim.print.is_provisional() => return Ok(decided),
+                _ if !self.claim.provisional => return Ok(decided),
                 Outcome::Granted { grant, .. } => {
                     recipient.check(deadline).await?;
                     if grant.token == self.claim.token || self.confirm(grant, deadline).await? {
@@ -185,10 +186,8 @@ impl PendingClaim {
                 !tombstone.is_of_backup()
             }
             Some(Record::Live(generation)) => match generation.state {
-                State::Indeterminate { since } => {
-                    generation.print.is_provisional() && is_recent(since)
-                }
-                _ => generation.print.is_provisional(),
+                State::Indeterminate { since } => generation.provisional && is_recent(since),
+                _ => generation.provisional,
             },
             Some(Record::Tombstone(tombstone)) => !tombstone.is_of_backup(),
             None => false,
@@ -218,7 +217,7 @@ impl PendingClaim {
 impl Drop for PendingClaim {
     fn drop(&mut self) {
         let claim = &self.claim;
-        if !(self.may_hold_grant && claim.print.is_provisional()) {
+        if !(self.may_hold_grant && claim.provisional) {
             return;
         }
         let Ok(runtime) = Handle::try_current() else { return };
@@ -226,7 +225,7 @@ impl Drop for PendingClaim {
             let log_id = self.backend.log_id(&claim.name);
             return tracing::warn!(log_id, "too many withdrawals; a key may become indeterminate");
         };
-        let command = Command::withdraw(claim.name.clone(), claim.token);
+        let command = Command::Withdraw { name: claim.name.clone(), token: claim.token };
         let open_until = claim.seen.time.plus(claim_ttl(claim.lease));
         let backend = self.backend.clone();
         runtime.spawn(async move {

@@ -6,7 +6,8 @@ use clap::Args;
 use cluster::backup::{Backup, BackupError, Coverage, Fill};
 use cluster::meta::PolicyDocument;
 use cluster::{ShardId, SystemClock};
-use protocol::{Record, RecordName};
+use protocol::RecordName;
+use protocol::internal::Record;
 use serde_json::{Value, json};
 
 use super::location::{Opened, Target};
@@ -120,7 +121,7 @@ impl CoverageReport {
     ) -> Result<(), BackupError> {
         self.coverage.shards().iter().try_for_each(|it| {
             let holder = source.filter(|_| self.filled.contains(&it.shard)).unwrap_or(backup);
-            holder.for_each_record(it.shard, &mut visit)
+            holder.visit_records(it.shard, &mut visit)
         })
     }
 

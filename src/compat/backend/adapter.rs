@@ -58,6 +58,14 @@ impl<B: ClaimStore> Gateway<B> {
     }
 }
 
+impl Problem {
+    /// Maps a rejection decided at shard time `now` to a problem. Returns `None` for other
+    /// outcomes.
+    pub fn refusal(outcome: &protocol::Outcome, now: Timestamp) -> Option<Self> {
+        Self::of_outcome(&outcome.clone().into(), now)
+    }
+}
+
 impl Store {
     /// Wraps a backend that has no admin role.
     pub(crate) fn for_claims(backend: impl ClaimStore) -> Self {
@@ -68,6 +76,12 @@ impl Store {
 /// Implements every backend role with a [`Client`].
 #[derive(Clone)]
 pub struct ClusterBackend(Store);
+
+impl ClusterBackend {
+    fn store(&self) -> &Store {
+        &self.0
+    }
+}
 
 impl From<Client> for ClusterBackend {
     fn from(client: Client) -> Self {
@@ -120,32 +134,51 @@ impl<B: ClaimStore> CustomStore for Adapter<B> {
 
 /// Forwards each row from `$custom` to any `$role`, and from [`ClusterBackend`] to its store.
 /// The braces hold the remaining methods of `ClusterBackend`.
+///
+/// The rows are expanded twice: with the internal record types in scope, and with the released
+/// ones. An expression after `=` converts an argument, and a function after `=>` maps the result.
 macro_rules! forward {
-    (
-        $role:ident as $custom:ident { $($remaining:tt)* }
-        $(fn $name:ident($($arg:ident: $ty:ty),*) -> $out:ty;)*
-        $(async fn $call:ident($($input:ident: $kind:ty),*) -> $output:ty;)*
-    ) => {
-        #[async_trait::async_trait]
-        impl<B: $role> backend::$custom for B {
-            $(fn $name(&self, $($arg: $ty),*) -> $out {
-                $role::$name(self, $($arg),*)
-            })*
-            $(async fn $call(&self, $($input: $kind),*) -> $output {
-                $role::$call(self, $($input),*).await
-            })*
+    ($role:ident as $custom:ident { $($remaining:tt)* } $($rows:tt)*) => {
+        #[allow(unused_imports, reason = "no role needs every type")]
+        const _: () = {
+            use cluster::internal::{IndeterminateRecord, RecordLookup, ScanPage, SearchPage};
+            use protocol::internal::{Claim, Command, CommandOutput};
+            forward! {
+                @[#[async_trait::async_trait] impl<B: $role> backend::$custom for B]
+                $role, std::convert::identity, {} $($rows)*
+            }
+        };
+        forward! {
+            @[impl $role for ClusterBackend] Store, Self::store, { $($remaining)* } $($rows)*
         }
-
-        impl $role for ClusterBackend {
+    };
+    (
+        @[$($header:tt)*] $target:ident, $receiver:path, { $($remaining:tt)* }
+        $(fn $name:ident($($arg:ident: $ty:ty $(= $to:expr)?),*) -> $out:ty $(=> $map:expr)?;)*
+        $(async fn $call:ident($($input:ident: $kind:ty $(= $into:expr)?),*)
+            -> $output:ty $(=> $then:expr)?;)*
+    ) => {
+        $($header)* {
             $(fn $name(&self, $($arg: $ty),*) -> $out {
-                self.0.$name($($arg),*)
+                $($(let $arg = $to;)?)*
+                $target::$name($receiver(self), $($arg),*)$(.map($map))?
             })*
             $(async fn $call(&self, $($input: $kind),*) -> $output {
-                self.0.$call($($input),*).await
+                $($(let $input = $into;)?)*
+                $target::$call($receiver(self), $($input),*).await$(.map($then))?
             })*
             $($remaining)*
         }
     };
+}
+
+/// Converts a command. [`Store::supports`] keeps newer commands from a custom backend.
+fn converted<A, B: TryFrom<A>>(command: A) -> Submitted<B> {
+    B::try_from(command).map_err(|_| SubmitError::ConfigMismatch)
+}
+
+fn all<A, B: From<A>>(values: Vec<A>) -> Vec<B> {
+    values.into_iter().map(B::from).collect()
 }
 
 forward! {
@@ -168,7 +201,8 @@ forward! {
         }
     }
 
-    fn answer_applied(claim: &Claim) -> Option<CommandOutput>;
+    fn answer_applied(claim: &Claim = &claim.clone().into())
+        -> Option<CommandOutput> => Into::into;
     fn seen(name: &RecordName) -> Submitted<ShardPosition>;
     fn outline_secret() -> [u8; 32];
     fn stores_details() -> bool;
@@ -180,10 +214,13 @@ forward! {
     fn possible_names(name: &RecordName) -> Vec<RecordName>;
     fn hides_keys() -> bool;
     fn log_id(name: &RecordName) -> String;
-    async fn submit(command: Command, deadline: Instant) -> Submitted<CommandOutput>;
-    async fn submit_or_repeat(claim: Claim, deadline: Instant) -> Submitted<CommandOutput>;
-    async fn replay_local(claim: &Claim) -> Option<CommandOutput>;
-    async fn read(name: &RecordName, deadline: Instant) -> Submitted<RecordLookup>;
+    async fn submit(command: Command = converted(command)?, deadline: Instant)
+        -> Submitted<CommandOutput> => Into::into;
+    async fn submit_or_repeat(claim: Claim = claim.into(), deadline: Instant)
+        -> Submitted<CommandOutput> => Into::into;
+    async fn replay_local(claim: &Claim = &claim.clone().into())
+        -> Option<CommandOutput> => Into::into;
+    async fn read(name: &RecordName, deadline: Instant) -> Submitted<RecordLookup> => Into::into;
     async fn name_status(name: &RecordName, naming: u64, linearizable: bool, deadline: Instant)
         -> Submitted<NameStatus>;
     async fn listed_name(name: &RecordName, deadline: Instant) -> Submitted<RecordName>;
@@ -205,13 +242,13 @@ forward! {
     fn meta() -> watch::Receiver<Arc<Meta>>;
     fn addresses() -> Addresses;
     async fn unsettled(after: Option<(Timestamp, RecordName)>, limit: usize, deadline: Instant)
-        -> Submitted<Vec<IndeterminateRecord>>;
+        -> Submitted<Vec<IndeterminateRecord>> => all;
     async fn indeterminate_led(after: Option<(Timestamp, RecordName)>, limit: usize)
-        -> Submitted<Vec<IndeterminateRecord>>;
+        -> Submitted<Vec<IndeterminateRecord>> => all;
     async fn scan_erasable(tenant: &str, cursor: ScanCursor, deadline: Instant)
-        -> Submitted<Option<ScanPage>>;
+        -> Submitted<Option<ScanPage>> => |page| page.map(Into::into);
     async fn search(terms: Option<Vec<u64>>, after: Option<RecordName>, deadline: Instant)
-        -> Submitted<SearchPage>;
+        -> Submitted<SearchPage> => Into::into;
     async fn quorum_risks(node: NodeId) -> Option<Vec<QuorumRisk>>;
     async fn indeterminate_summary() -> IndeterminateSummary;
     async fn stats(start: Timestamp) -> History;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
 use protocol::fingerprint::OutlineKey;
+use protocol::internal::record::{Record, State};
 use protocol::policy::ResponseSource;
-use protocol::record::{Record, State};
 use protocol::{Fingerprint, HolderId, IdempotencyKey, Scope, Token};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
@@ -83,8 +83,11 @@ impl Bench {
             holder: HolderId::of(b"acme/web", &rand::random::<[u8; 16]>()),
             seen: self.backend.seen(&name).unwrap(),
             print: Fingerprint::opaque(body).unwrap().into(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
             lease: self.operation.lease,
-            terms: self.operation.terms(),
+            terms: self.operation.record_policy(),
             token: Token::new(rand::random()),
             name: name.clone(),
         };

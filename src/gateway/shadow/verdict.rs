@@ -1,7 +1,7 @@
 //! Shadow mode verdicts and their metric.
 
+use protocol::internal::{CommandOutput, Outcome};
 use protocol::policy::is_never_stored;
-use protocol::{CommandOutput, Outcome};
 
 use crate::config::{Mode, Policy, RouteMatch};
 use crate::gateway::metrics;
@@ -55,7 +55,7 @@ impl Verdict {
                 Self::Refused(Code::OutcomeIndeterminate)
             }
             Outcome::Replay(_) => Self::Replay,
-            outcome => Problem::refusal(outcome, decided.basis.time)
+            outcome => Problem::of_outcome(outcome, decided.basis.time)
                 .map_or(Self::Unobserved, |problem| Self::of(&problem)),
         }
     }

@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster::{RecordLookup, SubmitError};
-use protocol::machine::MemoryRecords;
-use protocol::{
-    Batch, Claim, Command, CommandOutput, Machine, Outcome, Record, RecordName, RecordStore,
-    ShardPosition, Timestamp,
-};
+use cluster::RecordLookup;
+use cluster::SubmitError;
+use protocol::internal::machine::MemoryRecords;
+use protocol::internal::{Batch, Command, CommandOutput, Machine, Outcome, Record, RecordStore};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -193,10 +192,11 @@ impl Clock for TestBackend {
 impl ClaimStore for TestBackend {
     async fn submit(
         &self,
-        command: Command,
+        command: protocol::Command,
         deadline: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
+    ) -> Result<protocol::CommandOutput, SubmitError> {
         assert!(deadline > Instant::now(), "a submission has time");
+        let command = Command::from(command);
         let kind = Kind::of(&command);
         self.0.state.lock().unwrap().log.push((kind, None));
         self.0.count.send_modify(|count| *count += 1);
@@ -215,7 +215,7 @@ impl ClaimStore for TestBackend {
                     shard.decide(command, at);
                     Err(SubmitError::Lost)
                 }
-                None => Ok(shard.decide(command, at)),
+                None => Ok(shard.decide(command, at).into()),
             }
         };
         self.0.count.send_modify(|count| *count += 1);
@@ -224,13 +224,13 @@ impl ClaimStore for TestBackend {
 
     async fn submit_or_repeat(
         &self,
-        claim: Claim,
+        claim: protocol::Claim,
         until: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
-        self.submit(Command::Claim(claim), until).await
+    ) -> Result<protocol::CommandOutput, SubmitError> {
+        self.submit(protocol::Command::Claim(claim), until).await
     }
 
-    fn answer_applied(&self, _: &Claim) -> Option<CommandOutput> {
+    fn answer_applied(&self, _: &protocol::Claim) -> Option<protocol::CommandOutput> {
         None
     }
 
@@ -240,7 +240,7 @@ impl ClaimStore for TestBackend {
         shard.machine.time = shard.machine.time.max(self.wall());
         let position = ShardPosition { epoch: 0, index: shard.index, time: shard.machine.time };
         let Ok(record) = shard.records.get(name);
-        Ok(RecordLookup { record, basis: position })
+        Ok(RecordLookup { record: record.map(Into::into), basis: position })
     }
 
     fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {

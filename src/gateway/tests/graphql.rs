@@ -1,6 +1,6 @@
 //! Tests `profile = "graphql"`.
 
-use protocol::Record;
+use protocol::internal::Record;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

@@ -8,8 +8,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use protocol::command::{Command, Grant};
-use protocol::record::Record;
+use protocol::internal::command::{Command, Grant};
+use protocol::internal::record::Record;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use tokio::net::TcpStream;
 
@@ -80,7 +80,7 @@ async fn call_is_replayed_with_its_trailers_and_stored_as_grpc_web() {
         );
     }
     let Some(Record::Live(generation)) = served.backend.record() else { panic!("no record") };
-    let stored = protocol::command::Replay::of(&generation).unwrap().response;
+    let stored = protocol::command::Replay::stored_in(&generation).unwrap().response;
     assert_eq!(stored.headers[0].value, b"application/grpc-web+proto");
     let trailers = b"\x80\0\0\0\x2dgrpc-status: 0\r\nreceipt: 1\r\nx-request-id: a\r\n";
     assert_eq!(stored.body, StoredBody::Whole([PAID, trailers].concat()));

@@ -1,6 +1,6 @@
 //! Tests replay modes that fetch the latest resource state.
 
-use protocol::record::{Record, State};
+use protocol::internal::record::{Record, State};
 
 use super::backend::Kind;
 use super::client::{Got, Served, keyed};

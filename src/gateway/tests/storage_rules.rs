@@ -1,10 +1,10 @@
 //! The gateway, shadow mode and middleware give a response the same effect on its key.
 
 use bytes::Bytes;
-use protocol::Command;
 use protocol::command::{Grant, Replay};
+use protocol::internal::Command;
+use protocol::internal::record::{Record, State};
 use protocol::policy::Effect::{self, Release, Store, Unknown};
-use protocol::record::{Record, State};
 
 use super::API_KEY;
 use super::authentication::TRUSTED;
@@ -56,7 +56,7 @@ fn api_key(auth: &str) -> Caller {
 /// What became of a record. Shadow mode stores 504 for an unknown outcome.
 fn effect_on(record: &Record) -> Option<Effect> {
     let Record::Live(generation) = record else { return Some(Release) };
-    match Replay::of(generation) {
+    match Replay::stored_in(generation) {
         Some(replay) => Some(if replay.response.status == 504 { Unknown } else { Store }),
         None => matches!(generation.state, State::Indeterminate { .. }).then_some(Unknown),
     }

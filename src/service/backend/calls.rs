@@ -8,18 +8,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::features::{FeatureStatus, PROVISIONAL_GRANTS, RECORD_ANNEX, RECORD_DETAILS};
+use cluster::internal::RecordClient;
+use cluster::internal::{IndeterminateRecord, RecordLookup, ScanPage, SearchPage};
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::stats::History;
 use cluster::{
-    AcceptError, Address, Addresses, ClusterTime, IndeterminateRecord, IndeterminateSummary,
-    NodeId, NodeReplication, NodeStatus, QuorumRisk, Readiness, RecordLookup, ScanCursor, ScanPage,
-    SearchPage, ShardId, SubmitError, TransferError,
+    AcceptError, Address, Addresses, ClusterTime, IndeterminateSummary, NodeId, NodeReplication,
+    NodeStatus, QuorumRisk, Readiness, ScanCursor, ShardId, SubmitError, TransferError,
 };
 use futures_util::future::Either;
 use protocol::annex::QuarantineRule;
 use protocol::command::ShardCommand;
+use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::NameStatus;
-use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::watch;
 
 use super::{DigestResult, Store};
@@ -126,24 +128,28 @@ calls! {
 
     async fn unsettled(after: Option<(Timestamp, RecordName)>, limit: usize, deadline: Instant)
         -> Submitted<Vec<IndeterminateRecord>> =
-        async move { decrypted(encryption, client.unsettled(after, limit, deadline).await?) };
+        async move {
+            decrypted(encryption, RecordClient(client).unsettled(after, limit, deadline).await?)
+        };
     async fn indeterminate_led(after: Option<(Timestamp, RecordName)>, limit: usize)
         -> Submitted<Vec<IndeterminateRecord>> =
-        async move { decrypted(encryption, client.indeterminate_led(after, limit).await?) };
+        async move {
+            decrypted(encryption, RecordClient(client).indeterminate_led(after, limit).await?)
+        };
     async fn scan_erasable(tenant: &str, cursor: ScanCursor, deadline: Instant)
         -> Submitted<Option<ScanPage>> =
         async move {
             if client.feature_version() < RECORD_DETAILS {
                 return Ok(None);
             }
-            client.scan(tenant, cursor, deadline).await.map(Some)
+            RecordClient(client).scan(tenant, cursor, deadline).await.map(Some)
         };
     async fn search(terms: Option<Vec<u64>>, after: Option<RecordName>, deadline: Instant)
         -> Submitted<SearchPage> =
         async move {
             let mut page = match terms.map(|terms| encryption.stored_terms(terms)) {
-                Some(terms) => client.search(terms, after, deadline).await?,
-                None => client.scan_unindexed(after, deadline).await?,
+                Some(terms) => RecordClient(client).search(terms, after, deadline).await?,
+                None => RecordClient(client).scan_unindexed(after, deadline).await?,
             };
             for (name, record) in &mut page.records {
                 encryption.decrypt_record(name, record)?;

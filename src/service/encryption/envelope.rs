@@ -10,10 +10,10 @@
 
 use aes_gcm_siv::Nonce;
 use aes_gcm_siv::aead::{Aead, Payload};
-use protocol::fingerprint::RequestDigest;
+use protocol::RecordName;
+use protocol::internal::{Record, RequestDigest};
 use protocol::record::State;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
-use protocol::{Record, RecordName};
 use ring::digest::{SHA256, digest};
 use thiserror::Error;
 

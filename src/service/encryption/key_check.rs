@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{Record, RecordName};
+use protocol::RecordName;
+use protocol::internal::Record;
 
 use super::envelope::{DecryptError, open_constant, verify_record};
 use crate::config::keyring::{KeyId, Keyring};

@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use cluster::{Client, RecordLookup, SubmitError};
+use cluster::internal::RecordClient;
+use cluster::internal::RecordLookup;
+use cluster::{Client, SubmitError};
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::record::State;
-use protocol::{Claim, Command, CommandOutput, Outcome, Record, RecordName, ShardPosition};
+use protocol::{RecordName, ShardPosition};
 
 use super::Encryption;
 use crate::config::keyring::KeyId;
@@ -34,7 +37,8 @@ impl Encryption {
         let is_compared = matches!(command, Command::Complete { .. } | Command::Import(_));
         let plain = (is_compared && self.keys.is_some()).then(|| command.clone());
         let name = self.encrypt(&mut command)?;
-        let mut output = self.decrypt(&name, client.submit(command, deadline).await?)?;
+        let mut output =
+            self.decrypt(&name, RecordClient(client).submit(command, deadline).await?)?;
         let Some(plain) = plain else { return Ok(output) };
         // A shard compares ciphertext, so it does not recognise a retry that spans a key rotation.
         let record = match &output.outcome {
@@ -55,7 +59,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
         let name = self.encrypt_claim(&mut claim)?;
-        self.decrypt(&name, client.submit_or_repeat(claim, deadline).await?)
+        self.decrypt(&name, RecordClient(client).submit_or_repeat(claim, deadline).await?)
     }
 
     /// A failure is `None`: the caller then submits the claim and gets the error.
@@ -65,7 +69,7 @@ impl Encryption {
         claim: &Claim,
     ) -> Option<CommandOutput> {
         let claim = self.with_stored_name(claim)?;
-        self.decrypt(&claim.name, client.answer_applied(&claim)?).ok()
+        self.decrypt(&claim.name, RecordClient(client).answer_applied(&claim)?).ok()
     }
 
     pub(in crate::service) async fn replay_local(
@@ -74,7 +78,7 @@ impl Encryption {
         claim: &Claim,
     ) -> Option<CommandOutput> {
         let claim = self.with_stored_name(claim)?;
-        self.decrypt(&claim.name, client.replay_local(&claim).await?).ok()
+        self.decrypt(&claim.name, RecordClient(client).replay_local(&claim).await?).ok()
     }
 
     fn with_stored_name<'a>(&self, claim: &'a Claim) -> Option<Cow<'a, Claim>> {
@@ -92,7 +96,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<RecordLookup, SubmitError> {
         let name = self.listed_name(client, name, deadline).await?;
-        let mut found = client.read(&name, deadline).await?;
+        let mut found = RecordClient(client).read(&name, deadline).await?;
         if let Some(record) = &mut found.record {
             self.decrypt_record(&name, record)?;
         }

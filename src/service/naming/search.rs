@@ -93,7 +93,7 @@ impl Search<'_> {
         let name = candidate.record.name.with_home(set);
         let name = if self.mode == Mode::Shadow { name.observed() } else { name };
         if name.is_too_long() {
-            return Ok(NameStatus::new(None, Fence::new(0, 0)));
+            return Ok(NameStatus::of(None, Fence::new(0, 0)));
         }
         let name = self.store.under_policy(&candidate.policy).stored_name(&name)?;
         let naming = self.policy.naming_version();

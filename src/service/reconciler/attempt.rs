@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use metrics::counter;
-use protocol::annex::{self, LookupResult};
-use protocol::command::Verdict;
+use protocol::internal::annex::{self, LookupResult};
+use protocol::internal::command::Verdict;
+use protocol::internal::reconcile::{Finding, Reconciliation};
+use protocol::internal::record::Generation;
+use protocol::internal::{Command, Outcome, Record};
 use protocol::naming::Qualifier;
-use protocol::reconcile::{Finding, Reconciliation};
-use protocol::record::Generation;
-use protocol::{Command, Outcome, Record, RecordName, Timestamp};
+use protocol::{RecordName, Timestamp};
 use tokio::sync::OnceCell;
 
 use super::client::LookupClient;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use protocol::RecordName;
-use protocol::record::Generation;
+use protocol::internal::record::Generation;
 
 use crate::config::reconcile::{KeyKind, LookupRule, Reconcile};
 use crate::config::{OperationSettings, Policy, Route, RouteMatch};

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use http::{HeaderMap, HeaderValue, Method, Response};
+use protocol::internal::record::{Generation, State};
 use protocol::reconcile::Finding;
-use protocol::record::{Generation, State};
 use protocol::response::StoredBody;
 use protocol::{Fence, Fingerprint, IdempotencyKey, RecordName, Scope, Timestamp, Token};
 
@@ -167,7 +167,12 @@ impl Stored {
             token: Token::new([0; 16]),
             holder: None,
             print: Fingerprint::UNKNOWN.into(),
-            terms: operation.terms(),
+            search_terms: Vec::new(),
+            provisional: false,
+            cause: None,
+            trail: None,
+            release: None,
+            terms: operation.record_policy(),
             first_granted_at: Timestamp::ZERO,
             granted_at: Timestamp::ZERO,
             lease: operation.lease,

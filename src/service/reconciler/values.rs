@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 use protocol::RecordName;
-use protocol::record::Generation;
+use protocol::internal::record::Generation;
 
 use super::targets::Target;
 use crate::config::reconcile::{KeyKind, Placeholder};

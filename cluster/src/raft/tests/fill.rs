@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use protocol::{Record, RecordName, RecordStore};
+use protocol::RecordName;
+use protocol::internal::{Record, RecordStore};
 
 use crate::raft::record_store::{PendingRecords, decode};
 use crate::storage::records::Records;
@@ -21,14 +22,14 @@ async fn fill_a_stopped_node() {
     let meta = shard.meta().unwrap().unwrap();
     let (name, stored) = shard.view().unwrap().chunk(None, 1).unwrap().entries.remove(0);
     let Some(Record::Live(mut generation)) = decode(Some(&stored)).unwrap() else { panic!() };
-    let terms = generation.print.search_terms().len();
+    let terms = generation.search_terms.len();
     for batch in 0..count / BATCH {
         shard.wait_for_capacity().await;
         let mut pending = PendingRecords::new(&shard);
         for _ in 0..BATCH {
             let key = format!("{:016x}", rand::random::<u64>());
             let name = RecordName::from_bytes([&name[..name.len() - 16], key.as_bytes()].concat());
-            generation.print.set_search_terms((0..terms).map(|_| rand::random()).collect());
+            generation.search_terms = (0..terms).map(|_| rand::random()).collect();
             pending.replace(&name, None, Some(&Record::Live(generation.clone()))).unwrap();
         }
         pending.commit(meta.to_vec()).unwrap();

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use cluster::features::FRAMEWORK_ROUTES;
 use futures_util::future::try_join_all;
 use http::Uri;
-use protocol::{Record, RecordName};
+use protocol::RecordName;
+use protocol::internal::Record;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

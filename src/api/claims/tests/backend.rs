@@ -6,16 +6,15 @@ use std::time::{Duration, Instant};
 
 use cluster::features::FeatureStatus;
 use cluster::meta::{Change, MemberState, Meta, Placement, Refusal};
+use cluster::{IndeterminateRecord, RecordLookup};
 use cluster::{
-    IndeterminateRecord, MemberStatus, NodeId, NodeStatus, Peer, Readiness, RecordLookup,
-    ReplicaStatus, ShardDigest, ShardId, ShardStatus, SubmitError, TransferError,
+    MemberStatus, NodeId, NodeStatus, Peer, Readiness, ReplicaStatus, ShardDigest, ShardId,
+    ShardStatus, SubmitError, TransferError,
 };
 use protocol::command::ShardCommand;
-use protocol::machine::MemoryRecords;
-use protocol::{
-    Batch, Claim, Command, CommandOutput, Machine, Millis, RecordName, RecordStore, ShardPosition,
-    Timestamp,
-};
+use protocol::internal::machine::MemoryRecords;
+use protocol::internal::{Batch, Machine, RecordStore};
+use protocol::{Millis, RecordName, ShardPosition, Timestamp};
 
 use tokio::sync::watch;
 
@@ -142,7 +141,11 @@ impl Clock for MemoryBackend {
 }
 
 impl ClaimStore for MemoryBackend {
-    async fn submit(&self, command: Command, _: Instant) -> Result<CommandOutput, SubmitError> {
+    async fn submit(
+        &self,
+        command: protocol::Command,
+        _: Instant,
+    ) -> Result<protocol::CommandOutput, SubmitError> {
         let mut shard = self.0.lock().unwrap();
         shard.submitted += 1;
         let fault = shard.faults.pop_front();
@@ -152,23 +155,26 @@ impl ClaimStore for MemoryBackend {
         shard.index += 1;
         let (index, at) = (shard.index, shard.now);
         let Shard { machine, records, .. } = &mut *shard;
-        let Ok(mut decided) =
-            machine.apply(records, index, &Batch { at, order: None, commands: vec![command] });
+        let Ok(mut decided) = machine.apply(
+            records,
+            index,
+            &Batch { at, order: None, commands: vec![command.into()] },
+        );
         match fault {
             Some(Fault::ResponseLost) => Err(SubmitError::Lost),
-            _ => Ok(decided.remove(0)),
+            _ => Ok(decided.remove(0).into()),
         }
     }
 
     async fn submit_or_repeat(
         &self,
-        claim: Claim,
+        claim: protocol::Claim,
         until: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
-        self.submit(Command::Claim(claim), until).await
+    ) -> Result<protocol::CommandOutput, SubmitError> {
+        self.submit(protocol::Command::Claim(claim), until).await
     }
 
-    fn answer_applied(&self, _: &Claim) -> Option<CommandOutput> {
+    fn answer_applied(&self, _: &protocol::Claim) -> Option<protocol::CommandOutput> {
         None
     }
 
@@ -179,7 +185,7 @@ impl ClaimStore for MemoryBackend {
         }
         let Ok(record) = shard.records.get(name);
         Ok(RecordLookup {
-            record,
+            record: record.map(Into::into),
             basis: ShardPosition { epoch: 0, index: shard.index, time: shard.now },
         })
     }
@@ -217,7 +223,11 @@ impl ClusterAdmin for MemoryBackend {
             .iter()
             .filter_map(|(name, record)| {
                 let since = record.indeterminate_since()?;
-                Some(IndeterminateRecord { since, name: name.clone(), record: record.clone() })
+                Some(IndeterminateRecord {
+                    since,
+                    name: name.clone(),
+                    record: record.clone().into(),
+                })
             })
             .filter(|it| {
                 after.as_ref().is_none_or(|after| (it.since, &it.name) > (after.0, &after.1))

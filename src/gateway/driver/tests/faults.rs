@@ -1,7 +1,9 @@
 //! Tests executions under upstream and backend failures.
 
-use protocol::command::{Grant, Outcome, Verdict};
-use protocol::record::{OnUnknown, Retention};
+use protocol::cause::Cause;
+use protocol::internal::command::{Grant, Outcome, Verdict};
+use protocol::internal::record::Retention;
+use protocol::record::OnUnknown;
 use protocol::response::{StoredBody, StoredResponse};
 
 use super::*;
@@ -256,7 +258,7 @@ async fn execution_that_lost_its_grant_responds_from_the_record() {
     let Some(Record::Live(generation)) = bench.backend.record() else { panic!("a generation") };
     let name = bench.job("x").claim.name;
     let grant = Grant { fence: generation.fence, token: generation.token };
-    bench.backend.decide(Command::Unknown { name: name.clone(), grant });
+    bench.backend.decide(Command::Unknown { name: name.clone(), grant, cause: Cause::Reported });
     let resolution = StoredResponse {
         status: 200,
         headers: Vec::new(),

@@ -1,0 +1,23 @@
+//! The types and state machines that oncegate itself runs.
+//!
+//! **This module is unstable.** It is public only for the other crates of oncegate, and any release
+//! may change it. The same holds for hidden methods elsewhere that take its types.
+
+pub mod annex;
+pub mod command;
+pub mod decide;
+pub mod envelope;
+pub mod execution;
+mod formats;
+pub mod machine;
+pub mod naming;
+pub mod reconcile;
+pub mod record;
+
+pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ReleaseEvidence};
+pub use decide::decide;
+pub use machine::{Machine, RecordStore};
+pub use record::{Record, RecordPolicy};
+
+pub use crate::fingerprint::request_digest::RequestDigest;
+pub use crate::legacy::convert::{NoLegacyForm, to_legacy};

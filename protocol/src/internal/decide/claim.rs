@@ -1,0 +1,223 @@
+//! Decides claims.
+
+use crate::fingerprint::Fingerprint;
+use crate::internal::command::{Claim, Grant, Outcome, Replay, ShardPosition};
+use crate::internal::record::{Generation, Resolution, State, Tombstone, Watermark};
+use crate::lease::claim_ttl;
+use crate::time::Timestamp;
+
+use super::row::Row;
+use super::{Context, Decision, quarantine};
+
+pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision {
+    match row {
+        Row::Absent => begin(context, FreeKey::default(), claim),
+        Row::Tombstone(tombstone) => begin(context, FreeKey::of(tombstone), claim),
+        Row::Released(generation, release) => {
+            begin(context, FreeKey::released(generation, release.watermark, claim), claim)
+        }
+        Row::Leased(generation, until) => leased(generation, until, claim),
+        Row::Over(generation, watermark) => over(context, generation, watermark, claim),
+        Row::Indeterminate(generation) => indeterminate(context, generation, claim),
+        Row::Done(generation, _) => Decision::keep(done(generation, claim)),
+        Row::Forgotten(_, until) => Decision::keep(Outcome::Forgetting { until }),
+        Row::Lapsed(generation) => Decision::put(generation.lapsed(context), Outcome::Superseded),
+    }
+}
+
+/// A key that has no generation.
+#[derive(Clone, Copy, Default)]
+struct FreeKey<'a> {
+    watermark: Option<Watermark>,
+    history: &'a [Resolution],
+    /// Whether this shard has freed the key for this request, as opposed to the backup.
+    is_known: bool,
+    /// Whether the key was released for one request only.
+    is_reserved: bool,
+}
+
+impl<'a> FreeKey<'a> {
+    fn of(tombstone: &'a Tombstone) -> Self {
+        let (watermark, history) = (Some(tombstone.watermark), &tombstone.history[..]);
+        Self { watermark, history, is_known: !tombstone.is_of_backup(), is_reserved: false }
+    }
+
+    /// A lookup may have searched for this request's values alone, so it shows nothing about
+    /// another request with the key.
+    fn released(generation: &'a Generation, watermark: Watermark, claim: &Claim) -> Self {
+        let is_known = watermark.index > 0 && another(generation, claim).is_none();
+        Self {
+            watermark: Some(watermark),
+            history: &generation.history,
+            is_known,
+            is_reserved: true,
+        }
+    }
+}
+
+/// Starts a new generation on a free key. In quarantine, the key may have executed since the
+/// backup.
+fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
+    let known_until = quarantine::known_until(context, claim);
+    let lost_since = known_until.filter(|_| !key.is_known);
+    if let Some(since) = lost_since.filter(|it| !quarantine::is_recognised(context, claim, *it)) {
+        return quarantine::hold(context, claim, since, key.history);
+    }
+    if !admitted(context, claim, key.watermark) {
+        return Decision::keep(Outcome::Superseded);
+    }
+    let first = Generation::first(context, claim, key.history);
+    grant(match lost_since {
+        Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first },
+        None if known_until.is_some() && key.is_reserved => first.with_trail(|_| {}),
+        None => first,
+    })
+}
+
+impl Generation {
+    /// The generation that `claim` starts.
+    pub(super) fn first(context: &Context, claim: &Claim, history: &[Resolution]) -> Self {
+        Self {
+            id: context.next_fence,
+            fence: context.next_fence,
+            token: claim.token,
+            holder: Some(claim.holder),
+            print: claim.print.clone(),
+            search_terms: claim.search_terms.clone(),
+            provisional: claim.provisional,
+            cause: None,
+            trail: None,
+            release: None,
+            terms: claim.terms,
+            first_granted_at: context.now,
+            granted_at: context.now,
+            lease: claim.lease,
+            attempts: 1,
+            tainted: false,
+            operation: claim.operation.clone(),
+            state: State::InFlight { lease_until: context.now.plus(claim.lease) },
+            history: history.to_vec(),
+        }
+    }
+}
+
+/// Decides a claim on a key with a valid lease.
+fn leased(generation: &Generation, lease_until: Timestamp, claim: &Claim) -> Decision {
+    if let Some(refusal) = another(generation, claim) {
+        return Decision::keep(refusal);
+    }
+    if generation.holder != Some(claim.holder) {
+        return Decision::keep(Outcome::InProgress { lease_until });
+    }
+    // Do not extend the lease: it runs from the first copy, and this one may be delayed.
+    let outcome = granted(generation, lease_until);
+    if generation.provisional && !claim.provisional {
+        // This sender passes the grant on without renewing it.
+        return Decision::put(generation.clone().provisional(false), outcome);
+    }
+    Decision::keep(outcome)
+}
+
+/// Decides a claim on a key that is open to takeover.
+fn over(
+    context: &Context,
+    generation: &Generation,
+    watermark: Option<Watermark>,
+    claim: &Claim,
+) -> Decision {
+    if let Some(refusal) = another(generation, claim).or_else(|| spent(generation, claim)) {
+        return Decision::keep(refusal);
+    }
+    if watermark.is_none() {
+        // This entry makes the key claimable, so no sender can have seen the watermark yet.
+        let opened = generation.in_state(generation.state_after_lease(context));
+        return Decision::put(opened, Outcome::Superseded);
+    }
+    if !admitted(context, claim, watermark) {
+        return Decision::keep(Outcome::Superseded);
+    }
+    // The row was computed with the previous grant's lease. This claim's may be longer.
+    if generation.takeover_until(claim.lease).is_none_or(|last| context.now > last) {
+        return Decision::keep(Outcome::Indeterminate);
+    }
+    grant(Generation {
+        fence: context.next_fence,
+        token: claim.token,
+        holder: Some(claim.holder),
+        granted_at: context.now,
+        lease: claim.lease,
+        attempts: generation.attempts.saturating_add(1),
+        tainted: true,
+        ..generation
+            .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
+            .provisional(claim.provisional)
+    })
+}
+
+/// Decides a claim on an indeterminate key, and persists that state if it is not stored yet.
+fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> Decision {
+    if generation.is_freed_by_quarantine_end() && quarantine::known_until(context, claim).is_none()
+    {
+        return Decision::put(generation.buried(context), Outcome::Superseded);
+    }
+    let outcome = another(generation, claim)
+        .or_else(|| spent(generation, claim))
+        .unwrap_or_else(|| quarantine::rejection(context, generation, claim));
+    match generation.state {
+        State::Indeterminate { .. } => Decision::keep(outcome),
+        _ => {
+            Decision::put(generation.in_state(State::Indeterminate { since: context.now }), outcome)
+        }
+    }
+}
+
+/// Decides a claim on a completed key.
+pub(super) fn done(generation: &Generation, claim: &Claim) -> Outcome {
+    another(generation, claim).unwrap_or_else(|| {
+        let replay =
+            Replay::stored_in(generation).expect("a completed record holds its first outcome");
+        Outcome::Replay(Box::new(replay))
+    })
+}
+
+/// Whether this copy of a claim may be granted. `watermark` is when the key became claimable.
+fn admitted(context: &Context, claim: &Claim, watermark: Option<Watermark>) -> bool {
+    let ShardPosition { epoch, index, time } = claim.seen;
+    epoch == context.epoch
+        && context.now <= time.plus(claim_ttl(claim.lease))
+        && index >= context.claimable_from
+        && watermark.is_none_or(|watermark| index >= watermark.index)
+}
+
+/// Returns the rejection for a claim whose operation or fingerprint differs from the record's.
+fn another(generation: &Generation, claim: &Claim) -> Option<Outcome> {
+    if generation.operation != claim.operation {
+        return Some(Outcome::OtherOperation);
+    }
+    let stored = generation.print.fingerprint;
+    (stored != claim.print.fingerprint && stored != Fingerprint::UNKNOWN)
+        .then(|| Outcome::Reused { stored: Box::new(generation.print.clone()) })
+}
+
+fn spent(generation: &Generation, claim: &Claim) -> Option<Outcome> {
+    (generation.holder == Some(claim.holder)).then(|| Outcome::Spent { grant: proof(generation) })
+}
+
+fn grant(generation: Generation) -> Decision {
+    let lease_until = generation.granted_at.plus(generation.lease);
+    let outcome = granted(&generation, lease_until);
+    Decision::put(generation, outcome).with_fence()
+}
+
+fn granted(generation: &Generation, lease_until: Timestamp) -> Outcome {
+    Outcome::Granted {
+        grant: proof(generation),
+        generation: generation.id,
+        attempt_no: generation.attempts,
+        lease_until,
+    }
+}
+
+fn proof(generation: &Generation) -> Grant {
+    Grant { fence: generation.fence, token: generation.token }
+}

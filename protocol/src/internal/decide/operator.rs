@@ -1,0 +1,167 @@
+//! Operator and upstream service commands: resolve, forget, revise and erase. `None` means the
+//! command is stale.
+
+use crate::internal::command::{Outcome, Verdict};
+use crate::internal::record::{
+    Generation, HISTORY_MAX, REVISIONS_MAX, Resolution, Revision, State,
+};
+use crate::lease::{FORGET_WAIT, Fence};
+use crate::response::{StoredBody, StoredResponse};
+
+use super::row::{Completion, Row};
+use super::{Context, Decision};
+
+/// The arguments of a resolve command.
+pub(super) struct OperatorDecision<'a> {
+    pub(super) verdict: &'a Verdict,
+    pub(super) by: &'a str,
+    pub(super) reason: &'a str,
+    pub(super) force: bool,
+}
+
+/// Resolves an indeterminate record under a new fence, which makes later holder commands stale.
+/// Only a release waits for the drain period, since storing an outcome cannot cause an execution.
+pub(super) fn resolve(
+    context: &Context,
+    row: Row<'_>,
+    fence: Fence,
+    decree: &OperatorDecision<'_>,
+) -> Option<Decision> {
+    let conflict = Decision::keep(Outcome::Conflict);
+    let Some(generation) = current(row) else { return Some(conflict) };
+    if generation.fence != fence {
+        return None;
+    }
+    let released = matches!(decree.verdict, Verdict::Released);
+    let early = released && context.now < generation.drained_at();
+    if !matches!(row, Row::Indeterminate(_)) || (early && !decree.force) {
+        return Some(conflict);
+    }
+    let fence = context.next_fence;
+    let history = remembering(
+        generation,
+        Resolution {
+            at: context.now,
+            generation: generation.id,
+            fence,
+            released,
+            forced: early,
+            by: decree.by.to_owned(),
+            reason: decree.reason.to_owned(),
+        },
+    );
+    let outcome = Outcome::Resolved { fence };
+    let decision = match decree.verdict {
+        Verdict::Released => match generation.buried_with(context, history) {
+            tombstone if generation.trail().is_none() => Decision::put(tombstone, outcome),
+            tombstone => Decision::put(generation.released(tombstone), outcome),
+        },
+        Verdict::Completed(response) => {
+            let state = generation.done(context, response.clone(), true);
+            let resolved = Generation { fence, history, ..generation.in_state(state) };
+            Decision::put(resolved, outcome)
+        }
+    };
+    Some(decision.with_fence())
+}
+
+/// Removes an outcome. The key is freed once no replica can still replay it. Idempotent.
+pub(super) fn forget(context: &Context, row: Row<'_>, fence: Fence) -> Option<Decision> {
+    let Some(generation) = current(row) else { return Some(Decision::keep(Outcome::Conflict)) };
+    if generation.fence != fence {
+        return None;
+    }
+    Some(match row {
+        Row::Done(..) => {
+            let until = context.now.plus(FORGET_WAIT);
+            let forgotten = generation.in_state(State::Forgotten { until });
+            Decision::put(forgotten, Outcome::Forgotten { until })
+        }
+        Row::Forgotten(_, until) => Decision::keep(Outcome::Forgotten { until }),
+        _ => Decision::keep(Outcome::Conflict),
+    })
+}
+
+/// Appends a revision, preserving the original outcome. Resending the latest revision has no
+/// effect, so the command can be retried.
+pub(super) fn revise(
+    context: &Context,
+    row: Row<'_>,
+    (meant, operation): (Option<Fence>, Option<&str>),
+    response: &StoredResponse,
+) -> Decision {
+    let Row::Done(generation, done) = row else { return Decision::keep(Outcome::Conflict) };
+    if meant.is_some_and(|meant| meant != generation.id) {
+        return Decision::keep(Outcome::Conflict);
+    }
+    if generation.operation.as_deref() != operation {
+        return Decision::keep(Outcome::OtherOperation);
+    }
+    let Completion { completed_at, retain_until, revisions, by_operator } = done;
+    if done.latest().response == *response {
+        return Decision::keep(revised(revisions));
+    }
+    if revisions.len() >= REVISIONS_MAX {
+        return Decision::keep(Outcome::Conflict);
+    }
+    let newest = Revision { at: context.now, response: response.clone() };
+    let revisions: Vec<_> = revisions.iter().cloned().chain([newest]).collect();
+    let outcome = revised(&revisions);
+    let state = State::Done { completed_at, retain_until, revisions, by_operator };
+    Decision::put(generation.in_state(state), outcome)
+}
+
+/// Removes the content of a completed generation. The fingerprint stays, so retries are still
+/// recognised and never execute. Of a released generation, only the tombstone stays.
+pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
+    let (generation, done) = match row {
+        Row::Done(generation, done) if generation.id == id => (generation, done),
+        Row::Released(generation, _)
+            if let Some(tombstone) = generation.tombstone().filter(|_| generation.id == id) =>
+        {
+            return Decision::put(tombstone, Outcome::Revised { revision: 0 });
+        }
+        _ => return Decision::keep(Outcome::Conflict),
+    };
+    let Completion { completed_at, retain_until, revisions, by_operator } = done;
+    let outcome = revised(revisions);
+    let status_only = |revision: &Revision| {
+        let status = revision.response.status;
+        let response = StoredResponse { status, headers: Vec::new(), body: StoredBody::Omitted };
+        Revision { at: revision.at, response }
+    };
+    let revisions = revisions.iter().map(status_only).collect();
+    let state = State::Done { completed_at, retain_until, revisions, by_operator };
+    let erased = Generation {
+        print: generation.print.erased(),
+        search_terms: Vec::new(),
+        provisional: false,
+        cause: None,
+        trail: None,
+        ..generation.in_state(state)
+    };
+    if erased == *generation { Decision::keep(outcome) } else { Decision::put(erased, outcome) }
+}
+
+/// Returns the unexpired generation, if any.
+fn current(row: Row<'_>) -> Option<&Generation> {
+    match row {
+        Row::Leased(generation, _)
+        | Row::Over(generation, _)
+        | Row::Indeterminate(generation)
+        | Row::Done(generation, _)
+        | Row::Forgotten(generation, _) => Some(generation),
+        Row::Absent | Row::Tombstone(_) | Row::Released(..) | Row::Lapsed(_) => None,
+    }
+}
+
+/// Returns the history with `resolution` appended, dropping the oldest entry if it is full.
+fn remembering(generation: &Generation, resolution: Resolution) -> Vec<Resolution> {
+    let forgotten = (generation.history.len() + 1).saturating_sub(HISTORY_MAX);
+    generation.history.iter().skip(forgotten).cloned().chain([resolution]).collect()
+}
+
+fn revised(revisions: &[Revision]) -> Outcome {
+    let newest = u32::try_from(revisions.len() - 1).expect("a record keeps few revisions");
+    Outcome::Revised { revision: newest }
+}

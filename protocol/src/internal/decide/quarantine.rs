@@ -1,0 +1,72 @@
+//! Claims on keys that may have executed after the backup of a restored shard.
+//!
+//! Such a claim is *held*: it becomes an indeterminate generation without a holder, which an
+//! operator, an import or the reconciler decides. The end of the quarantine frees what is left.
+
+use crate::cause::Cause;
+use crate::internal::annex::QuarantineRule;
+use crate::internal::command::{Claim, Outcome};
+use crate::internal::record::{Generation, OnUnknown, Resolution, State};
+use crate::time::{Millis, Timestamp};
+
+use super::{Context, Decision};
+
+/// The minimum retry delay returned to a claim.
+const RETRY_MIN: Millis = Millis::from_secs(1);
+
+/// The time up to which the shard knows every key, if the quarantine applies to `claim`.
+pub(super) fn known_until(context: &Context, claim: &Claim) -> Option<Timestamp> {
+    let is_shadow = claim.terms.on_unknown == OnUnknown::Forget;
+    let is_exempt = claim.quarantine == Some(QuarantineRule::Exempt { epoch: context.epoch });
+    context.quarantine.filter(|_| !is_shadow && !is_exempt)
+}
+
+/// Whether the downstream would deduplicate `claim` against an execution since `known_until`.
+pub(super) fn is_recognised(context: &Context, claim: &Claim, known_until: Timestamp) -> bool {
+    let last = claim.terms.repeatable_until(known_until, claim.lease);
+    last.is_some_and(|last| context.now <= last)
+}
+
+/// Rejects a claim on a free key, and stores it if its rule says so. Nothing is granted, so any
+/// copy of the claim may do this.
+pub(super) fn hold(
+    context: &Context,
+    claim: &Claim,
+    known_until: Timestamp,
+    history: &[Resolution],
+) -> Decision {
+    // The cause, which marks the generation as held, is stored with the details.
+    let (Some(QuarantineRule::Hold { restored_at, .. }), Some(_)) =
+        (claim.quarantine, claim.print.details())
+    else {
+        return Decision::keep(Outcome::Indeterminate);
+    };
+    let held = Generation {
+        holder: None,
+        first_granted_at: known_until,
+        granted_at: restored_at.min(context.now),
+        tainted: true,
+        state: State::Indeterminate { since: context.now },
+        ..Generation::first(context, claim, history)
+    };
+    let held = held.provisional(false).caused_by(Cause::Quarantined);
+    let outcome = rejection(context, &held, claim);
+    Decision::put(held, outcome).with_fence()
+}
+
+/// The outcome of a matching claim on an indeterminate generation. It is retryable while the
+/// reconciler can decide a generation that a restore left open.
+pub(super) fn rejection(context: &Context, generation: &Generation, claim: &Claim) -> Outcome {
+    let Some(QuarantineRule::Hold { lookup_max_age: Some(max_age), .. }) = claim.quarantine else {
+        return Outcome::Indeterminate;
+    };
+    let lookup = generation.trail().and_then(|trail| trail.lookup);
+    let next_at = lookup.and_then(|it| it.next_at).unwrap_or(generation.drained_at());
+    let is_awaited = (generation.is_held() || generation.fence.epoch() < context.epoch)
+        && context.now.max(next_at).since(generation.first_granted_at) <= max_age
+        && lookup.is_none_or(|it| it.next_at.is_some() && !it.result.needs_operator());
+    match is_awaited {
+        true => Outcome::InProgress { lease_until: next_at.max(context.now.plus(RETRY_MIN)) },
+        false => Outcome::Indeterminate,
+    }
+}

@@ -1,0 +1,83 @@
+//! The [envelopes](super::envelope) of records, commands and outcomes.
+//!
+//! To add a field, append a section with the next tag. Never change the fixed fields, and never
+//! reuse a number.
+
+use super::annex::Trail;
+use super::command::{Claim, Command, Import, Outcome};
+use super::record::{Generation, RecordPolicy, Tombstone};
+use crate::envelope;
+
+envelope! { struct Generation {
+    id, fence, token, holder, print, terms, first_granted_at, granted_at, lease, attempts, state;
+    1 => tainted,
+    2 => operation,
+    3 => history,
+    4 => search_terms,
+    5 => provisional,
+    6 => cause,
+    7 => trail,
+    8 => release,
+}}
+
+envelope! { struct Tombstone { watermark, keep_until; 1 => history } }
+
+envelope! { struct Trail { indeterminate_since, lookup, lookups, may_be_pending } }
+
+envelope! { struct RecordPolicy { retention, on_unknown, max_execution } }
+
+envelope! { struct Claim {
+    name, holder, seen, print, lease, terms, naming, token;
+    1 => operation,
+    2 => search_terms,
+    3 => provisional,
+    4 => quarantine,
+}}
+
+envelope! { struct Import {
+    name, print, terms, response, retain_until, token;
+    1 => operation,
+    2 => search_terms,
+}}
+
+envelope! { enum Command {
+    0 => Claim(claim),
+    1 => Renew { name, grant, lease },
+    2 => Complete { name, grant, response },
+    3 => Release { name, grant, evidence },
+    4 => Unknown { name, grant, cause },
+    5 => Resolve { name, fence, verdict, by, reason, force },
+    6 => Forget { name, fence },
+    7 => Revise { name, generation, operation, response },
+    8 => Expire { name },
+    9 => Import(import),
+    10 => Restore { name, record },
+    11 => Erase { name, generation },
+    12 => Withdraw { name, token },
+}}
+
+envelope! { enum Outcome {
+    0 => Granted { grant, generation, attempt_no, lease_until },
+    1 => InProgress { lease_until },
+    2 => Reused { stored },
+    3 => OtherOperation {},
+    4 => Spent { grant },
+    5 => Superseded {},
+    6 => OtherNaming { naming },
+    7 => Restoring {},
+    8 => Indeterminate {},
+    9 => Forgetting { until },
+    10 => Replay(replay),
+    11 => Renewed { lease_until },
+    12 => Completed {},
+    13 => Released {},
+    14 => Unknown { takeover },
+    15 => Resolved { fence },
+    16 => Forgotten { until },
+    17 => Revised { revision },
+    18 => Stale { record },
+    19 => Conflict {},
+    20 => Kept {},
+    21 => Nothing {},
+    22 => Expired {},
+}}

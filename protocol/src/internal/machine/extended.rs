@@ -1,0 +1,94 @@
+//! Log entries and shard state beyond [`Batch`] and [`Machine`], whose layouts are fixed.
+
+use serde::{Deserialize, Serialize};
+
+use super::clock::{ClockReading, ShardClock};
+use super::{Machine, RecordStore};
+use crate::internal::command::{Batch, CommandOutput};
+use crate::internal::naming::Qualifier;
+
+/// An instruction to the whole shard, applied before the batch of its entry. The order of the
+/// variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Directive {
+    /// Describes the clock that stamped the entry.
+    Clock(ClockReading),
+    /// The qualifier of each command of the batch.
+    Qualifiers(Vec<Option<Qualifier>>),
+}
+
+/// One entry of a shard's log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogEntry {
+    /// The timestamp and the commands. It comes first, so that an encoded entry starts with the
+    /// timestamp.
+    pub batch: Batch,
+    /// Applied in order, before the batch.
+    pub directives: Vec<Directive>,
+}
+
+impl LogEntry {
+    /// An entry that applies `directives` and then `batch`.
+    pub fn new(batch: Batch, directives: Vec<Directive>) -> Self {
+        Self { batch, directives }
+    }
+}
+
+impl From<Batch> for LogEntry {
+    fn from(batch: Batch) -> Self {
+        Self::new(batch, Vec::new())
+    }
+}
+
+/// Shard-wide state that [`Machine`] has no field for. Only a [`Directive`] changes it, so it keeps
+/// its default for as long as a replica of an earlier release may have to read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShardExtension {
+    /// The discontinuities of shard time.
+    pub clock: ShardClock,
+}
+
+/// All shard-wide state, persisted atomically with the records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExtendedMachine {
+    /// The state that every release has.
+    pub machine: Machine,
+    /// The rest.
+    pub extension: ShardExtension,
+}
+
+impl From<Machine> for ExtendedMachine {
+    fn from(machine: Machine) -> Self {
+        Self { machine, extension: ShardExtension::default() }
+    }
+}
+
+impl ExtendedMachine {
+    /// Applies the entry at `index` and returns the outputs of its commands in order.
+    ///
+    /// # Errors
+    ///
+    /// Returns any store error. The caller must then discard this state and the store's writes.
+    pub fn apply<S: RecordStore>(
+        &mut self,
+        records: &mut S,
+        index: u64,
+        entry: &LogEntry,
+    ) -> Result<Vec<CommandOutput>, S::Error> {
+        let Self { machine, extension } = self;
+        let mut qualifiers: &[_] = &[];
+        for directive in &entry.directives {
+            match directive {
+                Directive::Clock(reading) => {
+                    extension.clock.observe(machine, index, entry.batch.at, reading);
+                }
+                Directive::Qualifiers(listed) => qualifiers = listed,
+            }
+        }
+        machine.apply_batch(extension, records, index, &entry.batch, qualifiers)
+    }
+}

@@ -1,0 +1,132 @@
+//! Decides when to look up an indeterminate request at the API, and what the result proves.
+//!
+//! The driver reads the record through the log, checks [`Reconciliation::may_look_up`], sends the
+//! lookup, and passes the result to [`Reconciliation::observe`]. It submits a verdict as an
+//! unforced [`Resolve`](crate::internal::Command::Resolve) with [`Reconciliation::fence`], so a late
+//! completion, an operator or a second reconciler that gets there first wins.
+//!
+//! The state is not replicated. Losing it in a leader change only delays a release.
+
+use crate::internal::command::{ShardPosition, Verdict};
+use crate::internal::record::{Generation, State};
+use crate::lease::Fence;
+use crate::response::StoredResponse;
+use crate::time::{Millis, Timestamp};
+
+const BACKOFF_MIN: Millis = Millis::from_secs(1);
+const BACKOFF_MAX: Millis = Millis::from_secs(10 * 60);
+
+/// The result of a lookup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// The request executed, and retries should get this response.
+    Found(StoredResponse),
+    /// The API has no trace of the request.
+    NotFound,
+    /// The lookup failed, or its response proves neither.
+    Inconclusive,
+}
+
+/// When [`Finding::NotFound`] releases a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReleasePolicy {
+    /// How long after the last grant the API is certain to show an execution.
+    pub after: Millis,
+    /// How many consecutive lookups after that, one drain period apart, must find nothing.
+    pub confirmations: u32,
+}
+
+/// The progress of reconciling one fence of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Reconciliation {
+    fence: Fence,
+    granted_at: Timestamp,
+    drain: Millis,
+    due_at: Timestamp,
+    backoff: Millis,
+    confirmations: u32,
+    is_held: bool,
+}
+
+impl Reconciliation {
+    /// Schedules the first lookup for the end of the drain period. Until then, a request that the
+    /// API does not know may still execute.
+    pub fn new(generation: &Generation) -> Self {
+        let (granted_at, due_at) = (generation.granted_at, generation.drained_at());
+        let (fence, drain) = (generation.fence, due_at.since(granted_at));
+        let is_held = generation.is_held();
+        Self { fence, granted_at, drain, due_at, backoff: BACKOFF_MIN, confirmations: 0, is_held }
+    }
+
+    /// The fence that a verdict applies to.
+    pub const fn fence(&self) -> Fence {
+        self.fence
+    }
+
+    /// Whether both are about the same grant. A clock step moves a grant and restarts its drain
+    /// period, which voids the progress.
+    pub fn has_same_grant(&self, other: &Self) -> bool {
+        (self.fence, self.granted_at) == (other.fence, other.granted_at)
+    }
+
+    /// The shard time of the next lookup.
+    pub const fn due_at(&self) -> Timestamp {
+        self.due_at
+    }
+
+    /// Whether a lookup is due for `generation`, as read at shard time `now`.
+    pub fn may_look_up(&self, generation: &Generation, now: Timestamp) -> bool {
+        self.has_same_grant(&Self::new(generation))
+            && matches!(generation.state, State::Indeterminate { .. })
+            && now >= self.due_at
+    }
+
+    /// Whether, in restore `epoch`, the key may have executed in a generation that a backup lacks.
+    pub fn spans_restore(&self, epoch: u8) -> bool {
+        self.is_held || self.fence.epoch() != epoch
+    }
+
+    /// Takes the result of a lookup that was sent after the read at `read`, and returns the verdict
+    /// that it justifies. Always schedules another lookup, in case the verdict is lost.
+    pub fn observe(
+        &mut self,
+        read: ShardPosition,
+        finding: Finding,
+        release: Option<ReleasePolicy>,
+    ) -> Option<Verdict> {
+        let release = release.filter(|_| !self.spans_restore(read.epoch));
+        self.observe_any_generation(read, finding, release)
+    }
+
+    /// Like [`Self::observe`], for a lookup that finds the request whichever generation executed
+    /// it. Its misses count across a restore.
+    ///
+    /// One miss releases a held key. Every new request is held, and the lost cluster's last one
+    /// ended at the restore, not a moment ago.
+    pub fn observe_any_generation(
+        &mut self,
+        read: ShardPosition,
+        finding: Finding,
+        release: Option<ReleasePolicy>,
+    ) -> Option<Verdict> {
+        let confirmed = std::mem::take(&mut self.confirmations);
+        self.due_at = read.time.plus(self.backoff);
+        self.backoff = self.backoff.times(2).min(BACKOFF_MAX);
+        let release = match finding {
+            Finding::Found(response) => return Some(Verdict::Completed(response)),
+            Finding::Inconclusive => return None,
+            Finding::NotFound => release?,
+        };
+        let counts_from = self.granted_at.plus(release.after.max(self.drain));
+        if read.time < counts_from {
+            self.due_at = self.due_at.min(counts_from);
+            return None;
+        }
+        self.confirmations = confirmed.saturating_add(1);
+        if self.is_held {
+            return Some(Verdict::Released);
+        }
+        self.due_at = read.time.plus(self.drain);
+        (self.confirmations >= release.confirmations).then_some(Verdict::Released)
+    }
+}
