@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-pub(super) use self::history::revived_secrets;
 use super::admin_api::ApiArgs;
 use super::audit::ReasonArgs;
 use super::{CliError, by_secret, folder, former_namings, print_warnings, read_text};

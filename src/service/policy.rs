@@ -1,5 +1,6 @@
 //! Updates the replicated policy and reloads it in every process at runtime.
 
+mod access;
 mod apply;
 mod audit;
 mod barrier;
@@ -17,9 +18,10 @@ mod sets;
 mod tests;
 mod upgrade;
 
+pub(crate) use access::widened_access;
 pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
 pub(crate) use audit::Purpose;
-pub(crate) use diff::{difference, widened_access};
+pub(crate) use diff::difference;
 use document::read;
 pub(crate) use document::{document, place, read_rules, refuse_empty};
 pub(crate) use progress::{DrainingNaming, NamingProgress};

@@ -10,9 +10,8 @@ use sha2::{Digest, Sha256};
 
 use super::kubernetes::ResourcePath;
 use super::{AUTHOR, Hook, Obstacle, Phase};
-use crate::cli::policy::revived_secrets;
 use crate::cli::{FIRST_AUTHOR, hex};
-use crate::service::policy::{self, ApplyError, PolicyUpdate, difference};
+use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
 
 const ANNOTATION: &str = "oncegate/applied-policy";
 
@@ -104,7 +103,7 @@ async fn refuse_revival(
     active: &PolicyDocument,
     wanted: &str,
 ) -> Result<(), Obstacle> {
-    let revived = revived_secrets(&active.text, wanted);
+    let revived = widened_access(&active.text, wanted);
     if revived.is_empty() {
         return Ok(());
     }

@@ -1,6 +1,5 @@
 //! `oncegate policy show`, `history`, `diff` and `rollback`.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -55,7 +54,7 @@ pub(super) struct RollbackArgs {
     /// Only show what would change
     #[arg(long)]
     check: bool,
-    /// Allow it to bring back API keys, admin tokens or admins' access that the active policy lacks
+    /// Allow it to bring back API keys, admin tokens or other access that the active policy lacks
     #[arg(long)]
     revive_credentials: bool,
     /// As for `policy apply`
@@ -113,7 +112,7 @@ pub(super) fn diff(args: &DiffArgs) -> Result<(), CliError> {
 pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let (active, earlier) = (fetch(&args.api, None)?, fetch(&args.api, Some(args.version))?);
     let [active, earlier]: [PolicyResponse<'_>; 2] = [decode(&active)?, decode(&earlier)?];
-    let revived = revived_secrets(active.policy, earlier.policy);
+    let revived = widened_access(active.policy, earlier.policy);
     if !revived.is_empty() && !args.revive_credentials && !args.check {
         return Err(CliError::Message(format!(
             "version {} would bring back {}; pass --revive-credentials to allow that, or edit the \
@@ -132,49 +131,4 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     body.extend(args.reason.field());
     let label = format!("version {}", args.version);
     print(&args.api.post_file(PATH, (body, Path::new(&label)), APPLY_TIMEOUT)?, args.api.json)
-}
-
-/// The settings of `earlier` that hold the digest of a secret which `active` does not mention, or
-/// that may give admins more access.
-pub(in crate::cli) fn revived_secrets(active: &str, earlier: &str) -> Vec<String> {
-    let digests = |text: &str| -> BTreeSet<String> {
-        let words = text.split(|it: char| !it.is_ascii_hexdigit()).filter(|word| word.len() == 64);
-        words.map(str::to_ascii_lowercase).collect()
-    };
-    // The flattened settings leave out comments.
-    let known = digests(&difference("", active).concat());
-    let revives = |line: &String| {
-        let (setting, value) = line.strip_prefix("+ ")?.split_once("_sha256 = ")?;
-        (!digests(value).is_subset(&known)).then(|| format!("{setting}_sha256"))
-    };
-    let changes = difference(active, earlier);
-    let access = widened_access(&changes).into_iter().map(str::to_owned);
-    let revived = difference("", earlier);
-    BTreeSet::from_iter(revived.iter().filter_map(revives).chain(access)).into_iter().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn withdrawn_access_counts_as_revived() {
-        let sso = "[sso]\nissuer = 'https://id.test'\n";
-        let group = format!("{sso}[[admin]]\nname = 'x'\ngroup = 'g'\nrole = 'viewer'\n");
-        let limited = format!("{group}tenants = ['a']\n");
-        let token = format!("[[admin]]\nname = 'x'\nrole = 'viewer'\ntoken_sha256 = '{:064}'\n", 1);
-        let renamed = token.replace("'x'", "'y'") + "tenants = ['a']\n";
-        for (active, earlier, expected) in [
-            (&*renamed, &*token, r#"admin["x"].token_sha256"#),
-            (sso, &token, r#"admin["x"].token_sha256"#),
-            (sso, limited.as_str(), r#"admin["x"].group"#),
-            (&limited, &group, r#"admin["x"].tenants"#),
-            (&limited, &limited.replace("'a'", "'b'"), r#"admin["x"].tenants"#),
-            (&group, &group.replace("id.test", "old.test"), "sso.issuer"),
-            (&group, &limited, ""),
-            (&limited, "", ""),
-        ] {
-            assert_eq!(revived_secrets(active, earlier).concat(), expected);
-        }
-    }
 }

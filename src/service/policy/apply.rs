@@ -80,6 +80,8 @@ pub(crate) struct ApplyReport {
     pub(crate) version: u64,
     /// One line per changed setting.
     pub(crate) difference: Vec<String>,
+    /// The first of those lines without their secrets, for the audit log.
+    pub(super) redacted: Vec<String>,
     /// Lint warnings.
     pub(crate) warnings: Vec<Diagnostic>,
     /// Whether record names change.

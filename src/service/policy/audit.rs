@@ -3,6 +3,7 @@
 use cluster::meta::SetError;
 
 use super::apply::{ApplyError, ApplyReport};
+use super::diff::{Change, Difference};
 use crate::service::audit::{Ending, Entry};
 
 /// The most differences that an entry lists, and the most bytes of each.
@@ -33,12 +34,8 @@ impl Purpose {
 
 /// Adds what a planned change does. `version` is the version that it results in.
 pub(super) fn describe(entry: Entry, version: u64, report: &ApplyReport) -> Entry {
-    let lines = report.difference.iter().take(LINES_MAX).map(|line| {
-        let line = redact(line);
-        &line[..line.floor_char_boundary(LINE_BYTES_MAX)]
-    });
     let entry = entry.detail("version", version).detail("renames", report.renames);
-    entry.detail("changes", report.difference.len()).detail("difference", Vec::from_iter(lines))
+    entry.detail("changes", report.difference.len()).detail("difference", report.redacted.clone())
 }
 
 pub(super) fn ending(result: &Result<ApplyReport, ApplyError>) -> Ending {
@@ -51,28 +48,27 @@ pub(super) fn ending(result: &Result<ApplyReport, ApplyError>) -> Ending {
     }
 }
 
-/// Cuts a line of a difference after the setting's path, unless its value is public.
-fn redact(line: &str) -> &str {
-    // A quoted name within the path may contain a separator.
-    let ends_path = |at: &usize| {
-        let (path, rest) = line.split_at(*at);
-        (rest.starts_with(" = ") || rest.starts_with(": "))
-            && path.matches("[\"").count() <= path.matches("\"]").count()
+/// The lines that an entry lists. They have a setting's value only if it is public.
+pub(super) fn redacted(difference: &Difference) -> Vec<String> {
+    let line = |change: &Change| {
+        let keys = change.path.keys();
+        // The names within a lookup's settings are the operator's own.
+        let is_public = PUBLIC_SETTINGS.split(' ').any(|it| keys.last() == Some(&it))
+            && !keys.contains(&"reconcile");
+        let mut line = if is_public {
+            change.to_string()
+        } else {
+            format!("{} {}", change.sign(), change.path)
+        };
+        line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
+        line
     };
-    let Some(end) = line.match_indices([' ', ':']).map(|(at, _)| at).find(ends_path) else {
-        return line.split('[').next().unwrap_or_default();
-    };
-    let path = &line[..end];
-    let name = path.rsplit(['.', ' ']).next().unwrap_or_default();
-    // The names within a lookup's settings are the operator's own.
-    let is_public = PUBLIC_SETTINGS.split(' ').any(|it| it == name) && !path.contains("reconcile.");
-    if is_public { line } else { path }
+    difference.changes.iter().take(LINES_MAX).map(line).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::policy::difference;
 
     #[test]
     fn only_public_values_are_listed() {
@@ -83,12 +79,13 @@ mod tests {
             )
         };
         let (old, new) = (policy("viewer", "secret 1"), policy("operator", "secret 2"));
+        let difference = |old: &str, new: &str| redacted(&Difference::between(old, new));
         let changed = difference(&old, &new);
-        assert_eq!(redact(&changed[0]), r#"~ admin["a"].role: "viewer" -> "operator""#);
-        assert_eq!(redact(&changed[1]), r#"~ admin["a"].token_sha256"#);
+        assert_eq!(changed[0], r#"~ admin["a"].role: "viewer" -> "operator""#);
+        assert_eq!(changed[1], r#"~ admin["a"].token_sha256"#);
         let plain = new.replace("b: c", "b");
         for line in [changed, difference("", &new), difference(&plain, "")].concat() {
-            assert!(!redact(&line).contains("secret"), "{line}");
+            assert!(!line.contains("secret"), "{line}");
         }
     }
 }

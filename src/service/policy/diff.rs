@@ -1,6 +1,9 @@
-//! A human-readable policy diff, with one line per setting.
+//! The difference between two policies, setting by setting.
+//!
+//! Decisions use the typed [`Change`]s. Lines are only for people, and a long list of them is cut.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt;
 
 use toml::{Table, Value};
 
@@ -9,51 +12,136 @@ use crate::config::TenantBlocks;
 /// The most differences that are listed.
 const LINES_MAX: usize = 50_000;
 
-/// The sorted differences: `+` added, `-` removed, `~` changed.
+/// The place of a setting, such as `admin["ops"].role`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SettingPath(Vec<Step>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Key(String),
+    /// A table in a list, as it is shown between brackets.
+    Item(String),
+}
+
+/// A setting that has two different values. `None` stands for an absent one.
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    pub(super) path: SettingPath,
+    pub(super) before: Option<Value>,
+    pub(super) after: Option<Value>,
+}
+
+/// What replacing one policy with another changes.
+pub(super) struct Difference {
+    pub(super) changes: Vec<Change>,
+    /// The settings of the second policy, without the tenants that both have.
+    after: Settings,
+}
+
+type Settings = BTreeMap<SettingPath, Value>;
+
+/// The lines of the [`Difference`] between two texts.
 pub(crate) fn difference(before: &str, after: &str) -> Vec<String> {
-    let (before, after) = changed_settings(before, after);
-    let mut lines = BTreeMap::new();
-    for (path, value) in &before {
-        match after.get(path) {
-            None => lines.insert(path, format!("- {path} = {value}")),
-            Some(other) if other != value => {
-                lines.insert(path, format!("~ {path}: {value} -> {other}"))
+    Difference::between(before, after).lines()
+}
+
+impl Difference {
+    pub(super) fn between(before: &str, after: &str) -> Self {
+        let (mut before, after) = changed_settings(before, after);
+        let mut changes = Vec::new();
+        for (path, value) in &after {
+            let before = before.remove(path);
+            if before.as_ref() != Some(value) {
+                changes.push(Change { path: path.clone(), before, after: Some(value.clone()) });
             }
-            Some(_) => None,
-        };
+        }
+        let removal = |(path, value)| Change { path, before: Some(value), after: None };
+        changes.extend(before.into_iter().map(removal));
+        changes.sort_by_cached_key(|it| it.path.to_string());
+        Self { changes, after }
     }
-    for (path, value) in after.iter().filter(|(path, _)| !before.contains_key(*path)) {
-        lines.insert(path, format!("+ {path} = {value}"));
+
+    /// Adds a change of meaning that the texts do not show.
+    pub(super) fn note(&mut self, keys: &[&str], before: &str, after: &str) {
+        let path = SettingPath(keys.iter().map(|it| Step::Key((*it).to_owned())).collect());
+        self.changes.push(Change { path, before: Some(before.into()), after: Some(after.into()) });
     }
-    let omitted = lines.len().saturating_sub(LINES_MAX);
-    let note = (omitted > 0).then(|| format!("{omitted} more differences are not listed"));
-    lines.into_values().take(LINES_MAX).chain(note).collect()
+
+    /// Whether the second policy lacks the whole table that holds this setting.
+    pub(super) fn removes_table_of(&self, path: &SettingPath) -> bool {
+        let table = path.table();
+        self.after.range(&table..).next().is_none_or(|(next, _)| !next.0.starts_with(&table.0))
+    }
+
+    /// Whether the second policy sets `key` in the table that holds this setting.
+    pub(super) fn sets_beside(&self, path: &SettingPath, key: &str) -> bool {
+        self.after.contains_key(&path.table().join(Step::Key(key.to_owned())))
+    }
+
+    /// One line per change: `+` added, `-` removed, `~` changed.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let omitted = self.changes.len().saturating_sub(LINES_MAX);
+        let note = (omitted > 0).then(|| format!("{omitted} more differences are not listed"));
+        self.changes.iter().take(LINES_MAX).map(Change::to_string).chain(note).collect()
+    }
 }
 
-/// The settings in a [`difference`] that may give an admin or a group access that it lacked.
-pub(crate) fn widened_access(changes: &[String]) -> Vec<&str> {
-    fn setting(line: &str) -> Option<(&str, &str)> {
-        let (sign, rest) = line.split_once(' ')?;
-        // The name of an admin may contain a separator.
-        let name_end = rest.strip_prefix("admin[").and(rest.find("\"].")).unwrap_or(0);
-        Some((sign, &rest[..name_end + rest[name_end..].find([' ', ':'])?]))
+impl Change {
+    pub(super) fn sign(&self) -> char {
+        match (&self.before, &self.after) {
+            (None, _) => '+',
+            (_, None) => '-',
+            _ => '~',
+        }
     }
-    let settings: Vec<_> = changes.iter().filter_map(|line| setting(line)).collect();
-    let widens = |sign: &str, path: &str| match path.rsplit_once('.') {
-        Some(("sso", name)) => sign != "-" && name != "ca_file",
-        Some((admin, name)) if admin.starts_with("admin[") => match (sign, name) {
-            // Without its limit, an admin that stays has access to all tenants.
-            ("-", "tenants") => !settings.contains(&("-", &format!("{admin}.role"))),
-            // A token that moves to another admin gets that one's role.
-            ("+" | "~", "group" | "token_sha256") | ("~", "tenants" | "role") => true,
-            _ => false,
-        },
-        _ => false,
-    };
-    settings.iter().filter(|(sign, path)| widens(sign, path)).map(|(_, path)| *path).collect()
+
+    /// Whether it concerns one of these top-level settings.
+    pub(super) fn is_within(&self, settings: &[&str]) -> bool {
+        self.path.keys().first().is_some_and(|it| settings.contains(it))
+    }
 }
 
-type Settings = BTreeMap<String, String>;
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Serializing a parsed value cannot fail.
+        let text = |value: &Value| serde_json::to_string(value).unwrap_or_default();
+        write!(f, "{} {}", self.sign(), self.path)?;
+        match (&self.before, &self.after) {
+            (Some(before), Some(after)) => write!(f, ": {} -> {}", text(before), text(after)),
+            (Some(value), None) | (None, Some(value)) => write!(f, " = {}", text(value)),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+impl SettingPath {
+    /// The path without the names of list items, such as `["admin", "role"]`.
+    pub(super) fn keys(&self) -> Vec<&str> {
+        let keys = self.0.iter().filter_map(|step| match step {
+            Step::Key(key) => Some(key.as_str()),
+            Step::Item(_) => None,
+        });
+        keys.collect()
+    }
+
+    fn join(&self, step: Step) -> Self {
+        Self(self.0.iter().cloned().chain([step]).collect())
+    }
+
+    fn table(&self) -> Self {
+        Self(self.0[..self.0.len().saturating_sub(1)].to_vec())
+    }
+}
+
+impl fmt::Display for SettingPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().enumerate().try_for_each(|(index, step)| match step {
+            Step::Key(key) if index == 0 => f.write_str(key),
+            Step::Key(key) => write!(f, ".{key}"),
+            Step::Item(name) => write!(f, "[{name}]"),
+        })
+    }
+}
 
 /// The settings of both texts, without the tenants whose text is identical.
 fn changed_settings(before: &str, after: &str) -> (Settings, Settings) {
@@ -75,34 +163,35 @@ fn changed_settings(before: &str, after: &str) -> (Settings, Settings) {
 fn settings<'a>(documents: impl IntoIterator<Item = &'a str>) -> Option<Settings> {
     let mut found = Settings::new();
     for document in documents {
-        gather("", &Value::Table(document.parse().ok()?), &mut found);
+        gather(SettingPath::default(), Value::Table(document.parse().ok()?), &mut found);
     }
     Some(found)
 }
 
-fn gather(path: &str, value: &Value, found: &mut BTreeMap<String, String>) {
+fn gather(path: SettingPath, value: Value, found: &mut Settings) {
     match value {
         // An empty table is a value: it overrides the one in `[defaults]`.
-        Value::Table(table) if !table.is_empty() || path.is_empty() => {
+        Value::Table(table) if !table.is_empty() || path.0.is_empty() => {
             for (name, value) in table {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                gather(&path, value, found);
+                gather(path.join(Step::Key(name)), value, found);
             }
         }
         Value::Array(items) if items.iter().all(Value::is_table) && !items.is_empty() => {
-            for (index, item) in items.iter().enumerate() {
+            let mut labels = HashSet::new();
+            for (index, item) in items.into_iter().enumerate() {
                 let name = ["name", "match"].iter().find_map(|name| item.get(name)?.as_str());
                 let name = name.map_or_else(|| index.to_string(), |name| format!("{name:?}"));
                 // Operations of different services may share a name.
                 let service = item.get("service").and_then(Value::as_str);
                 let service = service.map(|it| format!(" of {it:?}")).unwrap_or_default();
-                gather(&format!("{path}[{name}{service}]"), item, found);
+                let mut label = name + &service;
+                // Two tables with one name must not hide each other's settings.
+                if !labels.insert(label.clone()) {
+                    label = format!("{label} at {index}");
+                }
+                gather(path.join(Step::Item(label)), item, found);
             }
         }
-        other => {
-            // Serializing a parsed value cannot fail.
-            let text = serde_json::to_string(other).unwrap_or_default();
-            found.insert(path.to_owned(), text);
-        }
+        other => drop(found.insert(path, other)),
     }
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
 
 use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
-use super::diff::difference;
+use super::audit;
+use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
 use crate::config::naming::{FormerNaming, NamingHistory, PolicyChange, RULES_MAX};
 use crate::config::{Diagnostic, Policy};
@@ -42,7 +43,9 @@ impl Plan {
         let (difference, is_same) = compare(active, &policy, &update.text);
         // A restore stores its document even if the text is the same.
         let is_active = is_same && update.from_backup.is_none() && !active.is_some_and(is_staged);
-        let report = ApplyReport { version, difference, warnings, ..ApplyReport::default() };
+        let (redacted, difference) = (audit::redacted(&difference), difference.lines());
+        let report =
+            ApplyReport { version, difference, redacted, warnings, ..ApplyReport::default() };
         let history = match (&update.from_backup, NamingHistory::decode(stored)) {
             (Some(_), _) => NamingHistory::decode(&update.backup_namings.former),
             (None, decoded) if update.abandon_old_names && (is_active || decoded.is_err()) => {
@@ -112,14 +115,14 @@ impl Plan {
 }
 
 /// The differences, and whether `active` already is `policy`.
-fn compare(active: Option<&PolicyDocument>, policy: &Policy, text: &str) -> (Vec<String>, bool) {
-    let mut lines = difference(active.map_or("", |active| &active.text), text);
-    let Some(active) = active.filter(|active| active.text == text) else { return (lines, false) };
+fn compare(active: Option<&PolicyDocument>, policy: &Policy, text: &str) -> (Difference, bool) {
+    let mut difference = Difference::between(active.map_or("", |active| &active.text), text);
+    let Some(active) = active.filter(|it| it.text == text) else { return (difference, false) };
     if has_rest_routes(&active.terms) == policy.rest_routes().next().is_some() {
-        return (lines, true);
+        return (difference, true);
     }
-    let widened =
-        policy.rest_routes().map(|it| format!("~ {it}: one segment -> the rest of the path"));
-    lines.extend(widened);
-    (lines, false)
+    for route in policy.rest_routes() {
+        difference.note(&[&route.to_string()], "one segment", "the rest of the path");
+    }
+    (difference, false)
 }

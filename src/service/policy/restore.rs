@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use cluster::meta::PolicyDocument;
 use thiserror::Error;
 
-use super::diff::{difference, widened_access};
+use super::diff::{Change, Difference, difference};
 use super::document::{STAGING_AUTHOR, has_rest_routes, is_staged, place, rejecting_unlisted};
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
@@ -111,9 +111,9 @@ impl RestorePolicy {
                     Err(RestoreError::Unfinished)
                 }
                 PolicyChoice::Unspecified if may_weaken(active, &difference) => {
-                    Err(RestoreError::Differs(difference))
+                    Err(RestoreError::Differs(difference.lines()))
                 }
-                _ => Ok(Self { install, replacement: None, difference }),
+                _ => Ok(Self { install, replacement: None, difference: difference.lines() }),
             };
         };
         let difference = difference(&backup.text, &text);
@@ -142,58 +142,48 @@ impl RestorePolicy {
     }
 }
 
-/// Whether these `changes` to the cluster's policy could revive a credential or weaken protection.
-fn may_weaken(active: Option<&PolicyDocument>, changes: &[String]) -> bool {
-    let settings = difference("", active.map_or("", |it| &it.text));
-    let sets = |tables: &[&str]| settings.iter().any(|line| is_about(line, tables));
+/// Whether this `difference` from the cluster's policy could revive a credential or weaken
+/// protection.
+fn may_weaken(active: Option<&PolicyDocument>, difference: &Difference) -> bool {
+    let settings = Difference::between("", active.map_or("", |it| &it.text)).changes;
+    let sets = |tables: &[&str]| settings.iter().any(|it| it.is_within(tables));
     let protection = ["operation", "defaults", "protect"];
     // A policy that admits no caller cannot be the current one, so it shows no revocation.
-    // The last line of a long list says that it is incomplete.
-    let may_admit = |line: &String| line.contains(".tenant = ") || !line.starts_with('+');
-    if !sets(&["tenant", "auth"]) && !settings.iter().any(may_admit) {
-        return sets(&protection) && changes.iter().any(|line| is_about(line, &protection));
+    let admits =
+        |it: &Change| matches!(it.path.keys()[..], ["tenant" | "auth", ..] | [_, "tenant"]);
+    if !settings.iter().any(admits) {
+        return sets(&protection) && difference.changes.iter().any(|it| it.is_within(&protection));
     }
     let lists_operations = sets(&["operation"]);
-    let is_harmless = |line: &String| {
-        let only = |sign, tables: &[&str]| line.starts_with(sign) && is_about(line, tables);
+    let is_harmless = |change: &Change| match change.path.keys()[..] {
+        ["tenant" | "admin", ..] => change.after.is_none(),
+        ["encryption", ..] => change.before.is_none(),
         // Such an operation has the defaults, and takes no request from a stricter one.
-        let setting = line.split_once(" = ").and_then(|(path, _)| path.rsplit_once("]."));
-        let only_lists =
-            setting.is_some_and(|(_, it)| ["match", "name", "references"].contains(&it));
-        only('-', &["tenant", "admin"])
-            || only('+', &["encryption"])
-            || (only('+', &["operation"]) && only_lists && !lists_operations)
+        ["operation", "match" | "name" | "references"] => !lists_operations,
+        _ => false,
     };
-    !changes.iter().all(is_harmless) || !widened_access(changes).is_empty()
+    difference.changes.iter().any(|it| !is_harmless(it) || difference.may_widen(it))
 }
 
-/// Whether a line of a difference concerns one of these top-level settings.
-fn is_about(line: &str, settings: &[&str]) -> bool {
-    line.split([' ', '.', '[']).nth(1).is_some_and(|setting| settings.contains(&setting))
-}
-
-/// What activating `backup` would change. The same text can differ in meaning, if another release
-/// activated it.
-fn changes(active: Option<&PolicyDocument>, backup: &PolicyDocument) -> Vec<String> {
-    let mut lines = difference(active.map_or("", |it| &it.text), &backup.text);
-    if let Some(active) = active.filter(|_| lines.is_empty()) {
-        if has_rest_routes(&active.terms) != has_rest_routes(&backup.terms) {
-            let matches = |it: &PolicyDocument| match has_rest_routes(&it.terms) {
-                true => "the rest of the path",
-                false => "one segment",
-            };
-            lines.push(format!(
-                "~ {{*name}} in routes: {} -> {}",
-                matches(active),
-                matches(backup)
-            ));
-        }
-        let accepts_unlisted = |it: &PolicyDocument| rejecting_unlisted(&it.terms).is_some();
-        if accepts_unlisted(backup) && !accepts_unlisted(active) {
-            lines.push("~ auth.unlisted_tenants: \"reject\" -> \"accept\"".to_owned());
-        }
+/// What activating `backup` would change. The same settings can differ in meaning, if another
+/// release activated them.
+fn changes(active: Option<&PolicyDocument>, backup: &PolicyDocument) -> Difference {
+    let mut difference = Difference::between(active.map_or("", |it| &it.text), &backup.text);
+    let Some(active) = active else { return difference };
+    let is_same = |table| !difference.changes.iter().any(|it| it.is_within(&[table]));
+    let (has_same_routes, has_same_auth) = (is_same("operation"), is_same("auth"));
+    let matches = |it: &PolicyDocument| match has_rest_routes(&it.terms) {
+        true => "the rest of the path",
+        false => "one segment",
+    };
+    if has_same_routes && matches(active) != matches(backup) {
+        difference.note(&["{*name} in routes"], matches(active), matches(backup));
     }
-    lines
+    let accepts_unlisted = |it: &PolicyDocument| rejecting_unlisted(&it.terms).is_some();
+    if has_same_auth && accepts_unlisted(backup) && !accepts_unlisted(active) {
+        difference.note(&["auth", "unlisted_tenants"], "reject", "accept");
+    }
+    difference
 }
 
 #[cfg(test)]
@@ -203,6 +193,10 @@ mod tests {
     use super::*;
     use crate::config::is_name;
     use crate::service::policy::document;
+
+    fn changes(active: Option<&PolicyDocument>, backup: &PolicyDocument) -> Vec<String> {
+        super::changes(active, backup).lines()
+    }
 
     fn stored(text: &str) -> PolicyDocument {
         let (policy, _) = Policy::parse(Path::new("policy.toml"), text).unwrap();
@@ -256,6 +250,9 @@ mod tests {
         let proxy = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n";
         assert_eq!(changes(Some(&of_first_release(proxy)), &stored(proxy)).len(), 1);
         assert_eq!(changes(Some(&stored(proxy)), &of_first_release(proxy)), [""; 0]);
+        let with_tenant = format!("{proxy}[[tenant]]\nname = 'a'\n");
+        let active = of_first_release(&with_tenant);
+        assert!(may_weaken(Some(&active), &super::changes(Some(&active), &stored(proxy))));
     }
 
     #[test]
@@ -290,8 +287,8 @@ mod tests {
             ("defaults.tenant = 'guests'", "defaults.tenant = 'guests'\n".to_owned() + &a, true),
         ] {
             let active = stored(active);
-            let changes = changes(Some(&active), &stored(&backup));
-            assert_eq!(may_weaken(Some(&active), &changes), expected, "{changes:?}");
+            let changes = super::changes(Some(&active), &stored(&backup));
+            assert_eq!(may_weaken(Some(&active), &changes), expected, "{:?}", changes.lines());
         }
     }
 

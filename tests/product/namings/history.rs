@@ -35,3 +35,16 @@ fn operator_lists_compares_and_rolls_back_versions() {
         assert_eq!(policy("diff 2 4").await.unwrap(), "");
     });
 }
+
+#[test]
+fn rollback_that_restores_the_default_groups_claim_needs_consent() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let sso = format!("[sso]\nissuer = 'http://{}'\nclient_id = 'c'\n", upstream.address);
+        let cluster = start(1, &with(&sso), &upstream).await;
+        apply(&cluster, &with(&format!("{sso}groups_claim = 'roles'\n"))).await;
+        let rollback = format!("policy rollback 1 --api {}", cluster.api(0));
+        assert!(cluster.cli(&rollback).await.unwrap_err().contains("sso.groups_claim"));
+        cluster.cli(&format!("{rollback} --revive-credentials")).await.unwrap();
+    });
+}
