@@ -232,8 +232,12 @@ impl Policy {
     /// The operation that takes the requests of another policy's `route`: the one with its name,
     /// or else with its method and path. `None` if they are not protected.
     pub(crate) fn successor<'a>(&'a self, route: &RouteMatch<'_>) -> Option<RouteMatch<'a>> {
-        let Some(pattern) = &route.operation.route else { return self.named(&route.name) };
         let service = route.service.and_then(|it| self.services.names().get(it).copied());
+        let Some(pattern) = &route.operation.route else {
+            let without_service =
+                || self.named(route.name_in_policy()).filter(|_| service.is_none());
+            return self.named(&route.name).or_else(without_service);
+        };
         let same_name = self.named(&route.name).filter(|it| it.listed);
         let same_route = || self.matching_in(service, pattern.method(), pattern.path());
         Some(same_name.unwrap_or_else(same_route)).filter(|it| self.honours(it))

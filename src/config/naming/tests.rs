@@ -231,3 +231,9 @@ fn new_credential_is_excluded_only_where_it_has_always_been_isolated() {
     let excludes = |name| oldest.excludes("t", "2", active.of_record(name).operation);
     assert_eq!(["POST /a", "POST /b"].map(excludes), [true, false]);
 }
+
+#[test]
+fn unlisted_route_has_a_successor_after_its_service_is_removed() {
+    let (old, new) = (policy("[[service]]\nname = 's'\npath = '/a'\n"), policy(""));
+    assert_eq!(new.successor(&old.of_record("s:POST /a")).unwrap().name, "POST /a");
+}

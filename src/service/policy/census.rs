@@ -133,7 +133,7 @@ impl<'a> Census<'a> {
         {
             let successor = || self.policy.successor(&former.policy.of_record(&group.operation));
             // Enforcement never consults shadow records.
-            if group.is_shadow && successor().is_none_or(|it| it.operation.mode != Mode::Shadow) {
+            if group.is_shadow && successor().is_some_and(|it| it.operation.mode == Mode::Enforce) {
                 continue;
             }
             let needed = former.needed_by(&group.operation);

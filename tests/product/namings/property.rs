@@ -7,8 +7,6 @@ mod clients;
 mod layouts;
 mod policies;
 
-use std::ops::Range;
-
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -21,10 +19,11 @@ use crate::support::{run, until};
 const STEPS: usize = 7;
 
 #[expect(clippy::disallowed_methods, reason = "a test has no configuration file")]
-fn seeds() -> Range<u64> {
-    let range = std::env::var("NAMING_SEEDS").unwrap_or_else(|_| "8..12".to_owned());
+fn seeds() -> Vec<u64> {
+    // These draw a root path, shadow mode, raw UTF-8 in a path, and an import with a host.
+    let Ok(range) = std::env::var("NAMING_SEEDS") else { return vec![2, 4, 5, 10] };
     let (first, end) = range.split_once("..").expect("NAMING_SEEDS is FIRST..END");
-    first.parse().unwrap()..end.parse().unwrap()
+    (first.parse().unwrap()..end.parse().unwrap()).collect()
 }
 
 /// What happened in one run.
@@ -104,8 +103,8 @@ impl Run {
         }
     }
 
-    /// Sends the requests that no former naming may affect: those without a key, and Alice's with
-    /// an API key that has always been isolated from hers.
+    /// Sends the requests that no former naming may affect: those without a key, and those of other
+    /// callers with an API key that has always been isolated.
     async fn unrelated_requests(&mut self, world: &World) {
         let settings = &self.log.last().unwrap().0;
         if !settings.has_natural_keys() {
@@ -113,10 +112,13 @@ impl Run {
                 (world.cluster.gateway(0), format!("/ledgers/{}1/pay", self.ledger));
             self.violations.extend(wire::unserved_keyless(gateway, &path).await);
         }
-        let of_alice = self.first.iter().filter(|(it, _)| it.client == Client::Alice);
-        for (request, _) in of_alice.filter(|_| settings.isolates_api_keys()) {
+        let earlier =
+            self.first.iter().filter(|(it, _)| [Client::Alice, Client::Carol].contains(&it.client));
+        for (request, _) in earlier.filter(|_| settings.isolates_api_keys()) {
             let credential = vec![("authorization", format!("Bearer {}", settings.newcomer))];
-            if let Outcome::Replayed(body) = world.gateway_with(request, credential).await {
+            if let Outcome::Replayed(body) = world.gateway_with(request, credential).await
+                && self.first.iter().any(|(_, first)| *first == Outcome::Executed(body.clone()))
+            {
                 self.violations.push(format!("a new API key got {body} of {request:?}"));
             }
         }
@@ -185,7 +187,7 @@ fn no_retry_executes_again_and_no_caller_gets_another_response() {
 
 #[test]
 fn shadow_verdicts_equal_enforcement() {
-    for seed in seeds().take(2) {
+    for seed in seeds().into_iter().take(2) {
         run(async {
             let log = enforce(seed, &[]).await.log;
             let world = World::start(&log[0].0, "shadow", &[]).await;

@@ -70,7 +70,7 @@ pub(super) struct Settings {
     digests: bool,
     /// Only imports and workers have real records in shadow mode.
     pub(super) is_shadow: bool,
-    /// The name and secret of a credential of Alice's tenant that no other policy has.
+    /// The name and secret of a credential of the tenant `a` that no other policy has.
     pub(super) newcomer: String,
     pub(super) layout: Layout,
 }
@@ -157,7 +157,7 @@ impl Settings {
     }
 
     pub(super) fn isolates_api_keys(&self) -> bool {
-        matches!(self.auth, Auth::Keys | Auth::Proxy) && !self.isolate.is_empty()
+        !self.isolate.is_empty()
     }
 
     pub(super) fn swaps_keys(&self) -> bool {
@@ -214,11 +214,11 @@ impl Settings {
              secret_sha256 = '{}'\n",
             digest("proxy")
         );
-        match self.auth {
+        let methods = match self.auth {
             Auth::Keys => keys,
             // Carol gets the names that Alice had.
             Auth::MovedKeys => {
-                tenant("a", "gateway", &[("alice", "Carol")])
+                tenant("a", "gateway", &[("alice", "Carol"), newcomer])
                     + &tenant("b", "gateway", &[("web", "Bob")])
                     + &tenant("c", "gateway", &[("carol", "Alice")])
             }
@@ -232,6 +232,10 @@ impl Settings {
                 "[auth.forward]\nurl = 'http://{endpoint}/'\ntenant = 'users'\n\
                  caller_header = 'X-User'\n"
             ),
+        };
+        match self.auth {
+            Auth::Keys | Auth::MovedKeys | Auth::Proxy => methods,
+            _ => methods + &tenant("a", "gateway", &[newcomer]),
         }
     }
 }
