@@ -11,6 +11,7 @@ pub(crate) mod field_key;
 pub(crate) mod graphql;
 pub(crate) mod latency;
 pub(crate) mod naming;
+mod parsed_body;
 pub(crate) mod policy;
 pub(crate) mod quarantine;
 pub mod rate_limit;

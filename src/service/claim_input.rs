@@ -15,13 +15,14 @@ use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::storage::{RequestShape, RootFields};
-use crate::config::{Field, OperationSettings, Policy, RouteMatch, Source};
+use crate::config::{OperationSettings, Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
 use crate::net::offload;
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::graphql;
 use crate::service::naming::Framework;
+use crate::service::parsed_body::ParsedBody;
 use crate::service::sub_account::{self, FieldSource};
 
 /// The length of the prefix that identifies the caller in a bound fingerprint.
@@ -67,6 +68,8 @@ pub(crate) struct HttpRequest {
     pub(crate) route_path: Option<String>,
     /// How the application routes the request, if middleware received it.
     pub(crate) framework: Option<Arc<Framework>>,
+    /// Set while several namings read the request.
+    pub(crate) parsed: Option<Arc<ParsedBody>>,
 }
 
 impl ClaimContent {
@@ -230,7 +233,7 @@ impl HttpRequest {
         headers: HeaderMap,
         content: Content,
     ) -> Self {
-        Self { method, target, headers, content, route_path: None, framework: None }
+        Self { method, target, headers, content, route_path: None, framework: None, parsed: None }
     }
 
     /// A request as far as its head describes it. Its body is empty.
@@ -268,28 +271,8 @@ impl HttpRequest {
             sub_account::reject_compressed(fields, encoding)?;
         }
         let json = self.json(settings, fields.iter().filter_map(Source::field))?;
-        self.fields().values_in(json, fields)
-    }
-
-    /// The text that the JSON pointers among `fields` refer to, or `None` if there are none.
-    ///
-    /// # Errors
-    ///
-    /// As for [`graphql::operation`].
-    pub(super) fn json<'a>(
-        &self,
-        settings: &OperationSettings,
-        fields: impl Iterator<Item = &'a Field>,
-    ) -> Result<Option<&[u8]>, Problem> {
-        let pointers = fields.filter_map(|field| match field {
-            Field::Json(pointer) => Some(pointer),
-            _ => None,
-        });
-        match &pointers.collect::<Vec<_>>()[..] {
-            [] => Ok(None),
-            pointers if settings.graphql => graphql::operation(&self.fields(), pointers).map(Some),
-            _ => Ok(Some(&self.content.body)),
-        }
+        self.fields()
+            .values_in(json.as_ref().map(|it| (&it.text[..], it.document.as_deref())), fields)
     }
 
     /// The parts that fields are read from.

@@ -44,7 +44,7 @@ impl HttpRequest {
     pub(crate) fn natural_key(&self, settings: &OperationSettings) -> Result<NaturalKey, Problem> {
         let (fields, members) = (&settings.keys.natural, &settings.natural_key);
         let document = self.json(settings, fields.iter().filter_map(Source::field))?;
-        let document = document.and_then(JsonDocument::read);
+        let document = document.and_then(|it| it.document);
         let mut values = Vec::with_capacity(fields.len());
         for source in fields {
             let text = match source {
@@ -80,10 +80,10 @@ impl HttpRequest {
         limit: usize,
     ) -> Result<Option<IdempotencyKey>, Problem> {
         let fields = &settings.keys.client;
-        let document = self.json(settings, fields.iter())?.and_then(JsonDocument::read);
+        let document = self.json(settings, fields.iter())?.and_then(|it| it.document);
         let mut found = None;
         for field in fields {
-            let Some(text) = self.key_text(field, settings, document.as_ref())? else { continue };
+            let Some(text) = self.key_text(field, settings, document.as_deref())? else { continue };
             let key = IdempotencyKey::from_text(&text, limit)?;
             if *found.get_or_insert_with(|| key.clone()) != key {
                 return Err(malformed(field, "differs from another key field; send only one key"));

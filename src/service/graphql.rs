@@ -69,6 +69,12 @@ pub(super) fn operation<'a>(
     Ok(document.get().as_bytes())
 }
 
+/// The text of the request's operation, if it has exactly one.
+pub(super) fn single_operation<'a>(request: &FieldSource<'a>) -> Option<&'a [u8]> {
+    let document = raw_json::parse(operations(request.content_type, request.body)?)?;
+    Some(only_operation(document)?.get().as_bytes())
+}
+
 /// The document itself, or the element of a batch of one.
 fn only_operation(document: &RawValue) -> Option<&RawValue> {
     if !json::is_array(document) {
@@ -95,7 +101,7 @@ pub(super) fn root_fields(request: &FieldSource<'_>) -> RootFields {
 }
 
 /// Whether `pointer` may lead into a parameter such as `variables={…}`, which some servers accept.
-fn is_in_parameter(request: &FieldSource<'_>, pointer: &JsonPointer) -> bool {
+pub(super) fn is_in_parameter(request: &FieldSource<'_>, pointer: &JsonPointer) -> bool {
     let query = request.target.split_once('?').map_or("", |(_, query)| query);
     let form = if request.content_type.is_some_and(is_form) { request.body } else { &[] };
     let mut parameters =

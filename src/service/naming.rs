@@ -20,9 +20,10 @@ use std::time::Instant;
 
 pub(crate) use call::Call;
 pub(crate) use caller::Caller;
+use candidates::FormerKeys;
 pub(crate) use framework::{Framework, Spellings};
-use record::RequestKey;
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
+use record::{Identified, RequestKey};
 pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
 use crate::config::{Mode, Policy, RouteMatch};
@@ -63,13 +64,15 @@ impl Search<'_> {
     /// If the active policy rejects the request and it has no former record, or if a former name
     /// cannot be computed or looked up.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
-        let (current, subject) = self.current(subject).await;
+        let route = route(self.policy, &subject, self.is_admin());
+        let caller = route.and_then(|it| self.caller.identify(&it));
+        let (current, keys, subject) = self.read(caller, subject).await;
         let has_one_set = |it: &NamedRecord| self.policy.sets.draining(it.name.home()).is_empty();
         if self.policy.former.is_empty() && current.as_ref().map_or(true, has_one_set) {
             let (record, store) = (current?, self.store.clone());
             return Ok(Located { record, store, subject, is_former: false });
         }
-        Box::pin(self.search(current, subject)).await?
+        Box::pin(self.search(current, keys, subject)).await?
     }
 
     /// Like [`Self::locate`], for a request that the active policy may not protect.
@@ -86,23 +89,28 @@ impl Search<'_> {
             return self.locate(subject).await.map(Some);
         }
         let unprotected = Problem::new(Code::KeyMissing, "the request is not protected");
-        Ok(Box::pin(self.search(Err(unprotected), subject)).await?.ok())
+        let (current, keys, subject) = self.read(Err(unprotected), subject).await;
+        Ok(Box::pin(self.search(current, keys, subject)).await?.ok())
     }
 
-    /// Names the record under the active policy.
-    async fn current(&self, subject: Subject) -> (Result<NamedRecord, Problem>, Subject) {
+    /// Names the record of `caller` under the active policy, and reads the keys of the former
+    /// namings in the same pass over the body.
+    async fn read(
+        &self,
+        caller: Result<Identified, Problem>,
+        subject: Subject,
+    ) -> (Result<NamedRecord, Problem>, FormerKeys, Subject) {
         let (policy, is_admin) = (Arc::clone(self.policy), self.is_admin());
-        let caller = route(&policy, &subject, is_admin).and_then(|it| self.caller.identify(&it));
-        let caller = match caller {
-            Ok(caller) => caller,
-            Err(problem) => return (Err(problem), subject),
-        };
         offload::run(subject.bytes(), move || {
-            let record = route(&policy, &subject, is_admin).and_then(|route| {
+            let shared = (!policy.former.is_empty()).then(|| subject.parsing_once());
+            let record = caller.and_then(|caller| {
+                let route = route(&policy, &subject, is_admin)?;
                 let home = policy.sets.of_home(policy.home_of(&caller.identity.tenant));
-                Ok(RequestKey::of(&route, &subject)?.record(&route, &caller, home))
+                let key = RequestKey::of(&route, shared.as_ref().unwrap_or(&subject))?;
+                Ok(key.record(&route, &caller, home))
             });
-            (record, subject)
+            let keys = shared.map(|it| FormerKeys::of(&policy, &it)).unwrap_or_default();
+            (record, keys, subject)
         })
         .await
     }

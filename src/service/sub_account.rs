@@ -40,17 +40,23 @@ impl FieldSource<'_> {
     /// [`VALUE_BYTES_MAX`], or if a JSON body is invalid.
     pub(crate) fn values(&self, fields: &[Source]) -> Result<Vec<String>, Problem> {
         let needs_json = fields.iter().any(|field| matches!(field, Source::Field(Field::Json(_))));
-        self.values_in(needs_json.then_some(self.body), fields)
+        let document = needs_json.then(|| JsonDocument::read(self.body));
+        self.values_in(document.as_ref().map(|it| (self.body, it.as_ref())), fields)
     }
 
-    /// Like [`Self::values`], with JSON pointers that refer to `json`.
+    /// Like [`Self::values`], with JSON pointers that refer to `json`: a text and its document.
     pub(super) fn values_in(
         &self,
-        json: Option<&[u8]>,
+        json: Option<(&[u8], Option<&JsonDocument>)>,
         fields: &[Source],
     ) -> Result<Vec<String>, Problem> {
-        let document = json.map_or(Ok(None), |body| FieldSource { body, ..*self }.document())?;
-        fields.iter().map(|field| self.value(field, document.as_ref())).collect()
+        if let Some((text, None)) = json
+            && self.claims_to_be_json(text)
+        {
+            return Err(Problem::invalid("the body must be valid, unambiguous JSON"));
+        }
+        let document = json.and_then(|(_, document)| document);
+        fields.iter().map(|field| self.value(field, document)).collect()
     }
 
     fn value(&self, source: &Source, document: Option<&JsonDocument>) -> Result<String, Problem> {
@@ -110,16 +116,10 @@ impl FieldSource<'_> {
         }
     }
 
-    /// Parses the body as JSON regardless of its content type. Returns `None` for other formats.
-    fn document(&self) -> Result<Option<JsonDocument>, Problem> {
-        let document = JsonDocument::read(self.body);
-        let looks_like_it = matches!(self.body.trim_ascii_start(), [b'{' | b'[', ..]);
-        let claims_to_be =
-            looks_like_it || (self.content_type.is_some_and(is_json) && !self.body.is_empty());
-        if document.is_none() && claims_to_be {
-            return Err(Problem::invalid("the body must be valid, unambiguous JSON"));
-        }
-        Ok(document)
+    /// Whether a text that cannot be parsed is bad JSON, as opposed to another format.
+    fn claims_to_be_json(&self, text: &[u8]) -> bool {
+        matches!(text.trim_ascii_start(), [b'{' | b'[', ..])
+            || (self.content_type.is_some_and(is_json) && !text.is_empty())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Runs the former namings on a request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::failpoint::is_armed;
@@ -10,8 +11,7 @@ use super::caller::{Caller, FormerIdentity};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
 use crate::config::naming::NamingEnd;
-use crate::config::{Mode, Policy, RouteMatch};
-use crate::net::offload;
+use crate::config::{Mode, OperationSettings, Policy, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::HttpRequest;
@@ -72,7 +72,8 @@ impl Candidate {
 pub(super) async fn candidates(
     active: &Arc<Policy>,
     caller: Caller<'_>,
-    subject: &Arc<Subject>,
+    subject: &Subject,
+    keys: &FormerKeys,
     mode: Mode,
     store: &Store,
 ) -> Result<Vec<Candidate>, Problem> {
@@ -86,10 +87,9 @@ pub(super) async fn candidates(
         for (position, (route, request)) in readings(active, index, subject).iter().enumerate() {
             // An operation in shadow mode has real records too, from imports and workers.
             let has_records = mode == Mode::Enforce || route.operation.mode == mode;
-            let is_kept = former.is_none_or(|it| it.kept_for(route).is_some());
-            if !is_kept || !has_records || is_skipped(active, index) {
+            let Some(keys) = keys.0.get(&(index, position)).filter(|_| has_records) else {
                 continue;
-            }
+            };
             let under = (&**active, active_route.as_ref());
             let mut identities = caller.former_identities(under, (index, route), store).await?;
             if let Some((former, successor)) = former.zip(successor.as_ref()) {
@@ -100,12 +100,9 @@ pub(super) async fn candidates(
                 });
             }
             let callers = with_homes(active, &identities, end);
-            if callers.is_empty() {
-                continue;
-            }
-            let is_own = |it: &str| matches!(&**subject, Subject::Request(own) if own.target == it);
+            let is_own = |it: &str| matches!(subject, Subject::Request(own) if own.target == it);
             let target = request.as_ref().map(|it| &it.target).filter(|it| !is_own(it));
-            for key in keys(active, index, position, subject).await {
+            for key in keys {
                 candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
                     record: key.record(route, &identity.caller, active.sets.of_home(*home)),
                     policy: Arc::clone(policy),
@@ -142,27 +139,50 @@ fn with_homes<'a>(
     callers
 }
 
-/// The keys that reading number `position` of a policy finds in the request.
-async fn keys(
-    active: &Arc<Policy>,
-    index: Option<usize>,
-    position: usize,
-    subject: &Arc<Subject>,
-) -> Vec<RequestKey> {
-    let (active, subject) = (Arc::clone(active), Arc::clone(subject));
-    offload::run(subject.bytes(), move || {
-        let (route, request) = &readings(&active, index, &subject)[position];
-        match &*subject {
-            Subject::Request(own) => {
-                RequestKey::of_request(route, request.as_ref().unwrap_or(own)).into_iter().collect()
-            }
-            Subject::Call(call) => {
-                let spellings = call.spellings(active.named(&call.operation).as_ref(), route);
-                spellings.iter().filter_map(|call| RequestKey::of_call(route, call).ok()).collect()
+/// The keys that the namings find in a request, by the index of the policy and the position of its
+/// reading. Readings without a key are left out.
+#[derive(Default)]
+pub(super) struct FormerKeys(BTreeMap<(Option<usize>, usize), Vec<RequestKey>>);
+
+impl FormerKeys {
+    /// Reads the request once for each distinct set of key settings. This may parse its body.
+    pub(super) fn of(active: &Policy, subject: &Subject) -> Self {
+        let (former, mut all) = (active.former.policies(), BTreeMap::new());
+        let mut known: Vec<(&OperationSettings, Option<String>, Vec<RequestKey>)> = Vec::new();
+        for index in (0..former.len()).map(Some).chain([None]) {
+            for (position, reading) in readings(active, index, subject).iter().enumerate() {
+                let (route, target) = (&reading.0, reading.1.as_ref().map(|it| it.target.clone()));
+                let is_retired = index.is_some_and(|it| former[it].kept_for(route).is_none());
+                if is_retired || is_skipped(active, index) {
+                    continue;
+                }
+                let same = known.iter().find(|(settings, of, _)| {
+                    *of == target && RequestKey::is_read_alike(settings, route.settings)
+                });
+                let keys = same.map_or_else(|| keys(active, subject, reading), |it| it.2.clone());
+                all.extend((!keys.is_empty()).then(|| ((index, position), keys.clone())));
+                known.push((route.settings, target, keys));
             }
         }
-    })
-    .await
+        Self(all)
+    }
+
+    /// Whether a former policy found any of them.
+    pub(super) fn has_former(&self) -> bool {
+        self.0.keys().any(|(index, _)| index.is_some())
+    }
+}
+
+fn keys(active: &Policy, subject: &Subject, (route, request): &Reading<'_>) -> Vec<RequestKey> {
+    match subject {
+        Subject::Request(own) => {
+            RequestKey::of_request(route, request.as_ref().unwrap_or(own)).into_iter().collect()
+        }
+        Subject::Call(call) => {
+            let spellings = call.spellings(active.named(&call.operation).as_ref(), route);
+            spellings.iter().filter_map(|call| RequestKey::of_call(route, call).ok()).collect()
+        }
+    }
 }
 
 /// The readings of the request by the active policy, or by its former policy number `index`.

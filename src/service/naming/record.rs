@@ -1,12 +1,14 @@
 //! The one function from a policy, a caller and a request to a record.
 
+use std::sync::Arc;
+
 use http::{HeaderName, HeaderValue};
 use protocol::{Fingerprint, RecordName, Scope};
 
 use super::call::Call;
 use super::key::{client_key, header_key};
 use crate::auth::tenant::Identity;
-use crate::config::{Policy, RouteMatch};
+use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::Problem;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
 use crate::service::record_key::RecordKey;
@@ -68,6 +70,17 @@ impl Subject {
         }
     }
 
+    /// A copy whose JSON is parsed at most once, and kept until the copy is dropped.
+    pub(super) fn parsing_once(&self) -> Self {
+        let mut copy = self.clone();
+        if let Self::Request(request)
+        | Self::Call(Call { content: Some(ClaimContent::Request(request)), .. }) = &mut copy
+        {
+            request.parsed = Some(Arc::default());
+        }
+        copy
+    }
+
     /// The content to fingerprint.
     pub(crate) fn into_content(self) -> ClaimContent {
         match self {
@@ -97,6 +110,7 @@ impl Identified {
 }
 
 /// The part of a record's name that does not depend on the caller.
+#[derive(Clone)]
 pub(super) struct RequestKey {
     key: RecordKey,
     sub_account: Vec<String>,
@@ -113,6 +127,17 @@ impl RequestKey {
             Subject::Request(request) => Self::of_request(route, request),
             Subject::Call(call) => Self::of_call(route, call),
         }
+    }
+
+    /// Whether two operations find the same key in every request. This compares each setting that
+    /// [`Self::of`] reads.
+    pub(super) fn is_read_alike(one: &OperationSettings, other: &OperationSettings) -> bool {
+        fn inputs(it: &OperationSettings) -> impl PartialEq {
+            let header = (&it.headers, it.key_max, it.quoted_keys);
+            let fields = (&it.keys.client, &it.keys.natural, &it.scope_by, it.graphql);
+            (header, fields, it.forward.derived_key, it.idempotent_downstream, &it.fingerprint)
+        }
+        inputs(one) == inputs(other)
     }
 
     pub(super) fn of_call(route: &RouteMatch<'_>, call: &Call) -> Result<Self, Problem> {

@@ -1,13 +1,11 @@
 //! Looks up a request's former names, and chooses the record that decides it.
 
-use std::sync::Arc;
-
 use cluster::failpoint::is_armed;
 use futures_util::future::try_join_all;
 use protocol::Fence;
 use protocol::naming::{NameStatus, Qualifier};
 
-use super::candidates::{Candidate, candidates};
+use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, sub_account_of};
@@ -25,6 +23,7 @@ impl Search<'_> {
     pub(super) async fn search(
         &self,
         current: Result<NamedRecord, Problem>,
+        keys: FormerKeys,
         subject: Subject,
     ) -> Found {
         if self.policy.former.unreadable.is_some() {
@@ -32,11 +31,10 @@ impl Search<'_> {
                 "this process cannot read a former naming; nothing was executed, retry later",
             ));
         }
-        let subject = Arc::new(subject);
-        let all = candidates(self.policy, self.caller, &subject, self.mode, self.store).await?;
+        let all =
+            candidates(self.policy, self.caller, &subject, &keys, self.mode, self.store).await?;
         let (same, mut others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok()));
-        let subject = Arc::unwrap_or_clone(subject);
         others.extend(current.iter().map(|it| Candidate::current(it.clone(), self.policy)));
         let (mut found, floor) = self.look_up(&others).await?;
         if found.iter().any(|(it, _)| !it.is_current()) {
@@ -155,10 +153,10 @@ impl Search<'_> {
         let Subject::Call(call @ Call { content: Some(_), .. }) = subject else { return Ok(true) };
         let Some((scope, key)) = current.and_then(|it| it.name.parts()) else { return Ok(false) };
         let sub_account = Some(sub_account_of(&scope).to_vec());
-        let reference =
-            Arc::new(Subject::Call(Call::reference(&call.operation, &key, sub_account)));
+        let reference = Subject::Call(Call::reference(&call.operation, &key, sub_account));
+        let keys = FormerKeys::of(self.policy, &reference);
         let reached =
-            candidates(self.policy, self.caller, &reference, self.mode, self.store).await?;
+            candidates(self.policy, self.caller, &reference, &keys, self.mode, self.store).await?;
         Ok(reached.iter().any(|it| it.record.name == found.record.name))
     }
 }

@@ -5,9 +5,9 @@
 
 use http::Method;
 
-use super::candidates::request_readings;
+use super::candidates::{FormerKeys, request_readings};
 use super::key::brings_key;
-use super::record::RequestKey;
+use super::record::Subject;
 use crate::config::{Field, Mode, OperationSettings, Policy, RouteMatch, Source};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
@@ -30,7 +30,7 @@ pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<For
     if policy.former.unreadable.is_some() {
         return request.headers.contains_key("idempotency-key").then_some(FormerInput::Head);
     }
-    let inputs = protecting(policy, request).filter_map(|(route, _)| {
+    let inputs = protecting(policy, request).filter_map(|route| {
         let (settings, keys) = (route.settings, &route.settings.keys);
         let is_possible = |field: &Field| {
             input(field, settings, request) != FormerInput::Head
@@ -52,10 +52,8 @@ pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<For
 
 /// Whether a former naming finds a key in `request`, whoever sent it.
 pub(crate) fn has_former_key(policy: &Policy, request: &HttpRequest) -> bool {
-    policy.former.unreadable.is_some()
-        || protecting(policy, request).any(|(route, reading)| {
-            RequestKey::of_request(&route, reading.as_ref().unwrap_or(request)).is_ok()
-        })
+    let subject = Subject::Request(request.clone()).parsing_once();
+    policy.former.unreadable.is_some() || FormerKeys::of(policy, &subject).has_former()
 }
 
 /// The former operations that may have a real record of the request. Those in shadow mode have the
@@ -63,10 +61,11 @@ pub(crate) fn has_former_key(policy: &Policy, request: &HttpRequest) -> bool {
 fn protecting<'a>(
     policy: &'a Policy,
     request: &'a HttpRequest,
-) -> impl Iterator<Item = (RouteMatch<'a>, Option<HttpRequest>)> {
+) -> impl Iterator<Item = RouteMatch<'a>> {
     let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
     policy.former.policies().iter().flat_map(move |former| {
-        request_readings(&former.policy, request).into_iter().filter(move |(route, _)| {
+        let routes = request_readings(&former.policy, request).into_iter().map(|(route, _)| route);
+        routes.filter(move |route| {
             former.policy.honours(route)
                 && former.kept_for(route).is_some()
                 && (is_enforced(route) || is_enforced(&request.route(policy)))

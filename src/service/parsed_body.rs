@@ -1,0 +1,88 @@
+//! Parses a request's JSON once for all the namings that read fields from it.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use protocol::fields::JsonDocument;
+
+use super::claim_input::HttpRequest;
+use super::graphql;
+use crate::config::{Field, OperationSettings};
+use crate::problem::Problem;
+
+/// The documents of one body. They are as large as the body and outside the memory budget, so they
+/// must not be kept while a request waits.
+#[derive(Default)]
+pub(crate) struct ParsedBody {
+    whole: OnceLock<ParsedJson>,
+    /// `None` unless the body has exactly one GraphQL operation.
+    operation: OnceLock<Option<ParsedJson>>,
+}
+
+/// A text that JSON pointers refer to.
+#[derive(Clone)]
+pub(super) struct ParsedJson {
+    pub(super) text: Bytes,
+    /// `None` if the text is invalid or ambiguous.
+    pub(super) document: Option<Arc<JsonDocument>>,
+}
+
+impl HttpRequest {
+    /// What the JSON pointers among `fields` refer to, or `None` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// As for [`graphql::operation`].
+    pub(super) fn json<'a>(
+        &self,
+        settings: &OperationSettings,
+        fields: impl Iterator<Item = &'a Field>,
+    ) -> Result<Option<ParsedJson>, Problem> {
+        let pointers = fields.filter_map(|field| match field {
+            Field::Json(pointer) => Some(pointer),
+            _ => None,
+        });
+        let pointers: Vec<_> = pointers.collect();
+        if pointers.is_empty() {
+            return Ok(None);
+        }
+        let (source, unshared) = (self.fields(), ParsedBody::default());
+        let parsed = self.parsed.as_deref().unwrap_or(&unshared);
+        let parse = |text: &[u8]| ParsedJson {
+            text: self.content.body.slice_ref(text),
+            document: JsonDocument::read(text).map(Arc::new),
+        };
+        if !settings.graphql {
+            return Ok(Some(parsed.whole.get_or_init(|| parse(source.body)).clone()));
+        }
+        let is_in_body = !pointers.iter().any(|it| graphql::is_in_parameter(&source, it));
+        match parsed.operation.get_or_init(|| graphql::single_operation(&source).map(parse)) {
+            Some(operation) if is_in_body => Ok(Some(operation.clone())),
+            _ => graphql::operation(&source, &pointers).map(parse).map(Some),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::Policy;
+
+    #[test]
+    fn namings_with_different_fields_share_one_document() {
+        for profile in ["default", "graphql"] {
+            let mut request = HttpRequest::of_head(&http::Request::new(()).into_parts().0);
+            request.content.body = r#"{"a":1,"b":2}"#.into();
+            request.parsed = Some(Arc::default());
+            let [first, second] = ["a", "b"].map(|name| {
+                let text = format!("[defaults]\nprofile = '{profile}'\nkey_from = ['/{name}']");
+                let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
+                let json = request.json(policy.defaults(), policy.defaults().keys.client.iter());
+                json.unwrap().unwrap().document.unwrap()
+            });
+            assert!(Arc::ptr_eq(&first, &second), "{profile}");
+        }
+    }
+}
