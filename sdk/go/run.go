@@ -159,7 +159,7 @@ func store[T any](held *lease, value T) (T, error) {
 	if invalid == nil {
 		outcomes = []object{{"json": encoded}}
 	}
-	if err := complete(held, http.StatusOK, outcomes...); err != nil {
+	if err := complete(held, outcomes...); err != nil {
 		return value, err
 	}
 	if invalid == nil {
@@ -183,17 +183,12 @@ func fail(held *lease, err error) error {
 		if err = held.finishAttempt(http.StatusOK); err != nil {
 			break
 		}
-		status := http.StatusOK
-		if held.granted.Journal != "" && held.marker == "" {
-			// Without a marker, the cluster must see a rejection: an earlier attempt may have run.
-			status = http.StatusUnprocessableEntity
-		}
 		outcome := func(body []byte) object {
 			headers := headerLines{{"content-type", finalErrorType}}
-			return object{"response": response{status, headers, body}}
+			return object{"response": response{http.StatusOK, headers, body}}
 		}
 		full, short := mark.bodies()
-		if failure := complete(held, status, outcome(full), outcome(short)); failure != nil {
+		if failure := complete(held, outcome(full), outcome(short)); failure != nil {
 			return failure
 		}
 		return storedError(full, false)
@@ -203,8 +198,8 @@ func fail(held *lease, err error) error {
 }
 
 // complete stores the first outcome that is small enough, or else none.
-func complete(held *lease, status int, outcomes ...object) (err error) {
-	omitted := object{"response": object{"status": status, "body_omitted": true}}
+func complete(held *lease, outcomes ...object) (err error) {
+	omitted := object{"response": object{"status": http.StatusOK, "body_omitted": true}}
 	for _, outcome := range append(outcomes, omitted) {
 		if _, err = held.report("/complete", outcome); details(err).Code != "body-too-large" {
 			break

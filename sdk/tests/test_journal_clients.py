@@ -104,9 +104,9 @@ def test_middleware_drops_the_journal_header_of_a_client(app, claims, payment):
 
 
 @pytest.mark.parametrize("language", [*COMMANDS, "rust"])
-def test_a_final_error_before_the_attempt_is_a_rejection(claims, payment, language):
+def test_a_final_error_before_the_attempt_has_no_marker(claims, payment, language):
     with closing(Driver(language, [claims.url])) as worker:
         worker.begin(payment.id)
         final = {"final": {"type": "Invalid", "message": "no amount", "data": None}}
         assert worker.ask(final) == {"error": "Final"}
-    assert (claims.report["response"]["status"], claims.marker()) == (422, None)
+    assert (claims.report["response"]["status"], claims.marker()) == (200, None)

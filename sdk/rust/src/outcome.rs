@@ -54,10 +54,10 @@ impl FinalError {
         Self { data: serde_json::to_value(data).unwrap_or_default(), ..self }
     }
 
-    fn completion(&self, status: u16) -> Value {
+    fn completion(&self) -> Value {
         let body = BASE64_STANDARD.encode(format!("{MARKER}{}\n", json!(self)));
         let headers = [["content-type", MEDIA_TYPE]];
-        json!({ "response": { "status": status, "headers": headers, "body_base64": body } })
+        json!({ "response": { "status": 200, "headers": headers, "body_base64": body } })
     }
 }
 
@@ -67,10 +67,8 @@ pub(crate) async fn store_result(
     result: serde_json::Result<Value>,
 ) -> Result<(), Error> {
     match result {
-        Ok(json) => store(lease, 200, vec![json!({ "json": json })], json).await,
-        Err(error) => {
-            store(lease, 200, Vec::new(), Value::Null).await.and(Err(not_replayable(error)))
-        }
+        Ok(json) => store(lease, vec![json!({ "json": json })], json).await,
+        Err(error) => store(lease, Vec::new(), Value::Null).await.and(Err(not_replayable(error))),
     }
 }
 
@@ -78,22 +76,13 @@ pub(crate) async fn store_result(
 pub(crate) async fn store_error(lease: &Lease, mut error: Box<FinalError>) -> Error {
     error.replayed = false;
     let message = String::from_iter(error.message.chars().take(SHORT_MESSAGE));
-    // Without a marker, the cluster must see a rejection: an earlier attempt may have run.
-    let is_unmarked = lease.grant.journal().is_some() && lease.grant.marker().is_none();
-    let status = if is_unmarked { 422 } else { 200 };
-    let short = FinalError::new(&error.kind, message);
-    let completions = vec![error.completion(status), short.completion(status)];
-    store(lease, status, completions, json!(error)).await.err().unwrap_or(Error::Final(error))
+    let completions = vec![error.completion(), FinalError::new(&error.kind, message).completion()];
+    store(lease, completions, json!(error)).await.err().unwrap_or(Error::Final(error))
 }
 
 /// Completes the key with the first of `completions` that is small enough, or without a body.
-async fn store(
-    lease: &Lease,
-    status: u16,
-    mut completions: Vec<Value>,
-    result: Value,
-) -> Result<(), Error> {
-    completions.push(json!({ "response": { "status": status, "body_omitted": true } }));
+async fn store(lease: &Lease, mut completions: Vec<Value>, result: Value) -> Result<(), Error> {
+    completions.push(json!({ "response": { "status": 200, "body_omitted": true } }));
     let mut completed = Ok(());
     for completion in completions {
         completed = lease.complete(marked(completion, lease.grant.marker())).await.map(drop);

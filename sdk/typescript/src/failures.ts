@@ -63,7 +63,7 @@ export function classify(error: unknown, policy: Policy): "release" | "final" | 
 }
 
 /** The completions for a final error, from the most to the least detailed. */
-export function responses(error: unknown, status: number): object[] {
+export function responses(error: unknown): object[] {
   const classes = classesOf(error).map((it) => it.name);
   const isObject = typeof error === "object" && error !== null;
   const text: unknown = isObject ? (error as Error).message : error;
@@ -77,7 +77,7 @@ export function responses(error: unknown, status: number): object[] {
   const short = { message: [...message].slice(0, SHORT_MESSAGE).join(""), data: null };
   return [{ message, ...details }, short].map((rest) => {
     const body_base64 = toBase64(`${MARKER}${JSON.stringify({ type, ...rest, classes })}\n`);
-    return { response: { status, headers: HEADERS, body_base64 } };
+    return { response: { status: 200, headers: HEADERS, body_base64 } };
   });
 }
 

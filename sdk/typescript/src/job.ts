@@ -49,6 +49,7 @@ interface Replay {
 
 type Done = { result: PromiseSettledResult<unknown>[] } | { other: Replay };
 
+const OMITTED = { response: { status: 200, body_omitted: true } };
 const UNCHANGED: Serializer<unknown> = { encode: (it) => it, decode: (it: unknown) => it };
 
 export async function runJob(
@@ -135,28 +136,20 @@ async function runWork(
   lease.marker = marker;
   if (isKnown && failure) [outcome, effect] = [failure, "unknown"];
   if (effect === "result") return outcome;
-  // Without a marker, the cluster must see a rejection: an earlier attempt may have run.
-  const status = lease.grant.journal && !marker ? 422 : 200;
-  if (effect === "final") await store(lease, responses(outcome, status), outcome, status);
+  if (effect === "final") await store(lease, responses(outcome), outcome);
   // Once an attempt has begun, another of its steps may have had an effect.
   else await (effect === "release" && !slot.attempt ? lease.release() : lease.reportUnknown());
   throw outcome;
 }
 
 /** Completes the key with the first of `completions` that is small enough, or without a body. */
-async function store(
-  lease: Lease,
-  completions: object[],
-  result: unknown,
-  status = 200,
-): Promise<void> {
-  const omitted = { response: { status, body_omitted: true } };
-  for (const completion of [...completions, omitted]) {
+async function store(lease: Lease, completions: object[], result: unknown): Promise<void> {
+  for (const completion of [...completions, OMITTED]) {
     try {
       return void (await lease.complete(completion));
     } catch (error) {
       if (error instanceof LeaseLostError || !(error instanceof OncegateError)) throw error;
-      if (completion === omitted || error.code !== "body-too-large") {
+      if (completion === OMITTED || error.code !== "body-too-large") {
         throw new NotRecordedError(result, error);
       }
     }

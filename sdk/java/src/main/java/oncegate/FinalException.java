@@ -85,9 +85,9 @@ public final class FinalException extends RuntimeException {
     }
   }
 
-  static Map<String, Object> outcome(int status, byte[] body) {
+  static Map<String, Object> outcome(byte[] body) {
     List<List<String>> headers = List.of(List.of("content-type", MEDIA_TYPE));
-    return Map.of("response", Map.of("status", status, "headers", headers, "body_base64", body));
+    return Map.of("response", Map.of("status", 200, "headers", headers, "body_base64", body));
   }
 
   private byte[] body(String message, Object encoded) {

@@ -14,6 +14,9 @@ import oncegate.Operation.Work;
 
 /** A claim for a call of the work, and the storage of its outcome. */
 record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
+  private static final Map<String, Object> OMITTED =
+      Map.of("response", Map.of("status", 200, "body_omitted", true));
+
   <E extends Exception> Outcome<T> run(Work<T, E> work) throws E {
     return Background.join(start(work));
   }
@@ -74,7 +77,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     }
     Supplier<Outcome<T>> outcome = stored;
     return Background.submit(() -> {
-      complete(lease, 200, outcomes, result);
+      complete(lease, outcomes, result);
       return outcome.get();
     });
   }
@@ -87,11 +90,8 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
         throw unfinished;
       });
       List<byte[]> bodies = failure.bodies(values);
-      // Without a marker, the cluster must see a rejection: an earlier attempt may have run.
-      AttemptSlot slot = lease.grant().slot();
-      int status = slot.header().isPresent() && slot.seal().isEmpty() ? 422 : 200;
-      var outcomes = bodies.stream().map(it -> FinalException.outcome(status, it)).toList();
-      Background.run(() -> complete(lease, status, outcomes, null));
+      List<Map<String, Object>> outcomes = bodies.stream().map(FinalException::outcome).toList();
+      Background.run(() -> complete(lease, outcomes, null));
       throw ErrorPolicy.escape(FinalException.parse(bodies.get(0), false).causedBy(error));
     }
     // Once an attempt has begun, another of its steps may have had an effect.
@@ -100,11 +100,10 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
   }
 
   /** Stores the first outcome that is small enough, or else none. */
-  private static void complete(
-      Lease lease, int status, List<Map<String, Object>> outcomes, Object result) {
+  private static void complete(Lease lease, List<Map<String, Object>> outcomes, Object result) {
     try {
       if (outcomes.stream().noneMatch(outcome -> tryComplete(lease, outcome))) {
-        lease.complete(Map.of("response", Map.of("status", status, "body_omitted", true)));
+        lease.complete(OMITTED);
       }
     } catch (OncegateException.LeaseLost error) {
       throw new OncegateException.LeaseLost(error.getMessage()).causedBy(error).withResult(result);
