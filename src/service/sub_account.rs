@@ -64,12 +64,7 @@ impl FieldSource<'_> {
             Source::Field(field) => self.text(field, document),
             Source::Path(parameter) => self.parameter(parameter),
         };
-        let value = value.map_err(|why| refused(source, why))?.unwrap_or_default();
-        // Every request has a host. If it was lost on the way, all hosts would share their keys.
-        if value.is_empty() && matches!(source, Source::Field(Field::Header(it)) if it == HOST) {
-            return Err(refused(source, "is missing"));
-        }
-        checked(source, value)
+        checked(source, value.map_err(|why| refused(source, why))?.unwrap_or_default())
     }
 
     /// Like [`Self::text`], for a route parameter.

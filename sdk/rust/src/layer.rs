@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
@@ -58,11 +57,6 @@ impl IdempotencyLayer {
 
     async fn protect<E>(self, request: Request<Body>, next: Next<E>) -> Result<Response<Body>, E> {
         let (mut head, body) = request.into_parts();
-        // HTTP/2 has an authority instead of the header.
-        let authority = head.uri.authority().and_then(|it| it.as_str().rsplit('@').next());
-        if let Some(host) = authority.and_then(|it| HeaderValue::from_str(it).ok()) {
-            head.headers.entry(HOST).or_insert(host);
-        }
         let Ok((content, body)) = message::describe(&head.headers, body).await else {
             return Ok(message::problem(StatusCode::BAD_REQUEST));
         };

@@ -152,18 +152,3 @@ fn values_that_a_caller_gives_are_as_many_as_there_are_fields() {
         assert!(listed(&fields, wrong).is_err(), "{wrong:?}");
     }
 }
-
-#[test]
-fn a_missing_host_is_refused() {
-    let of_host = |host: Option<&'static str>| {
-        let headers = &HeaderMap::from_iter(host.map(|it| (HOST, HeaderValue::from_static(it))));
-        one(
-            &FieldSource { headers, target: "/", content_type: None, body: b"" },
-            Field::Header(HOST),
-        )
-    };
-    assert_eq!(of_host(Some("Shop:443")).unwrap(), "shop");
-    for missing in [None, Some("")] {
-        assert!(of_host(missing).unwrap_err().contains("is missing"));
-    }
-}

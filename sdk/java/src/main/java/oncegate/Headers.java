@@ -29,10 +29,6 @@ record Headers(Map<String, List<String>> values) {
     for (String name : Collections.list(request.getHeaderNames())) {
       values.put(name.toLowerCase(Locale.ROOT), Collections.list(request.getHeaders(name)));
     }
-    if (!request.getProtocol().startsWith("HTTP/1")) {
-      // Later versions have an authority, which a container need not present as a header.
-      values.putIfAbsent("host", List.of(request.getServerName()));
-    }
     return new Headers(values);
   }
 
