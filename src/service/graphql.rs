@@ -16,7 +16,7 @@ pub(super) use document::{has_argument, is_mutation};
 pub(crate) use normalize::normalized;
 
 use super::raw_json::{self, mentions};
-use super::sub_account::FieldSource;
+use super::sub_account::{FieldSource, pairs_named};
 use crate::config::storage::RootFields;
 use crate::net::json;
 use crate::problem::Problem;
@@ -104,11 +104,10 @@ pub(super) fn root_fields(request: &FieldSource<'_>) -> RootFields {
 pub(super) fn is_in_parameter(request: &FieldSource<'_>, pointer: &JsonPointer) -> bool {
     let query = request.target.split_once('?').map_or("", |(_, query)| query);
     let form = if request.content_type.is_some_and(is_form) { request.body } else { &[] };
-    let mut parameters =
-        form_urlencoded::parse(query.as_bytes()).chain(form_urlencoded::parse(form));
-    let text = pointer.to_string();
-    parameters.any(|(name, value)| {
-        text.starts_with(&format!("/{name}/"))
-            && mentions(format!("\"{name}\"{value}").as_bytes(), pointer)
+    let [name, _, ..] = &raw_json::tokens(pointer)[..] else { return false };
+    let mut values = pairs_named(query.as_bytes(), name).chain(pairs_named(form, name));
+    values.any(|mut value| {
+        value.extend(format!("\"{name}\"").bytes());
+        mentions(&value, pointer)
     })
 }

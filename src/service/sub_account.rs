@@ -8,6 +8,7 @@ use std::fmt::Display;
 
 use http::HeaderMap;
 use http::header::HOST;
+use percent_encoding::percent_decode;
 use protocol::fields::JsonDocument;
 use protocol::fingerprint::{is_form, is_json, is_multipart_form, parts_named};
 
@@ -95,17 +96,17 @@ impl FieldSource<'_> {
             }
             Field::Query(name) => {
                 let query = self.target.split_once('?').map_or("", |(_, query)| query);
-                single(pairs_named(query.as_bytes(), name))
+                single(pairs_named(query.as_bytes(), name).map(utf8))
             }
             Field::Form(name) if self.content_type.is_some_and(is_form) => {
-                single(pairs_named(self.body, name))
+                single(pairs_named(self.body, name).map(utf8))
             }
             Field::Form(name)
                 if self.content_type.is_some_and(is_multipart_form) && !self.body.is_empty() =>
             {
                 let parts = parts_named(self.content_type.unwrap_or_default(), self.body, name);
                 let parts = parts.ok_or("is in a malformed form")?;
-                single(parts.into_iter().map(|it| String::from_utf8_lossy(it).into_owned()))
+                single(parts.into_iter().map(|it| utf8(it.to_vec())))
             }
             Field::Form(_) => Ok(None),
         }
@@ -175,11 +176,24 @@ fn text_of_scalar(canonical: &str) -> String {
     serde_json::from_str(canonical).unwrap_or_else(|_| canonical.to_owned())
 }
 
-/// The values of every pair of this name.
-fn pairs_named<'a>(pairs: &'a [u8], name: &'a str) -> impl Iterator<Item = String> + 'a {
-    form_urlencoded::parse(pairs)
-        .filter(move |(found, _)| found == name)
-        .map(|(_, value)| value.into_owned())
+/// The decoded values of every pair of this name. Other pairs are not copied.
+pub(super) fn pairs_named<'a>(pairs: &'a [u8], name: &'a str) -> impl Iterator<Item = Vec<u8>> {
+    pairs.split(|byte| *byte == b'&').filter_map(move |pair| {
+        let mut halves = pair.splitn(2, |byte| *byte == b'=');
+        let is_named = form_decode(halves.next()?).eq(name.bytes());
+        is_named.then(|| form_decode(halves.next().unwrap_or_default()).collect())
+    })
+}
+
+fn form_decode(text: &[u8]) -> impl Iterator<Item = u8> {
+    let words = text.split(|byte| *byte == b'+');
+    words.flat_map(|word| std::iter::once(b' ').chain(percent_decode(word))).skip(1)
+}
+
+/// Invalid UTF-8 becomes one replacement character, which [`single`] rejects. Replacing each byte
+/// would triple the size.
+fn utf8(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap_or_else(|_| char::REPLACEMENT_CHARACTER.into())
 }
 
 fn single(mut values: impl Iterator<Item = String>) -> Result<Option<String>, &'static str> {

@@ -152,3 +152,12 @@ fn values_that_a_caller_gives_are_as_many_as_there_are_fields() {
         assert!(listed(&fields, wrong).is_err(), "{wrong:?}");
     }
 }
+
+#[test]
+fn pairs_are_decoded_like_a_form() {
+    for pairs in ["a+b=+1++%2B+", "&%61%20b&a+b=&x=1", "a+b==%zz%4+1%C3%A9", "a%2Bb=1&a+b+=2"] {
+        let expected = form_urlencoded::parse(pairs.as_bytes()).filter(|(name, _)| name == "a b");
+        let expected: Vec<_> = expected.map(|(_, value)| value.as_bytes().to_vec()).collect();
+        assert_eq!(super::pairs_named(pairs.as_bytes(), "a b").collect::<Vec<_>>(), expected);
+    }
+}
