@@ -76,7 +76,7 @@ fn committed_declarations_match_the_admin_api() {
     }
     let generated = HEADER.to_owned() + &String::from_iter(declarations.into_values());
     if fs::read_to_string(FILE).unwrap_or_default() != generated {
-        fs::write(FILE, generated).unwrap();
+        fs::write(FILE, generated).expect("the checkout is writable");
         panic!("{FILE} was out of date and has been rewritten; review and commit it");
     }
 }
