@@ -20,8 +20,8 @@ const STEPS: usize = 7;
 
 #[expect(clippy::disallowed_methods, reason = "a test has no configuration file")]
 fn seeds() -> Vec<u64> {
-    // These draw a root path, shadow mode, raw UTF-8 in a path, and an import with a host.
-    let Ok(range) = std::env::var("NAMING_SEEDS") else { return vec![2, 4, 5, 10] };
+    // These draw a root path, shadow mode, raw UTF-8, an import with a host, and a late isolation.
+    let Ok(range) = std::env::var("NAMING_SEEDS") else { return vec![2, 4, 5, 10, 23] };
     let (first, end) = range.split_once("..").expect("NAMING_SEEDS is FIRST..END");
     (first.parse().unwrap()..end.parse().unwrap()).collect()
 }
