@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints and type-checks shell, Python and JavaScript. scripts/sdk.sh checks the client libraries.
+# Lints and type-checks shell, Python and JavaScript. scripts/sdk.sh checks the clients and examples.
 #
 # usage: scripts/lint.sh
 set -euo pipefail
@@ -17,7 +17,7 @@ files() { git ls-files -z --cached --others --exclude-standard -- "$@" "${exempt
 files '*.sh' .ci ':!bench' | xargs -0 shellcheck
 # bench/servers is checked as part of the script that sources it.
 shellcheck --external-sources --check-sourced bench/*.sh
-files '*.py' ':!sdk' | xargs -0r ruff check --no-cache --quiet
-files '*.py' ':!sdk' ':!tests' | xargs -0r mypy --strict --cache-dir /dev/null
+files '*.py' ':!sdk' ':!examples' | xargs -0r ruff check --no-cache --quiet
+files '*.py' ':!sdk' ':!examples' ':!tests' | xargs -0r mypy --strict --cache-dir /dev/null
 files '*.js' '*.cjs' '*.mjs' ':!sdk' | xargs -0r eslint --config tests/apps/lint/eslint.config.cjs
 tsc --project src/api/console

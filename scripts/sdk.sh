@@ -13,7 +13,8 @@ tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/sdk
 work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 cd "$root"
-git ls-files -z --cached --others --exclude-standard sdk docs/reference/journal.md | xargs -0 cp --parents -t "$work"
+git ls-files -z --cached --others --exclude-standard sdk examples docs/reference/journal.md |
+    xargs -0 cp --parents -t "$work"
 export PYTHONPATH=$work/site-packages
 
 python_package() (
@@ -21,9 +22,10 @@ python_package() (
     cd "$work/sdk"
     "$tools/bin/python" -m build --quiet --no-isolation --outdir "$work" python
     "$tools/bin/pip" install --quiet --disable-pip-version-check --no-deps --target "$PYTHONPATH" "$work"/*.whl
-    "$tools/bin/ruff" check --quiet
-    "$tools/bin/ruff" format --check --quiet
+    "$tools/bin/ruff" check --quiet --config ruff.toml . ../examples
+    "$tools/bin/ruff" format --check --quiet --config ruff.toml . ../examples
     "$tools/bin/mypy" --strict python/src examples tests/driver.py
+    "$tools/bin/mypy" --strict ../examples/payments tests/databases.py
 )
 
 typescript_package() (

@@ -97,6 +97,7 @@ class Relay:
 
     def __init__(self, target: int = 0) -> None:
         self.target, self.round_trips, self.cut_at = target, 0, 0
+        self._clients: list[socket.socket] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -105,6 +106,13 @@ class Relay:
         self.target = urlsplit(url).port or 0
         return url.replace(f":{self.target}/", f":{self.port}/")
 
+    def switch(self, target: int) -> None:
+        """Change the target, and end the connections to the former one."""
+        self.target = target
+        while self._clients:
+            with suppress(OSError):
+                self._clients.pop().shutdown(socket.SHUT_RDWR)
+
     def close(self) -> None:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -112,6 +120,7 @@ class Relay:
     def _accept(self) -> None:
         with suppress(OSError):
             while client := self._listener.accept()[0]:
+                self._clients.append(client)
                 threading.Thread(target=self._forward, args=(client,), daemon=True).start()
 
     def _forward(self, client: socket.socket) -> None:

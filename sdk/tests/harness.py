@@ -39,13 +39,13 @@ limits = httpx.Limits(max_keepalive_connections=0)
 http = httpx.Client(timeout=TIMEOUT, trust_env=False, limits=limits)
 
 
-def wait_for(condition):
-    deadline, pause = time.monotonic() + TIMEOUT, 0.02
+def wait_for(condition, pause=0.02):
+    deadline, longest = time.monotonic() + TIMEOUT, max(pause, 0.3)
     while time.monotonic() < deadline:
         with contextlib.suppress(httpx.TransportError):
             if value := condition():
                 return value
-        time.sleep(pause := min(1.5 * pause, 0.3))
+        time.sleep(pause := min(1.5 * pause, longest))
     raise TimeoutError
 
 

@@ -9,12 +9,11 @@ import os
 import socket
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
-import httpx
 import oncegate
 from oncegate import asgi, wsgi
 from oncegate.journal import AsyncJournal, Journal
@@ -23,7 +22,7 @@ FRAMEWORK, DRIVER = sys.argv[1:]
 URL, IDLE = os.environ["DATABASE_URL"], int(os.environ["IDLE_SECONDS"])
 KIND = URL.partition(":")[0]
 CLUSTER = os.environ["ONCEGATE_URL"], "dev"
-CONTROL: Any = {"base_url": os.environ["CONTROL_URL"], "timeout": None, "trust_env": False}
+CONTROL = "127.0.0.1", urlsplit(os.environ["CONTROL_URL"]).port
 Json = dict[str, Any]
 
 
@@ -83,10 +82,16 @@ def insert(db: Any, payment: str, run: str) -> Any:
     return (db if hasattr(db, "execute") else db.cursor()).execute(statement)
 
 
-def answer(response: httpx.Response) -> Any:
-    if response.status_code == 503:
-        raise oncegate.NothingSent
-    return response.raise_for_status().json()
+def question(path: str, body: Json) -> bytes:
+    """Plain HTTP/1.0, because a client library would take most of the tests' time."""
+    text = json.dumps(body)
+    return f"POST {path} HTTP/1.0\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
+
+
+def answer(response: bytes) -> Any:
+    if (status := int(response.split()[1])) != 200:
+        raise oncegate.NothingSent if status == 503 else RuntimeError(status)
+    return json.loads(response.partition(b"\r\n\r\n")[2])
 
 
 def administer(journal: Journal | AsyncJournal, body: Json) -> Any:
@@ -98,10 +103,12 @@ class Blocking:
     def __init__(self) -> None:
         self.journal = Journal(database(), idle_timeout=IDLE)
         self.journal.create_tables()
-        self.http, self.client = httpx.Client(**CONTROL), oncegate.Client(*CLUSTER)
+        self.client = oncegate.Client(*CLUSTER)
 
     def control(self, path: str, **body: object) -> Any:
-        return answer(self.http.post(path, json=body))
+        with socket.create_connection(CONTROL) as connection, connection.makefile("rb") as reader:
+            connection.sendall(question(path, body))
+            return answer(reader.read())
 
     def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
         if path == "admin":
@@ -139,10 +146,13 @@ class Blocking:
 class Asynchronous:
     def __init__(self, journal: AsyncJournal) -> None:
         self.journal = journal
-        self.http, self.client = httpx.AsyncClient(**CONTROL), oncegate.AsyncClient(*CLUSTER)
+        self.client = oncegate.AsyncClient(*CLUSTER)
 
     async def control(self, path: str, **body: object) -> Any:
-        return answer(await self.http.post(path, json=body))
+        reader, writer = await asyncio.open_connection(*CONTROL)
+        with closing(writer):
+            writer.write(question(path, body))
+            return answer(await reader.read())
 
     async def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
         if path == "admin":

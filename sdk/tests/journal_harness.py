@@ -2,6 +2,7 @@
 
 import json
 import os
+import ssl
 import subprocess
 import sys
 import threading
@@ -14,8 +15,10 @@ from typing import Any
 
 import httpx
 from databases import query
-from harness import APP, DRIVERS, HERE, TIMEOUT, Server, http
+from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 
+# Saves loading the system's certificates for each request.
+NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
 CHARGE, RECEIPT, SAVE = ("call", "charge"), ("call_once", "receipt"), ("transaction", "save")
 STEPS = [CHARGE, RECEIPT, SAVE]
@@ -28,6 +31,11 @@ COMMANDS = {
     "go": [*DRIVERS["go"], "journal"],
     "java": [*DRIVERS["java"], "journal"],
 }
+
+
+def fetch(method: str, url: str, **options: Any) -> httpx.Response:
+    """Uses a client of its own, because httpx's pool is slow with a hundred requests in flight."""
+    return httpx.request(method, url, timeout=TIMEOUT, trust_env=False, verify=NO_TLS, **options)
 
 
 def background(function: Callable[..., Any], *args: object, **kwargs: object) -> Future[Any]:
@@ -92,13 +100,20 @@ class Control(Server):
         self.payments: dict[str, Payment] = {}
         self._runs: dict[str, tuple[Payment, Run]] = {}
         self._lock = threading.Lock()
+        self._last_call = 0.0
         super().__init__()
+
+    def wait_until_quiet(self) -> None:
+        """Gives handlers for which no client waits the time to do their worst."""
+        self._last_call = time.monotonic()
+        wait_for(lambda: time.monotonic() > self._last_call + 0.5)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         with suppress(ConnectionError):  # The application was killed.
             super().finish_request(request, client_address)
 
     def respond(self, request: Any, body: bytes) -> tuple[int, list[tuple[str, str]], str]:
+        self._last_call = time.monotonic()
         status, answer = self._answer(request.path, json.loads(body))
         headers = [("content-type", "application/json"), ("connection", "close")]
         return status or 200, headers, json.dumps(answer)
@@ -136,9 +151,11 @@ def create_database(databases: Any, variant: str) -> str:
 
 
 class Application:
-    def __init__(self, variant: str, database: str, control: Control, cluster: str = "") -> None:
+    def __init__(
+        self, variant: str, database: str, control: Control, cluster: str = "", idle: int = 2
+    ) -> None:
         python = [sys.executable, HERE / "journal_app.py", *variant.split("-")[:2]]
-        settings = {"DATABASE_URL": database, "CONTROL_URL": control.url, "IDLE_SECONDS": "2"}
+        settings = {"DATABASE_URL": database, "CONTROL_URL": control.url, "IDLE_SECONDS": str(idle)}
         env = os.environ | settings | {"ONCEGATE_URL": cluster or control.url}
         command = COMMANDS.get(variant, python)
         self.process = subprocess.Popen(
@@ -148,7 +165,7 @@ class Application:
         self.url = f"http://127.0.0.1:{self.port}"
 
     def admin(self, action: str, **arguments: object) -> bool:
-        return http.post(f"{self.url}/admin", json={"action": action} | arguments).is_success
+        return fetch("POST", f"{self.url}/admin", json={"action": action} | arguments).is_success
 
     def close(self) -> None:
         self.process.kill()

@@ -5,8 +5,8 @@ import statistics
 from contextlib import closing
 
 import pytest
-from databases import Relay, query
-from harness import TIMEOUT, http
+from databases import Relay, connect, query
+from harness import TIMEOUT, wait_for
 from journal_harness import (
     CHARGE,
     COMMANDS,
@@ -20,6 +20,7 @@ from journal_harness import (
     Run,
     background,
     create_database,
+    fetch,
 )
 
 VARIANTS = [
@@ -59,7 +60,7 @@ class Request(Payment):
 
     def post(self, header=None):
         headers = {} if header is False else {"idempotency-journal": header or self.header()}
-        return http.post(f"{self.app.url}/plain/pay", json={"id": self.id}, headers=headers)
+        return fetch("POST", f"{self.app.url}/plain/pay", json={"id": self.id}, headers=headers)
 
     def send(self, header=None, **run):
         """Makes an attempt, and returns its marker."""
@@ -152,6 +153,11 @@ def test_a_later_since_continues_an_open_journal_and_replaces_a_finished_one(it)
     assert it.sql("SELECT count(*) FROM oncegate_steps") == [(3,)]
 
 
+def test_an_earlier_since_cannot_take_over(it):
+    assert it.send(it.header(later=1), steps=[], status=500) == "incomplete"
+    assert (it.send(), it.keys) == ("blocked", [])
+
+
 def test_a_restored_cluster_continues_a_finished_journal(it):
     it.finish()
     it.finish(it.header(later=1, extra=RESTORED))
@@ -193,6 +199,20 @@ def test_the_attempt_that_began_last_holds_the_journal(new):
         # The first attempt has recorded the call that it was making.
         it.assert_paid_once(it.app.database, response := second())
         assert (marker(response), len(it.keys)) == ("complete", 1), point
+
+
+def test_a_step_waits_for_a_takeover_that_is_committing(it):
+    needs_server(it.app)
+    stalled, waiting = it.hold("before:charge"), "SELECT 1 FROM pg_locks WHERE NOT granted"
+    if it.app.variant.endswith("mysql"):
+        waiting = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'INSERT%'"
+    with closing(connect(it.app.database)) as db, db.cursor() as cursor:
+        cursor.execute("BEGIN")
+        cursor.execute("UPDATE oncegate_journals SET holder = 'x' WHERE journal_key = %s", [it.id])
+        response = background(stalled)
+        wait_for(lambda: response.done() or query(it.app.database, waiting))
+        db.commit()
+    assert (marker(response.result()), it.keys) == ("incomplete", [])
 
 
 def test_the_first_recorded_result_counts(it):

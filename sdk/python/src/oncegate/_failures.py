@@ -50,7 +50,7 @@ class Policy:
         return generic
 
 
-def responses(error: BaseException, status: int) -> list[JsonObject]:
+def responses(error: BaseException) -> list[JsonObject]:
     """The completions for a final error, from the most to the least detailed."""
     try:
         message = str(error)
@@ -70,9 +70,7 @@ def responses(error: BaseException, status: int) -> list[JsonObject]:
     args = [_or_none(it) for it in error.args]
     whole = short | details | {"message": message, "args": args if None not in args else None}
     bodies = (base64.b64encode(MARKER + encode(it) + b"\n").decode() for it in (whole, short))
-    return [
-        {"response": {"status": status, "headers": _HEADERS, "body_base64": it}} for it in bodies
-    ]
+    return [{"response": {"status": 200, "headers": _HEADERS, "body_base64": it}} for it in bodies]
 
 
 def consume(results: Iterable[object]) -> None:

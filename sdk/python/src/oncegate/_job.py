@@ -109,10 +109,7 @@ class Job(Claim):
                 self._is_started = False
                 return submit(self._release_after(error))
             case "final":
-                # Before its attempt has begun, the work knows nothing about earlier attempts.
-                # The status lets the server tell that rejection from a success.
-                status = 422 if lease.grant.journal and not _marker(lease) else 200
-                return submit(_store(lease, _failures.responses(error, status), error, error))
+                return submit(_store(lease, _failures.responses(error), error, error))
         return submit(_report_unknown(lease, error))
 
     def replay(self, body: JsonObject) -> Outcome[Any] | Exception:

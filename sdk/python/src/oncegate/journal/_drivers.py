@@ -246,7 +246,8 @@ async def _from_engine(engine: Any, sessions: Any) -> AsyncIterator[Connection]:
 async def _from_function(function: Callable[[], Any], is_async: bool) -> AsyncIterator[Connection]:
     async with AsyncExitStack() as stack:
         native = function()
-        _require_kind(inspect.isawaitable(native) or hasattr(native, "__aenter__"), is_async)
+        if not hasattr(native, "__aenter__" if is_async else "__enter__"):
+            _require_kind(inspect.isawaitable(native) or hasattr(native, "__aenter__"), is_async)
         if inspect.iscoroutine(native):
             native = await native
         if _is_connection(native):

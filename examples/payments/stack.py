@@ -1,0 +1,126 @@
+"""Runs a provider, two replicas of the application and three oncegate nodes, all on loopback."""
+
+import os
+import random
+import secrets
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import httpx
+from provider import Provider
+
+HERE = Path(__file__).resolve().parent
+POLICY = (HERE / "policy.toml").read_text()
+http = httpx.Client(timeout=90, trust_env=False)
+
+
+class Process:
+    def __init__(self, command: list[str], probe: str, log: Path, env: dict[str, str]) -> None:
+        self._command, self._probe, self._log, self._env = command, probe, log, os.environ | env
+        self.killed_at = 0.0
+        self.start()
+
+    def start(self) -> None:
+        with self._log.open("a") as log:
+            self.child = subprocess.Popen(self._command, env=self._env, stdout=log, stderr=log)
+
+    def wait_until_ready(self) -> None:
+        deadline = time.monotonic() + 90
+        while self.child.poll() is None and time.monotonic() < deadline:
+            with suppress(httpx.TransportError):
+                if http.get(self._probe).is_success:
+                    return
+            time.sleep(0.1)
+        sys.exit(f"{' '.join(self._command)} did not start:\n{self._log.read_text()}")
+
+    def kill(self) -> None:
+        self.killed_at = time.monotonic()
+        self.child.kill()
+        self.child.wait()
+
+
+class Stack:
+    def __init__(self, cleanup: ExitStack, binary: str, database: str | None, policy: str) -> None:
+        self._cleanup, self._ports = cleanup, _free_ports()
+        self._directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+        self.provider = cleanup.enter_context(Provider())
+        cleanup.callback(self.provider.shutdown)
+        ports = [next(self._ports) for _ in range(2)]
+        self.gateways = [f"127.0.0.1:{next(self._ports)}" for _ in range(3)]
+        self.nodes = list(self._nodes(binary, policy, [f"http://127.0.0.1:{it}" for it in ports]))
+        database = database or f"sqlite+aiosqlite:///{self._directory}/payments.db"
+        self.replicas = [self._replica(port, database) for port in ports]
+        for node in self.nodes:
+            node.wait_until_ready()
+
+    def pay(self, reference: str, cents: int = 1200, gateway: int = 0) -> httpx.Response:
+        headers = {"authorization": "Bearer dev", "idempotency-key": reference}
+        order = {"reference": reference, "cents": cents}
+        return http.post(f"http://{self.gateways[gateway]}/payments", json=order, headers=headers)
+
+    def pay_and_kill(self, reference: str) -> tuple[httpx.Response, Process]:
+        """Kill the replica that handles this payment, as soon as the card has been charged."""
+        replicas = {it.child.pid: it for it in self.replicas}
+        self.provider.after_charge[reference] = lambda process: replicas[process].kill()
+        response = self.pay(reference)
+        if reference in self.provider.after_charge:
+            sys.exit(f"the payment did not reach the provider: {response.text}")
+        return response, max(self.replicas, key=lambda it: it.killed_at)
+
+    def effects(self, reference: str) -> tuple[int, int]:
+        """Count an order's charges at the provider, and its rows in the database."""
+        rows = http.get(f"http://{self.gateways[2]}/payments", params={"reference": reference})
+        return self.provider.charges[reference], len(rows.raise_for_status().json())
+
+    def _replica(self, port: int, database: str) -> Process:
+        command = [sys.executable, "-m", "uvicorn", "app:app", f"--app-dir={HERE}"]
+        replica = self._spawn(
+            [*command, "--host=127.0.0.1", f"--port={port}", "--workers=1", "--no-access-log"],
+            f"http://127.0.0.1:{port}/payments?reference=",
+            DATABASE_URL=database,
+            PROVIDER_URL=f"http://127.0.0.1:{self.provider.server_port}",
+        )
+        replica.wait_until_ready()
+        return replica
+
+    def _nodes(self, binary: str, policy: str, upstreams: list[str]) -> Iterator[Process]:
+        (policy_file := self._directory / "policy.toml").write_text(policy)
+        (secret := self._directory / "secret").touch(0o600)
+        secret.write_text(secrets.token_hex())
+        addresses = {n: f"127.0.0.1:{next(self._ports)}" for n in (1, 2, 3)}
+        peers = ",".join(f'{{id={n}, addr="{it}", region="r{n}"}}' for n, it in addresses.items())
+        for n, address in addresses.items():
+            api = f"127.0.0.1:{next(self._ports)}"
+            (config := self._directory / f"{n}.toml").write_text(f"""
+                cluster = {{ name = "shop", shards = 3, secret_file = "secret", peers = [{peers}] }}
+                node = {{ id = {n}, data_dir = "data-{n}", peer_listen = "{address}" }}
+                api = {{ listen = "{api}" }}
+                gateway = {{ listen = "{self.gateways[n - 1]}", upstream = {upstreams} }}
+            """)
+            command = [binary, "serve", f"--config={config}", f"--policy={policy_file}"]
+            yield self._spawn(command, f"http://{api}/readyz")
+
+    def _spawn(self, command: list[str], probe: str, **env: str) -> Process:
+        process = Process(command, probe, self._directory / f"{httpx.URL(probe).port}.log", env)
+        self._cleanup.callback(process.kill)
+        return process
+
+
+@contextmanager
+def running(binary: str, database: str | None = None, policy: str = POLICY) -> Iterator[Stack]:
+    with ExitStack() as cleanup:
+        yield Stack(cleanup, binary, database, policy)
+
+
+def _free_ports() -> Iterator[int]:
+    """These ports are below the ephemeral range, so a restarted process gets its own back."""
+    for port in range(random.randrange(15_000, 19_000), 20_000):
+        with suppress(OSError):
+            socket.create_server(("127.0.0.1", port)).close()
+            yield port

@@ -1,0 +1,245 @@
+"""What only the Python journal has, and the payments example."""
+
+import asyncio
+import os
+import re
+import sqlite3
+import subprocess
+import sys
+import time
+from contextlib import closing, nullcontext, suppress
+from decimal import Decimal
+from functools import partial
+
+import oncegate
+import psycopg
+import pytest
+from databases import connect, query
+from harness import HERE
+from journal_harness import background
+from oncegate.asgi import JournalMiddleware
+from oncegate.journal import AsyncJournal, BlockedError, Journal, JournalError, _sql, schema
+from oncegate.testing import InMemoryClient
+from sqlalchemy import create_engine, orm
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.routing import Route
+from starlette.testclient import TestClient
+
+ROOT = HERE.parent.parent
+HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention=86400; provider=86400'
+INSERT = "INSERT INTO payments VALUES (1)"
+
+
+@pytest.fixture
+def url(request, databases):
+    url = databases.create(getattr(request, "param", "postgresql"))
+    for statement in [*schema(url.partition(":")[0]), "CREATE TABLE payments (id integer)"]:
+        query(url, statement)
+    return url
+
+
+@pytest.fixture
+def journal(url):
+    return Journal(partial(connect, url))
+
+
+def test_the_example_survives_its_crash():
+    demo = [sys.executable, ROOT / "examples/payments/demo.py", os.environ["ONCEGATE_BINARY"]]
+    assert "Charges: 1. Rows: 1." in subprocess.check_output(demo, text=True)
+
+
+def test_the_published_statements_are_the_ones_that_run():
+    page = (ROOT / "docs/reference/journal.md").read_text()
+    published = dict(re.findall(r"```sql\n-- (\w+)\n(.*?)```", page, re.DOTALL))
+    assert _sql.STATEMENTS.keys() - published.keys() == {
+        "now",
+        "unfinished",
+        "has_tables",
+        "lock_schema",
+    }
+    for name, text in published.items():
+        assert text.split() == _sql.STATEMENTS[name].split()
+    assert ";\n".join(schema("postgresql")) in page
+
+
+def test_replicas_can_create_the_tables_together(databases):
+    journal = Journal(partial(connect, databases.create("postgresql")))
+    for future in [background(journal.create_tables) for _ in range(6)]:
+        future.result()
+    assert journal.unfinished() == []
+
+
+def test_every_attempt_gets_the_same_types(journal):
+    def price(key: str) -> Decimal:
+        return Decimal("1.10")
+
+    for _ in range(2):
+        attempt, as_set = journal.begin(HEADER), oncegate.TypedSerializer(set[int])
+        assert attempt.call("annotated", price) == Decimal("1.10")
+        assert attempt.call("plain", lambda _: (Decimal("1.10"),)) == ["1.10"]
+        assert attempt.call_once("typed", lambda: {1}, serializer=as_set) == {1}
+
+
+def test_the_fallback_key_applies_only_without_a_journal(journal):
+    assert journal.begin(None).call("charge", str, fallback_key="mine") == "mine"
+    key = journal.begin(HEADER).call("charge", str, fallback_key="mine")
+    assert [it.steps["charge"].provider_key for it in journal.unfinished()] == [key]
+
+
+def test_without_middleware_a_refused_attempt_still_has_its_marker(journal):
+    journal.close(HEADER)
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError) as raised:
+        attempt.call("charge", pytest.fail)
+    assert isinstance(raised.value.__cause__, BlockedError)
+    assert (attempt.finish(500), journal.inspect("k").state) == ("blocked", "closed")
+
+
+def test_overlapping_and_cancelled_steps_do_not_finish(url):
+    async def main():
+        journal = AsyncJournal(partial(psycopg.AsyncConnection.connect, url))
+        attempt = await journal.begin(HEADER)
+        steps = (attempt.call(name, lambda _: asyncio.sleep(0)) for name in "ab")
+        _, second = await asyncio.gather(*steps, return_exceptions=True)
+        assert (type(second), await attempt.finish(200)) == (JournalError, "incomplete")
+        attempt = await journal.begin(HEADER)
+        await attempt.call("a", pytest.fail)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(attempt.call("b", lambda _: asyncio.Event().wait()), 0.2)
+        assert await attempt.finish(200) == "incomplete"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql", "sqlite"], indirect=True)
+def test_work_that_ends_its_own_transaction_is_never_applied_twice(url, journal):
+    def roll_back(db):
+        db.rollback()
+        db.cursor().execute(INSERT)
+
+    def commit(db):
+        db.cursor().execute(INSERT)
+        db.commit()
+        raise JournalError("crashed")
+
+    for work in (roll_back, roll_back, commit, commit):
+        with pytest.raises((JournalError, psycopg.ProgrammingError)):
+            journal.begin(HEADER).transaction("save", work)
+    # psycopg forbids both. Elsewhere, the early commit includes the intent, which then blocks.
+    assert len(query(url, "SELECT id FROM payments")) == (not url.startswith("postgresql"))
+
+
+@pytest.mark.parametrize("header", [HEADER, None], ids=["recorded", "unrecorded"])
+def test_a_silent_rollback_is_an_error(journal, header):
+    def swallow(db):
+        with suppress(psycopg.Error):
+            db.execute("SELECT 1 / 0")
+
+    def roll_back(db):
+        raise psycopg.Rollback
+
+    for work, error in ((swallow, psycopg.Error), (roll_back, JournalError)):
+        with pytest.raises(error):
+            journal.begin(header).transaction("save", work)
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql", "sqlite"], indirect=True)
+def test_a_connection_inside_a_transaction_is_refused(url):
+    with closing(connect(url)) as db:
+        db.cursor().execute("BEGIN")
+        with pytest.raises(JournalError, match="outside a transaction"):
+            Journal(lambda: nullcontext(db)).inspect("k")
+
+
+@pytest.mark.parametrize("url", ["mysql"], indirect=True)
+def test_a_lent_connection_keeps_its_settings(url):
+    with closing(connect(url)) as db, db.cursor() as cursor:
+        cursor.execute("SET wait_timeout = 1234")
+        Journal(lambda: nullcontext(db)).begin(HEADER).transaction("save", lambda _: None)
+        cursor.execute("SELECT @@wait_timeout, @@autocommit")
+        assert cursor.fetchone() == (1234, 0)
+
+
+def test_a_session_commits_only_with_its_step(url):
+    class Payment(orm.declarative_base()):
+        __tablename__ = "payments"
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+    def crash(session):
+        session.add(Payment(id=1))
+        session.commit()
+        raise InterruptedError
+
+    journal = Journal(orm.sessionmaker(engine := create_engine(url.replace(":", "+psycopg:", 1))))
+    with pytest.raises(InterruptedError):
+        journal.begin(HEADER).transaction("save", crash)
+    journal.begin(HEADER).transaction("save", lambda session: session.add(Payment(id=2)))
+    engine.dispose()
+    assert query(url, "SELECT id FROM payments") == [(2,)]
+
+
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+def test_django_refuses_steps_inside_an_atomic_block(url):
+    import django
+    from django.conf import settings
+    from django.db import connection, transaction
+
+    name = url.removeprefix("sqlite:///")
+    settings.configure(
+        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": name}}
+    )
+    django.setup()
+    journal = Journal(connection)
+    for kind in ("call", "transaction"):
+        step = getattr(journal.begin(HEADER), kind)
+        with transaction.atomic(), pytest.raises((JournalError, RuntimeError), match="atomic"):
+            step("step", pytest.fail)
+    assert [journal.begin(HEADER).transaction("step", lambda _, n=n: n) for n in (1, 2)] == [1, 1]
+
+
+def test_error_pages_are_marked_wherever_the_middleware_is(journal):
+    def endpoint(request):
+        journal.begin(request)
+        raise error
+
+    inside, bare = (Starlette(routes=[Route("/", endpoint)]) for _ in range(2))
+    inside.add_middleware(JournalMiddleware)
+    cases = {
+        ValueError(): "incomplete",
+        HTTPException(409, headers={"Idempotency-Outcome": "retryable"}): "incomplete",
+        HTTPException(402): "complete",
+    }
+    for app in (inside, JournalMiddleware(bare)):
+        client = TestClient(app, raise_server_exceptions=False)
+        for error, marker in cases.items():
+            response = client.get("/", headers={"idempotency-journal": HEADER})
+            assert response.headers["idempotency-journal"] == marker, error
+    with pytest.raises(JournalError, match="JournalMiddleware"):
+        TestClient(bare).get("/")
+
+
+def test_without_a_journal_nothing_sent_does_not_undo_an_earlier_step(journal):
+    def unsent():
+        raise oncegate.NothingSent
+
+    def work(grant):
+        attempt = journal.begin(grant)
+        attempt.call("charge", str)
+        attempt.call_once("receipt", unsent)
+
+    with InMemoryClient() as client:
+        for error in (oncegate.NothingSent, oncegate.IndeterminateError):
+            with pytest.raises(error):
+                client.run("jobs", "key", 1, work)
+
+
+def test_the_wrong_kind_of_argument_is_explained(journal):
+    with closing(sqlite3.connect(":memory:")) as db, pytest.raises(TypeError, match="a pool"):
+        Journal(db)
+    with pytest.raises(TypeError, match="needs Journal"):
+        AsyncJournal(create_engine("sqlite://"))
+    with pytest.raises(TypeError, match="use AsyncJournal"):
+        journal.begin(None).call("charge", asyncio.sleep)
+    with pytest.raises(TypeError, match="needs a function"):
+        journal.begin(HEADER).call_once("receipt", None)
