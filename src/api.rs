@@ -122,6 +122,7 @@ fn admin_routes() -> Router<Arc<Api>> {
         .route("/v1/admin/record", get(admin::get))
         .route("/v1/admin/records", get(admin::list))
         .route("/v1/admin/records/resolve", post(admin::resolve))
+        .route("/v1/admin/records/lookup", post(admin::look_up))
         .route("/v1/admin/records/reject", post(admin::reject))
         .route("/v1/admin/records/forget", post(admin::forget))
         .route("/v1/admin/records/erase", post(admin::erase))

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::Generation;
 
 /// Why a record became indeterminate.
@@ -78,6 +79,6 @@ impl Generation {
         if self.print.details().is_some() {
             self.cause = Some(cause);
         }
-        self
+        self.with_attempt_outcome(AttemptOutcome::Unknown(cause))
     }
 }

@@ -8,6 +8,8 @@
     reason = "a test that cannot go on has failed, and says so"
 )]
 
+#[path = "model/lineage.rs"]
+mod lineage;
 #[path = "model/mod.rs"]
 mod model;
 #[path = "model/quarantine.rs"]

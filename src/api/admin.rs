@@ -44,6 +44,7 @@ mod digest;
 mod erase;
 mod healing;
 mod import;
+mod lookup;
 mod members;
 pub(super) mod openapi;
 mod operations;
@@ -60,6 +61,7 @@ mod shard_sets;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod whoami;
 
 pub(super) use approval::reject;
@@ -71,6 +73,7 @@ pub(super) use digest::digest;
 pub(super) use erase::erase;
 pub(super) use healing::{drain, set_dead_after, undrain};
 pub(super) use import::import;
+pub(super) use lookup::look_up;
 pub(super) use members::{add_node, move_shard, remove_node, set_address};
 pub(super) use operations::operations;
 pub(super) use policy::{apply_policy, show_policy};
@@ -96,6 +99,7 @@ pub(crate) mod responses {
     };
     pub(crate) use super::erase::EraseStep;
     pub(crate) use super::healing::HealingView;
+    pub(crate) use super::lookup::LookupResponse;
     pub(crate) use super::policy::{ApplyPolicyResponse, PolicyResponse, WarningView};
     pub(crate) use super::policy_history::PolicyHistory;
     pub(crate) use super::quarantine::{EndQuarantineResponse, QuarantineView};
@@ -158,7 +162,7 @@ impl<'a> Call<'a> {
 }
 
 /// Identifies a record by ID, or by scope and key.
-#[derive(Debug, Deserialize, IntoParams)]
+#[derive(Debug, Deserialize, IntoParams, utoipa::ToSchema)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct RecordSelector {

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::CliError;
 use super::admin_api::{ApiArgs, print_document};
 use super::import::{self, ImportArgs};
-use crate::api::responses::{ForgetResponse, ResolveResponse, StateResponse};
+use crate::api::responses::{ForgetResponse, LookupResponse, ResolveResponse, StateResponse};
 use crate::cli::response::decode;
 use crate::net::text_file;
 
@@ -52,6 +52,9 @@ enum RecordsCommand {
         oncegate records resolve --record ID --fence 7 --released --reason \"never arrived\"\n  \
         oncegate records resolve --file incident.csv --reason \"checked the ledger\" --dry-run")]
     Resolve(ResolveArgs),
+    /// Send the reconciler's lookup for an indeterminate key now
+    #[command(after_help = "Example:\n  oncegate records lookup --record ID")]
+    Lookup(GetArgs),
     /// Remove a completed record; its key becomes reusable after a few seconds
     #[command(after_help = "Example:\n  \
         oncegate records forget --record ID --fence 7 --reason \"a test order\"")]
@@ -122,6 +125,9 @@ struct ResolveArgs {
     /// Release even if the request may still be executing, or be pending at the API
     #[arg(long, requires = "released")]
     force: bool,
+    /// Give the retry a new derived key, which providers cannot recognize as a duplicate
+    #[arg(long, requires = "released", conflicts_with = "completed")]
+    new_key: bool,
     /// Resolve the records in FILE: an export (NDJSON or CSV) with "verdict", "response" and
     /// "reason" filled in; - reads standard input. --released and --reason set defaults
     #[arg(long, value_name = "FILE", conflicts_with_all = ["RecordSelector", "fence", "completed"])]
@@ -167,6 +173,7 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
             Ok(())
         }
         RecordsCommand::Resolve(args) => resolve(args),
+        RecordsCommand::Lookup(args) => look_up(args),
         RecordsCommand::Erase(args) => super::erase::run(args),
         RecordsCommand::Reject(args) => reject(args),
         RecordsCommand::Import(args) => import::run(args),
@@ -206,6 +213,9 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         None => {
             body.insert("verdict".into(), "released".into());
             body.insert("force".into(), args.force.into());
+            if args.new_key {
+                body.insert("new_key".into(), true.into());
+            }
         }
     }
     let reply = args.api.post("/v1/admin/records/resolve", body)?;
@@ -218,6 +228,17 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         "pending_approval" => println!("{PENDING}"),
         _ if args.dry_run => println!("dry run: the record would be {state}"),
         _ => println!("{state}; the record's fence is now {fence}"),
+    }
+    Ok(())
+}
+
+fn look_up(args: &GetArgs) -> Result<(), CliError> {
+    let response = args.api.post("/v1/admin/records/lookup", args.which.members())?;
+    let LookupResponse { result, error } = decode(&response)?;
+    match error {
+        _ if args.api.json => println!("{response}"),
+        Some(error) => println!("{result}: {}", crate::telemetry::text::printable(&error)),
+        None => println!("{result}"),
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ mod checks;
 mod identity;
 mod predicate;
 mod process;
+mod status;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub(super) use self::checks::check_lookups;
 pub(crate) use self::identity::{KeyKind, LookupRule};
 pub(crate) use self::predicate::{Condition, Test};
 pub(crate) use self::process::ReconcilerSettings;
+pub(crate) use self::status::StatusMapping;
 use self::template::Usage;
 pub(crate) use self::template::{Placeholder, Template};
 use super::operation::references::Reference;
@@ -67,7 +69,7 @@ pub(crate) struct LookupRequest {
 /// Builds the stored response from the lookup's.
 #[derive(Debug, PartialEq)]
 pub(crate) struct ResponseMapping {
-    pub(crate) status: u16,
+    pub(crate) status: StatusMapping,
     pub(crate) headers: Vec<(HeaderName, Template)>,
     pub(crate) body: BodyMapping,
 }
@@ -268,12 +270,16 @@ fn not_found_status(section: &Section<'_>) -> Vec<u16> {
 fn response(reconcile: &Section<'_>, references: &[Reference]) -> ResponseMapping {
     let Some(section) = reconcile.table("response") else {
         return ResponseMapping {
-            status: 200,
+            status: StatusMapping::DEFAULT,
             headers: Vec::new(),
             body: BodyMapping::Value(None),
         };
     };
-    let status = section.number("status", 200..=299).map_or(200, |it| it.value as u16);
+    let status = section.has("status").then(|| own(&section, "status")).flatten();
+    let status = status.and_then(|value| {
+        StatusMapping::parse(value).map_err(|error| section.wrong_value("status", &error)).ok()
+    });
+    let status = status.unwrap_or(StatusMapping::DEFAULT);
     let headers = headers(&section, Usage::ResponseHeader, references);
     let body = if let Some(DeValue::Table(_)) = own(&section, "body") {
         BodyMapping::Object(entries(&section, "body", |name, pointer| {

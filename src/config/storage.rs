@@ -105,6 +105,14 @@ impl StorageRules {
         if caller != CallerKind::Verified && exact_rule(&statuses, 403).is_none() {
             statuses.set("403", "release").expect("403 can always be released");
         }
+        // A handler can fail after it has charged, and a lookup finds out whether it has.
+        if operation.money
+            && operation.reconcile.is_some()
+            && exact_rule(&statuses, 500).is_none()
+            && classify(&statuses, source, 500, None, false, 1) == Effect::Store
+        {
+            statuses.set("500", "unknown").expect("any error can be unknown");
+        }
         let derived_key = operation.forward.derived_key || !operation.natural_key.is_empty();
         Self {
             statuses,

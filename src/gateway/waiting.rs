@@ -13,7 +13,7 @@ use http::request::Parts;
 use protocol::internal::Record;
 use protocol::internal::reconcile::Reconciliation;
 use protocol::internal::record::{Generation, State};
-use protocol::{Millis, RecordName};
+use protocol::{Millis, RecordName, ShardPosition};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
@@ -107,7 +107,8 @@ impl Gateway {
         while let Some(Duplicate(request, identity)) = response.extensions_mut().remove()
             && let Some(Conflict { problem, backend, name }) = response.extensions_mut().remove()
         {
-            let finished = until_finished(backend, name.clone());
+            let lookup = settings.reconcile.as_ref().filter(|_| backend.stores_lineage());
+            let finished = until_finished(backend, name.clone(), lookup.map(|it| it.max_age));
             let Some(waiter) = self.shared.resources.waiters.join(&identity.tenant, name, finished)
             else {
                 metrics::waited("refused");
@@ -133,7 +134,7 @@ impl Gateway {
 }
 
 /// Reads a record until it is no longer in progress.
-async fn until_finished(backend: Store, name: RecordName) {
+async fn until_finished(backend: Store, name: RecordName, lookup_max_age: Option<Millis>) {
     let started = Instant::now();
     loop {
         sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
@@ -142,15 +143,18 @@ async fn until_finished(backend: Store, name: RecordName) {
         let Some(Record::Live(generation)) = found.record else { return };
         match generation.state {
             State::InFlight { lease_until } if found.basis.time < lease_until => {}
-            // After a restore, the reconciler decides it.
-            State::Indeterminate { .. } if is_awaited(&generation, found.basis.epoch) => {}
+            State::Indeterminate { .. } if is_awaited(&generation, found.basis, lookup_max_age) => {
+            }
             _ => return,
         }
     }
 }
 
-fn is_awaited(generation: &Generation, epoch: u8) -> bool {
+/// Whether the reconciler may still decide an indeterminate generation.
+fn is_awaited(generation: &Generation, read: ShardPosition, max_age: Option<Millis>) -> bool {
+    if !Reconciliation::new(generation).spans_restore(read.epoch) {
+        return max_age.and_then(|it| generation.awaited_lookup(it, read.time)).is_some();
+    }
     let lookup = generation.trail().and_then(|trail| trail.lookup);
-    Reconciliation::new(generation).spans_restore(epoch)
-        && lookup.is_none_or(|it| !it.result.needs_operator())
+    lookup.is_none_or(|it| !it.result.needs_operator())
 }

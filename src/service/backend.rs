@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use cluster::features::{ENVELOPES, FORMER_NAMINGS};
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::{Client, ShardDigest, SubmitError};
+use protocol::internal::lineage::Handover;
 use protocol::naming::Qualifier;
 
 pub use crate::compat::backend::{Backend, ClaimStore, Clock, ClusterAdmin, ClusterBackend};
@@ -59,6 +60,20 @@ impl Store {
         match self {
             Self::Cluster(client, _) => Some(client),
             Self::Custom(custom) => custom.client(),
+        }
+    }
+
+    /// Whether records can keep a [lineage](protocol::internal::lineage).
+    pub(crate) fn stores_lineage(&self) -> bool {
+        self.client().is_some() && self.supports(cluster::features::ENVELOPES)
+    }
+
+    /// What the release of an indeterminate key passes on to its retry.
+    pub(crate) fn handover(&self, new_key: bool) -> Handover {
+        match (self.stores_lineage(), new_key) {
+            (false, _) => Handover::None,
+            (true, false) => Handover::SameKey,
+            (true, true) => Handover::NewKey,
         }
     }
 

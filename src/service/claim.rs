@@ -158,6 +158,7 @@ impl<'a> ClaimBuilder<'a> {
         let request_digest = input.request_digest(route.settings);
         let name = name(&request_digest.fingerprint);
         let caller = record.identity.qualified();
+        let lookup = route.settings.reconcile.as_ref().filter(|_| store.stores_lineage());
         let claim = Claim {
             holder: match self.attempt {
                 Some(attempt) => HolderId::of(&caller, attempt.as_bytes()),
@@ -170,6 +171,8 @@ impl<'a> ClaimBuilder<'a> {
             quarantine: None,
             lease: self.lease,
             terms: self.terms,
+            keeps_attempts: store.stores_lineage(),
+            lookup_max_age: lookup.map(|it| it.max_age),
             naming: self.policy.naming_version(),
             token: Token::new(rand::random()),
             operation: record.operation.clone(),

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use protocol::derived::derived_key;
+use protocol::internal::lineage::Attempt;
 use protocol::internal::record::Generation;
 use protocol::{Fence, IdempotencyKey, RecordName};
 
@@ -157,7 +158,12 @@ impl NewDetails<'_> {
 impl<'a> Details<'a> {
     /// Decodes the details of a generation of the record `name`.
     pub(crate) fn of(name: &RecordName, generation: &'a Generation) -> Self {
-        Self::decode(name, generation.print.details(), generation.id)
+        Self::decode(name, generation.print.details(), generation.key_fence())
+    }
+
+    /// Decodes the details of one attempt at the record `name`.
+    pub(crate) fn of_attempt(name: &RecordName, attempt: &'a Attempt) -> Self {
+        Self::decode(name, Some(&attempt.details), attempt.key_fence)
     }
 
     /// Decodes details. `generation` matters only to a derived key.
@@ -228,7 +234,7 @@ fn put_text(out: &mut Vec<u8>, tag: u8, text: &str, max: usize) {
     put(out, tag, &[truncated(text, max).as_bytes()]);
 }
 
-fn truncated(text: &str, max: usize) -> Cow<'_, str> {
+pub(super) fn truncated(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return text.into();
     }

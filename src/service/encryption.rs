@@ -20,7 +20,8 @@ use protocol::record::State;
 use protocol::{Fence, RecordName};
 
 use self::envelope::{
-    DecryptError, decrypt_details, decrypt_response, encrypt_details, encrypt_response,
+    DecryptError, decrypt_details, decrypt_response, decrypt_value, encrypt_details,
+    encrypt_response, encrypt_value,
 };
 pub(crate) use self::key_check::KeyCheck;
 use crate::config::Policy;
@@ -139,6 +140,22 @@ impl Encryption {
         Ok(name)
     }
 
+    /// Converts a lookup's answer to its stored form and returns the stored name.
+    fn encrypt_answer(
+        &self,
+        name: &mut RecordName,
+        answer: &mut Vec<u8>,
+    ) -> Result<RecordName, SubmitError> {
+        if self.mismatch(self.policy).is_some() {
+            return Err(SubmitError::ConfigMismatch);
+        }
+        *name = self.stored_name(name)?;
+        if let Some(keys) = self.encrypting() {
+            encrypt_value(keys.primary(), name, answer);
+        }
+        Ok(name.clone())
+    }
+
     /// Converts a command to its stored form and returns its stored name.
     fn encrypt(&self, command: &mut Command) -> Result<RecordName, SubmitError> {
         let (name, response) = match command {
@@ -158,6 +175,7 @@ impl Encryption {
             | Command::Expire { name } => (name, None),
             // The name comes from a scan of the store, and may predate key digests.
             Command::Erase { name, .. } => return Ok(name.clone()),
+            Command::NoteAnswer { name, answer, .. } => return self.encrypt_answer(name, answer),
             // A backup is in stored form already.
             Command::Restore { name, .. } => return Ok(name.clone()),
         };
@@ -203,6 +221,11 @@ impl Encryption {
         let keys = self.keyring();
         if let Err(error) = decrypt_details(keys.as_deref(), name, &mut generation.print) {
             report(name, &error);
+        }
+        for value in generation.lineage.iter_mut().flat_map(|it| it.opaque_values_mut()) {
+            if let Err(error) = decrypt_value(keys.as_deref(), name, value) {
+                report(name, &error);
+            }
         }
         let State::Done { revisions, .. } = &mut generation.state else { return Ok(()) };
         revisions.iter_mut().try_for_each(|revision| {

@@ -25,6 +25,7 @@ use protocol::{Millis, RecordName, Timestamp};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::attempt::Conclusion;
 use self::attempt::Worker;
 use self::client::LookupClient;
 use self::queue::Candidates;
@@ -34,6 +35,7 @@ use crate::config::Policy;
 use crate::config::encryption::EncryptionPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::net::shutdown::Stop;
+use crate::problem::{Code, Problem};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_PAGE: usize = 100;
@@ -88,6 +90,34 @@ pub(crate) fn spawn(backend: Store, settings: &ReconcilerSettings, mut stop: Sto
         }
     });
     Reconciler(sender)
+}
+
+/// Looks up the record with this stored name from this process, whenever its next lookup is due.
+///
+/// # Errors
+///
+/// If the record is not indeterminate, has no lookup, or cannot be read or changed.
+pub(crate) async fn look_up_now(
+    backend: &Store,
+    policy: &Arc<Policy>,
+    settings: &ReconcilerSettings,
+    name: &RecordName,
+    deadline: std::time::Instant,
+) -> Result<Conclusion, Problem> {
+    let conflict = |detail| Problem::new(Code::StateConflict, detail);
+    let read = backend.read(name, deadline).await?;
+    let missing = || Problem::new(Code::NotFound, "there is no record of this key");
+    let record = read.record.ok_or_else(missing)?;
+    let generation = record.indeterminate_since().and(record.generation());
+    let generation = generation.ok_or_else(|| conflict("the record is not indeterminate"))?;
+    let targets = Targets::new(policy);
+    let target = targets.of_record(name, generation).map(|at| &targets.all[at]);
+    let target = target.ok_or_else(|| conflict("no \"reconcile\" table applies to this record"))?;
+    let (client, precedents) = (&LookupClient::new(settings.clone()), &OnceCell::new());
+    let worker = Worker { backend, client, target, policy, precedents };
+    let conclusion = worker.conclude(name, generation, read.basis, None).await;
+    let conclusion = conclusion.map_err(Problem::unavailable)?;
+    conclusion.ok_or_else(|| conflict("the record was decided during the lookup"))
 }
 
 /// Feeds one queue per operation, so that a slow API delays only its own records.
@@ -160,7 +190,7 @@ async fn scan(
                 // A name that was abandoned for key digests can no longer be read.
                 && backend.stored_name(&listed.name).is_ok_and(|stored| stored == listed.name)
             {
-                found[at].insert(listed.name, Reconciliation::new(generation));
+                found[at].insert(listed.name, Reconciliation::new(generation).immediate());
             }
         }
         if after.is_none() {

@@ -41,6 +41,7 @@ mod leases;
 mod limits;
 mod load_balancers;
 mod lookup_secrets;
+mod lost_payments;
 mod membership;
 mod monitoring;
 mod namings;

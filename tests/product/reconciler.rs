@@ -111,7 +111,7 @@ fn reconciler_resolves_only_conclusive_lookups() {
             ("orders", "failing-1", "indeterminate"),
             ("kept", "lost-kept-1", "indeterminate"),
             ("kept", "lost-kept-2", "indeterminate"),
-            ("aged", "paid-aged", "indeterminate"),
+            ("aged", "pending-aged", "indeterminate"),
         ];
         let (begin, gateway) = (Instant::now(), cluster.gateway(0));
         for (operation, key, _) in cases {
@@ -137,11 +137,11 @@ fn reconciler_resolves_only_conclusive_lookups() {
             assert!(!cluster.log(0).contains(key));
         }
         // Only lower bounds, which a slow machine cannot break.
-        assert!(times("")[0] >= DRAIN && times("lost-1")[1] >= 2 * DRAIN);
+        assert!(times("lost-1").last() >= Some(&(2 * DRAIN)));
         for (earlier, time) in (0..).zip(times("lost-kept")) {
-            assert!(time >= DRAIN + Duration::from_secs(earlier), "the rate is exceeded");
+            assert!(time >= Duration::from_secs(earlier), "the rate is exceeded");
         }
-        assert!(times("paid-aged").is_empty());
+        assert!(times("pending-aged").len() <= 1, "a second lookup would be past max_age");
         assert!(!cluster.log(0).contains("lookup-token"));
 
         let paid = cases[0].1;

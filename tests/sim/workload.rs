@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::Client;
 use cluster::internal::RecordClient;
 use protocol::internal::command::{Claim, Verdict as Decision};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
 use protocol::internal::{Command, Outcome, Record};
 use protocol::{Fence, Fingerprint, HolderId, IdempotencyKey, Millis, RecordName, Scope, Token};
@@ -291,6 +292,7 @@ impl Users {
             by: "operator".to_owned(),
             reason: "asked the bank".to_owned(),
             force,
+            handover: Handover::None,
         }
     }
 
@@ -438,6 +440,8 @@ pub(super) fn claim(
         search_terms: Vec::new(),
         provisional: false,
         quarantine: None,
+        keeps_attempts: false,
+        lookup_max_age: None,
         operation: None,
         lease: lease_of(attempt),
         terms: RecordPolicy {

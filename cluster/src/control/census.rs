@@ -80,6 +80,7 @@ pub struct CensusGroup {
 impl RecordCount {
     fn of(generation: &Generation) -> Self {
         let expires_at = match generation.state {
+            _ if let Some(tombstone) = generation.tombstone() => tombstone.keep_until.following(),
             State::Done { retain_until, .. } => retain_until,
             State::Forgotten { until } => Some(until),
             State::Indeterminate { .. } => None,
@@ -189,7 +190,7 @@ impl Scan {
     /// Counts a record. Returns whether the page has capacity for another.
     fn visit(&mut self, name: RecordName, record: &Record) -> bool {
         self.bytes.0 += name.as_bytes().len() + record.content_bytes() + 256;
-        if let Some(generation) = record.generation() {
+        if let Some(generation) = record.occupant() {
             self.count(&name, generation);
         }
         let is_full = self.bytes.0 >= SCANNED_BYTES_MAX
@@ -203,7 +204,8 @@ impl Scan {
 
     fn count(&mut self, name: &RecordName, generation: &Generation) -> Option<()> {
         let boundaries = &self.request.boundaries;
-        let boundary = *boundaries.get(boundaries.partition_point(|it| *it < generation.id))?;
+        let boundary =
+            *boundaries.get(boundaries.partition_point(|it| *it < generation.named_at()))?;
         let scope = name.scope()?;
         let operation = scope.operation.or_else(|| generation.operation.clone());
         // An empty operation marks an approval request, which no naming concerns.

@@ -76,6 +76,8 @@ pub enum LookupResult {
     Error,
     /// No lookup was sent, because it could not identify the request.
     Skipped,
+    /// The API reports a decline, but the request may still be running. Needs feature version 8.
+    Declined,
 }
 
 impl Lookup {
@@ -99,6 +101,7 @@ impl LookupResult {
             Self::Inconclusive => "inconclusive",
             Self::Error => "error",
             Self::Skipped => "skipped",
+            Self::Declined => "declined",
         }
     }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::Cause;
 use crate::internal::RequestDigest;
 use crate::internal::annex::QuarantineRule;
+use crate::internal::lineage::Handover;
 use crate::internal::record::{Generation, Record, RecordPolicy, State};
 use crate::lease::{Fence, HolderId, Token};
 use crate::response::StoredResponse;
@@ -131,6 +132,8 @@ pub enum Command {
         reason: String,
         /// Whether a release may skip the drain period.
         force: bool,
+        /// What a release passes on to the next generation.
+        handover: Handover,
     },
     /// Removes a completed record on behalf of an operator.
     Forget {
@@ -158,6 +161,16 @@ pub enum Command {
         operation: Option<String>,
         /// The revised response.
         response: StoredResponse,
+    },
+    /// Stores what the API answered to a lookup of an indeterminate record. Needs feature version
+    /// 8. The outcome is `Nothing`.
+    NoteAnswer {
+        /// The record.
+        name: RecordName,
+        /// The fence that was looked up.
+        fence: Fence,
+        /// A summary for operators, which the shard does not interpret.
+        answer: Vec<u8>,
     },
     /// Applies a time-based transition. Proposed by the leader when the record is due.
     Expire {
@@ -188,6 +201,7 @@ impl Command {
             | Self::Unknown { name, .. }
             | Self::Resolve { name, .. }
             | Self::Forget { name, .. }
+            | Self::NoteAnswer { name, .. }
             | Self::Revise { name, .. }
             | Self::Restore { name, .. }
             | Self::Expire { name } => name,
@@ -216,6 +230,7 @@ impl Command {
                     + import.operation.as_ref().map_or(0, String::len)
             }
             Self::Restore { record, .. } => record.content_bytes(),
+            Self::NoteAnswer { answer, .. } => answer.len(),
             _ => 0,
         }
     }
@@ -269,6 +284,11 @@ pub struct Claim {
     pub lease: Millis,
     /// The policy to store in the record.
     pub terms: RecordPolicy,
+    /// Whether a takeover starts a [lineage](super::lineage). Needs feature version 8.
+    pub keeps_attempts: bool,
+    /// Set if a reconciler looks up indeterminate requests up to this age. While it does, the claim
+    /// is told to retry. Needs feature version 8.
+    pub lookup_max_age: Option<Millis>,
     /// The naming version used to build `name`. Must match the shard's.
     pub naming: u64,
     /// The secret for this grant. A retried claim from the same holder gets the original token.
@@ -335,7 +355,7 @@ pub enum Outcome {
     Granted {
         /// The proof that the holder must present in later commands.
         grant: Grant,
-        /// The generation's ID: its first fence, shared by all its attempts.
+        /// The [fence of the derived key](Generation::key_fence), which all attempts share.
         generation: Fence,
         /// 1 for the first grant of the generation, 2 for the first takeover, …
         attempt_no: u32,

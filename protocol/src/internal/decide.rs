@@ -7,7 +7,7 @@
 //! |---|---|
 //! | absent | no record, or an expired tombstone |
 //! | tombstone | the key became claimable again at a *watermark* |
-//! | released | a tombstone that keeps its generation's details; decided like any other |
+//! | released | a tombstone that keeps its generation's details and [lineage](super::lineage) |
 //! | leased | in flight with a valid lease |
 //! | over | lease expired or outcome reported unknown, and takeover is allowed |
 //! | indeterminate | as *over*, but takeover is not allowed |
@@ -26,7 +26,8 @@
 //! - over: the holder gets `Spent`. If there is no watermark, the claim sets one and gets
 //!   `Superseded`. An admitted claim takes over with a new fence and marks the generation
 //!   *tainted*, meaning that an earlier attempt may have executed.
-//! - indeterminate: the holder gets `Spent`. Others get `Indeterminate`.
+//! - indeterminate: the holder gets `Spent`. Others get `Indeterminate`, or `InProgress` while the
+//!   reconciler can decide the key.
 //! - done: the outcome is replayed.
 //! - forgotten: the claim gets `Forgetting`.
 //! - lapsed: the record becomes a tombstone and the claim gets `Superseded`.
@@ -152,8 +153,14 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
-        Command::Resolve { fence, verdict, by, reason, force, .. } => {
-            let decree = operator::OperatorDecision { verdict, by, reason, force: *force };
+        Command::Resolve { fence, verdict, by, reason, force, handover, .. } => {
+            let decree = operator::OperatorDecision {
+                verdict,
+                by,
+                reason,
+                force: *force,
+                handover: *handover,
+            };
             operator::resolve(context, row, *fence, &decree)
         }
         Command::Forget { fence, .. } => operator::forget(context, row, *fence),
@@ -162,6 +169,9 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         }
         Command::Erase { generation, .. } => Some(operator::erase(row, *generation)),
         Command::Withdraw { token, .. } => Some(hold::withdraw(context, row, *token)),
+        Command::NoteAnswer { fence, answer, .. } => {
+            Some(operator::note_answer(row, *fence, answer))
+        }
         Command::Expire { .. } => Some(expire::expire(context, row, record)),
         Command::Import(import) => Some(kept_before::import(context, row, import)),
         Command::Restore { record: backed_up, .. } => {
@@ -212,6 +222,7 @@ impl Generation {
             cause: self.cause,
             trail: self.trail.clone(),
             release: self.release,
+            lineage: self.lineage.clone(),
             terms: self.terms,
             first_granted_at: self.first_granted_at,
             granted_at: self.granted_at,
@@ -253,6 +264,12 @@ impl Generation {
     /// Returns the tombstone that makes the key claimable from this log entry.
     fn buried(&self, context: &Context) -> Tombstone {
         self.buried_with(context, self.history.clone())
+    }
+
+    /// Frees the key without an outcome. Requests that were released earlier keep their identity.
+    fn freed(&self, context: &Context) -> Record {
+        let tombstone = self.buried(context);
+        if self.has_released_request() { self.released(tombstone) } else { tombstone.into() }
     }
 
     /// Returns a record that is decided like `tombstone` and keeps this generation's details.

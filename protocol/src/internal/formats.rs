@@ -18,6 +18,7 @@ envelope! { struct Generation {
     6 => cause,
     7 => trail,
     8 => release,
+    9 => lineage,
 }}
 
 envelope! { struct Tombstone { watermark, keep_until; 1 => history } }
@@ -32,6 +33,8 @@ envelope! { struct Claim {
     2 => search_terms,
     3 => provisional,
     4 => quarantine,
+    5 => keeps_attempts,
+    6 => lookup_max_age,
 }}
 
 envelope! { struct Import {
@@ -46,7 +49,7 @@ envelope! { enum Command {
     2 => Complete { name, grant, response },
     3 => Release { name, grant, evidence },
     4 => Unknown { name, grant, cause },
-    5 => Resolve { name, fence, verdict, by, reason, force },
+    5 => Resolve { name, fence, verdict, by, reason, force; 1 => handover },
     6 => Forget { name, fence },
     7 => Revise { name, generation, operation, response },
     8 => Expire { name },
@@ -54,6 +57,7 @@ envelope! { enum Command {
     10 => Restore { name, record },
     11 => Erase { name, generation },
     12 => Withdraw { name, token },
+    13 => NoteAnswer { name, fence, answer },
 }}
 
 envelope! { enum Outcome {

@@ -186,13 +186,13 @@ impl Machine {
             before = corrected;
         }
         if let Some(qualifier) = qualifier {
+            if let Some(updated) = qualifier.updated(self.time, before.as_ref(), command) {
+                records.replace(name, before.as_ref(), Some(&updated))?;
+                before = Some(updated);
+            }
             let shard = (self.time, self.naming);
             if let Some(outcome) = qualifier.rejection(shard, before.as_ref(), command) {
                 return Ok(outcome);
-            }
-            if let Some(updated) = qualifier.updated(self.time, before.as_ref()) {
-                records.replace(name, before.as_ref(), Some(&updated))?;
-                before = Some(updated);
             }
         }
         let decision = decide(&self.context(extension, index, qualifier), before.as_ref(), command);

@@ -61,7 +61,8 @@ pub enum Qualifier {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NameStatus {
-    /// The ID of the stored generation, even if it has expired. Only a log entry ends it.
+    /// When the [occupant](Record::occupant) got the name, even if it has expired since. Only a log
+    /// entry ends it.
     pub generation: Option<Fence>,
     /// Whether that generation was imported without a fingerprint, and so matches any request.
     pub matches_any_request: bool,
@@ -73,9 +74,9 @@ impl NameStatus {
     /// Summarizes `record`. `last_fence` must be read after it.
     #[doc(hidden)]
     pub fn of(record: Option<&Record>, last_fence: Fence) -> Self {
-        let generation = record.and_then(Record::generation);
+        let generation = record.and_then(Record::occupant);
         Self {
-            generation: generation.map(|it| it.id),
+            generation: generation.map(Generation::named_at),
             matches_any_request: generation
                 .is_some_and(|it| it.print.fingerprint == Fingerprint::UNKNOWN),
             last_fence,
@@ -93,7 +94,7 @@ impl Qualifier {
     #[doc(hidden)]
     pub fn applies_to(&self, now: Timestamp, record: Option<&Record>) -> bool {
         let Self::FormerName { boundary, .. } = *self else { return true };
-        record.and_then(Record::generation).is_some_and(|generation| generation.id <= boundary)
+        record.and_then(Record::occupant).is_some_and(|it| it.named_at() <= boundary)
             && standing(now, record) != RecordStatus::Absent
     }
 
@@ -128,7 +129,17 @@ impl Qualifier {
     }
 
     /// The record as the command is to find it, if this qualifier changes it.
-    pub(crate) fn updated(&self, now: Timestamp, record: Option<&Record>) -> Option<Record> {
+    pub(crate) fn updated(
+        &self,
+        now: Timestamp,
+        record: Option<&Record>,
+        command: &Command,
+    ) -> Option<Record> {
+        if let (Self::FormerName { takeover: false, .. }, Command::Claim(_)) = (self, command) {
+            // The key is free, but this claim cannot execute here. It needs its current name.
+            let released = record?.occupant().filter(|it| it.release.is_some())?;
+            return self.admits(now, record).then(|| released.clone().vacated().into());
+        }
         let generation = record?.generation()?;
         let updated = match *self {
             Self::RaiseRetention(retention) => raised(generation, retention)?,
@@ -167,7 +178,9 @@ fn traced(generation: &Generation, now: Timestamp, lookup: Option<Lookup>) -> Ge
         (trail.lookup, trail.lookups) = (Some(lookup), trail.lookups.saturating_add(1));
         match lookup.result {
             LookupResult::Inconclusive => trail.may_be_pending = true,
-            LookupResult::NotFound | LookupResult::Unproven => trail.may_be_pending = false,
+            LookupResult::NotFound | LookupResult::Unproven | LookupResult::Declined => {
+                trail.may_be_pending = false
+            }
             LookupResult::Error | LookupResult::Skipped => {}
         }
     })

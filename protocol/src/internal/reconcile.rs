@@ -16,10 +16,14 @@ use crate::time::{Millis, Timestamp};
 const BACKOFF_MIN: Millis = Millis::from_secs(1);
 const BACKOFF_MAX: Millis = Millis::from_secs(10 * 60);
 
+/// A lookup that is this late is not expected any more: no reconciler may be able to send it.
+const OVERDUE: Millis = Millis::from_secs(5 * 60);
+
 /// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The request executed, and retries should get this response.
+    /// The request executed, and retries should get this response. Anything but a 2xx is a
+    /// decline, which a request that is still running may yet turn into a success.
     Found(StoredResponse),
     /// The API has no trace of the request.
     NotFound,
@@ -48,6 +52,20 @@ pub struct Reconciliation {
     is_held: bool,
 }
 
+impl Generation {
+    /// When the next lookup of this indeterminate generation is due, if a reconciler with this
+    /// `max_age` may still decide it.
+    pub fn awaited_lookup(&self, max_age: Millis, now: Timestamp) -> Option<Timestamp> {
+        let next_at = match (self.trail().and_then(|trail| trail.lookup), &self.state) {
+            (Some(lookup), _) => lookup.next_at.filter(|_| !lookup.result.needs_operator())?,
+            (None, State::Indeterminate { since }) => *since,
+            (None, _) => now,
+        };
+        let is_young = now.max(next_at).since(self.first_granted_at) <= max_age;
+        (is_young && now.since(next_at) < OVERDUE).then_some(next_at)
+    }
+}
+
 impl Reconciliation {
     /// Schedules the first lookup for the end of the drain period. Until then, a request that the
     /// API does not know may still execute.
@@ -56,6 +74,18 @@ impl Reconciliation {
         let (fence, drain) = (generation.fence, due_at.since(granted_at));
         let is_held = generation.is_held();
         Self { fence, granted_at, drain, due_at, backoff: BACKOFF_MIN, confirmations: 0, is_held }
+    }
+
+    /// Makes the first lookup due at once. Before the end of the drain period, only a success
+    /// leads to a verdict.
+    #[must_use]
+    pub const fn immediate(self) -> Self {
+        Self { due_at: self.granted_at, ..self }
+    }
+
+    /// Discards the misses counted so far, because another lookup has contradicted them.
+    pub const fn restart_confirmations(&mut self) {
+        self.confirmations = 0;
     }
 
     /// The fence that a verdict applies to.
@@ -112,6 +142,15 @@ impl Reconciliation {
         let confirmed = std::mem::take(&mut self.confirmations);
         self.due_at = read.time.plus(self.backoff);
         self.backoff = self.backoff.times(2).min(BACKOFF_MAX);
+        let drained_at = self.granted_at.plus(self.drain);
+        let is_success = matches!(&finding, Finding::Found(it) if it.status / 100 == 2);
+        if read.time < drained_at && !is_success {
+            // Every new request is held, so each of those gets only one early lookup.
+            if self.is_held || self.due_at >= drained_at {
+                (self.due_at, self.backoff) = (drained_at, BACKOFF_MIN);
+            }
+            return None;
+        }
         let release = match finding {
             Finding::Found(response) => return Some(Verdict::Completed(response)),
             Finding::Inconclusive => return None,

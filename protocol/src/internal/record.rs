@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::Cause;
 use crate::internal::RequestDigest;
 use crate::internal::annex::{Release, Trail};
+use crate::internal::lineage::Lineage;
 use crate::lease::{DRAIN_MARGIN, Fence, HolderId, Token};
 use crate::response::StoredResponse;
 use crate::time::{Millis, Timestamp};
@@ -115,6 +116,8 @@ pub struct Generation {
     pub tainted: bool,
     /// The operation, if it is not part of the name. Other operations are rejected.
     pub operation: Option<String>,
+    /// The key's attempts and released requests, once an outcome has been unknown.
+    pub lineage: Option<Box<Lineage>>,
     /// The lifecycle state.
     pub state: State,
     /// Operators' decisions, oldest first, those of earlier generations included; at most
@@ -147,6 +150,7 @@ impl Generation {
         self.print.bytes()
             + self.operation.as_ref().map_or(0, String::len)
             + size_of_val(&self.search_terms[..])
+            + self.lineage.as_deref().map_or(0, Lineage::bytes)
             + responses
     }
 

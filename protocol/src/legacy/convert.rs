@@ -169,6 +169,7 @@ impl From<old::Generation> for new::Generation {
             search_terms: terms,
             provisional,
             cause,
+            lineage: None,
             release: trail.as_ref().and_then(|trail| trail.release),
             trail: trail.map(|trail| boxed(*trail)),
         )
@@ -196,6 +197,8 @@ impl From<old::Claim> for new::Claim {
             search_terms: it.print.search_terms().to_vec(),
             provisional: it.print.is_provisional(),
             quarantine: it.print.quarantine_rule(),
+            keeps_attempts: false,
+            lookup_max_age: None,
             print: it.print.into(),
         )
     }
@@ -251,7 +254,7 @@ impl From<old::Command> for new::Command {
         }
         variants!(command, old::Command => new::Command, [
             Claim(claim), Renew { name, grant, lease }, Complete { name, grant, response },
-            Resolve { name, fence, verdict, by, reason, force },
+            Resolve { name, fence, verdict, by, reason, force; handover },
             Forget { name, fence }, Revise { name, generation, operation, response },
             Expire { name }
         ] {
@@ -285,6 +288,7 @@ impl TryFrom<new::Command> for old::Command {
             },
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
+            new::Command::NoteAnswer { .. } => return Err(NoLegacyForm),
             new::Command::Import(it) => Self::Import(boxed(*it)),
             new::Command::Restore { name, record } => {
                 Self::Restore { name, record: boxed(*record) }

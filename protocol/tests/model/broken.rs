@@ -30,11 +30,11 @@ pub(crate) fn command(config: &Config, world: &World, command: &Command) -> Comm
         (Some(Variant::NoMemory), command) => all_seen(&never_too_old(&command)),
         (
             Some(Variant::ResolveWithoutCompare),
-            Command::Resolve { name, fence, verdict, by, reason, force },
+            Command::Resolve { name, fence, verdict, by, reason, force, handover },
         ) => {
             let fence =
                 live(world.shard.record.as_ref()).map_or(fence, |generation| generation.fence);
-            Command::Resolve { name, fence, verdict, by, reason, force }
+            Command::Resolve { name, fence, verdict, by, reason, force, handover }
         }
         (_, command) => command,
     }

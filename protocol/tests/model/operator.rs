@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use protocol::internal::command::{Command, Verdict};
+use protocol::internal::lineage::Handover;
 
 use super::config::Config;
 use super::shard::live;
@@ -25,6 +26,7 @@ impl World {
             by: String::new(),
             reason: String::new(),
             force: config.breaks(Variant::ReleasesEarly),
+            handover: Handover::None,
         };
         let (number, meant) = (u32::from(self.left.verdicts), Some(generation.id));
         let request = ShardRequest::Command(command);

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use protocol::annex::QuarantineRule;
 use protocol::internal::command::{Grant, ShardCommand, Verdict};
+use protocol::internal::lineage::Handover;
 use protocol::internal::machine::MemoryRecords;
 use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
@@ -129,6 +130,8 @@ impl World {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: rule,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: MAX_EXECUTION },
             naming: 0,
@@ -195,7 +198,7 @@ impl World {
 
     fn lookup_steps(&self, config: Config, steps: &mut Vec<Self>) {
         let Some(Record::Live(generation)) = self.record() else { return };
-        let fresh = Reconciliation::new(&generation);
+        let fresh = Reconciliation::new(&generation).immediate();
         let progress = self.reconciler.filter(|it| it.has_same_grant(&fresh)).unwrap_or(fresh);
         if self.lookups == LOOKUPS_MAX || !progress.may_look_up(&generation, self.now()) {
             return;
@@ -245,7 +248,15 @@ impl World {
 
 fn resolve(fence: Fence, verdict: Verdict) -> Command {
     let (by, reason) = (String::new(), String::new());
-    Command::Resolve { name: name(), fence, verdict, by, reason, force: false }
+    Command::Resolve {
+        name: name(),
+        fence,
+        verdict,
+        by,
+        reason,
+        force: false,
+        handover: Handover::None,
+    }
 }
 
 /// Explores every state. Returns the goals that were reached, or the first violation.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use protocol::internal::command::Command;
+use protocol::internal::lineage::Handover;
 use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::time::Millis;
 
@@ -26,7 +27,7 @@ impl World {
     pub(crate) fn reconciliation(&self) -> Option<Reconciliation> {
         let generation = live(self.shard.record.as_ref()).filter(|_| self.left.lookups > 0)?;
         let known = self.reconciler.filter(|progress| progress.fence() == generation.fence);
-        Some(known.unwrap_or_else(|| Reconciliation::new(generation)))
+        Some(known.unwrap_or_else(|| Reconciliation::new(generation).immediate()))
     }
 
     pub(crate) fn may_look_up(&self, config: &Config) -> bool {
@@ -40,11 +41,14 @@ impl World {
 
     pub(crate) fn look_up(&mut self, config: &Config, fails: bool) {
         let Some(mut progress) = self.reconciliation() else { return };
+        let Some(drained_at) = live(self.shard.record.as_ref()).map(|it| it.drained_at()) else {
+            return;
+        };
         self.left.lookups -= 1;
         self.enter_log(config);
         let mut read = self.shard.shard_position();
         if config.breaks(Variant::LooksUpEarly) {
-            read.time = progress.due_at();
+            read.time = progress.due_at().max(drained_at);
         }
         let generation = self.witness.generation_of(progress.fence());
         let finding = match (fails, self.witness.executions_of(generation)) {
@@ -63,6 +67,7 @@ impl World {
             by: RECONCILER.to_owned(),
             reason: String::new(),
             force: false,
+            handover: Handover::None,
         });
         let address = Address { sender: None, number: 200 + u32::from(self.left.lookups) };
         self.wire.insert(address, Parcel::new(Arc::new(request), Some(generation)));

@@ -59,7 +59,7 @@ pub(crate) enum Variant {
     KeepsEpoch,
     /// The end of the quarantine frees keys for claims that were made before it.
     QuarantineEndsUnseen,
-    /// The reconciler looks up a request before the drain period ends.
+    /// The reconciler counts a miss before the drain period ends.
     LooksUpEarly,
     /// The reconciler treats a failed lookup as "not found".
     LookupErrorIsNotFound,

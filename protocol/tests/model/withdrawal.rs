@@ -87,6 +87,8 @@ impl Config {
             search_terms: Vec::new(),
             provisional: is_provisional,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: LEASE },
             naming: 0,

@@ -204,6 +204,8 @@ impl World {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: Millis::new(config.lease),
             terms: config.terms(),
             token: Token::new([gateway as u8; 16]),

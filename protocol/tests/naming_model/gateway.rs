@@ -145,6 +145,8 @@ impl Attempt {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: LEASE,
             terms: terms(config),
             naming: if config.has(Variant::NoBarrier) { machine.naming } else { target.version },

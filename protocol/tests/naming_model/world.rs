@@ -3,6 +3,7 @@
 use protocol::internal::Command;
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{RecordStatus, standing};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{Record, Retention};
 use protocol::naming::Qualifier;
 use protocol::{Fence, Millis, Timestamp};
@@ -192,6 +193,7 @@ impl World {
                     by: String::new(),
                     reason: String::new(),
                     force: true,
+                    handover: Handover::SameKey,
                 };
                 self.leader(name).apply(resolve, None);
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::cause::Cause;
 use protocol::internal::command::{Claim, Grant, Verdict};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::internal::{Batch, Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::response::{StoredBody, StoredResponse};
@@ -91,6 +92,7 @@ impl Generator {
                 reason: "checked".to_owned(),
                 force: self.rng.random_bool(0.3),
                 name,
+                handover: Handover::None,
             },
             81..85 => Command::Forget { fence: self.grant(&name).fence, name },
             85..90 => Command::Revise {
@@ -115,6 +117,8 @@ impl Generator {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: Millis::new(self.pick(&[0, 2000, 3000, 5000, 10_000, 20_000])),
             terms: RecordPolicy {
                 retention: match self.pick(&[1000, 8000, 30_000, 0]) {

@@ -131,6 +131,8 @@ impl Script {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: span(words.or("lease", "10s")),
             terms: words.terms(),
             token: Token::new([self.claims; 16]),

@@ -141,6 +141,7 @@ impl Case<'_> {
             cause: None,
             trail: None,
             release: None,
+            lineage: None,
             terms: fixture::claimed_terms(),
             first_granted_at: at(NOW),
             granted_at: at(NOW),

@@ -6,6 +6,7 @@ use protocol::cause::Cause;
 use protocol::decide::Context;
 use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::{Claim, Command, Grant, Verdict};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{
     Generation, OnUnknown, Record, RecordPolicy, Resolution, Retention, Revision, State, Tombstone,
     Watermark,
@@ -96,6 +97,7 @@ fn generation(facts: &Facts, state: State) -> Generation {
         cause: None,
         trail: None,
         release: None,
+        lineage: None,
         terms: RecordPolicy {
             retention: retention(facts),
             on_unknown,
@@ -168,6 +170,7 @@ pub(crate) fn command(facts: &mut Facts, record: &Facts) -> Command {
             by: "ann".to_owned(),
             reason: "looked".to_owned(),
             force: facts["force"] == "yes",
+            handover: Handover::None,
         },
         "forget" => Command::Forget { name, fence: fence(pick(facts, "fence", &[50, 40, 77])) },
         "revise" => Command::Revise {
@@ -207,6 +210,8 @@ fn claim(facts: &Facts, name: RecordName) -> Claim {
         search_terms: Vec::new(),
         provisional: false,
         quarantine: None,
+        keeps_attempts: false,
+        lookup_max_age: None,
         lease: Millis::new(pick(facts, "ask", &[LEASE, LEASE + 2])),
         terms: claimed_terms(),
         token: Token::new([9; 16]),

@@ -52,6 +52,8 @@ pub(crate) struct PendingApproval {
     by: String,
     reason: String,
     force: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    new_key: bool,
     at: String,
     expires_at: String,
 }
@@ -82,6 +84,7 @@ pub(super) struct Proposal<'a> {
     pub(super) fence: u64,
     pub(super) reason: &'a str,
     pub(super) force: bool,
+    pub(super) new_key: bool,
     pub(super) dry_run: bool,
 }
 
@@ -135,6 +138,12 @@ impl Proposal<'_> {
                  forced one",
             ));
         }
+        if self.new_key != request.new_key {
+            return Err(conflict(
+                "\"new_key\" (--new-key) must be as in the pending release; to change it, reject \
+                 that release and request another",
+            ));
+        }
         if call.admin.is_same(&request.by, user.as_ref()) {
             if !self.dry_run {
                 log(call, backend.log_id(&target.name), &request, self.reason, "requested");
@@ -163,6 +172,7 @@ impl Proposal<'_> {
             by: call.admin.name.clone(),
             reason: self.reason.to_owned(),
             force: self.force,
+            new_key: self.new_key,
             at: time(now),
             expires_at: time(now.plus(VALIDITY)),
         };

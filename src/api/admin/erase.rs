@@ -98,13 +98,17 @@ fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize) {
     let (mut commands, mut unfinished) = (Vec::new(), 0);
     for (name, record) in records {
         let Record::Live(generation) = record else { continue };
+        let has_details = generation.print.details().is_some()
+            || generation.recorded_attempts().iter().any(|it| !it.details.is_empty());
         match &generation.state {
             record::State::Done { revisions, .. } => {
-                if generation.print.details().is_some() || revisions.iter().any(has_content) {
+                if has_details || revisions.iter().any(has_content) {
                     commands.push(Command::Erase { name, generation: generation.id });
                 }
             }
-            _ if generation.tombstone().is_some() => {
+            _ if generation.tombstone().is_some()
+                && (has_details || !generation.has_released_request()) =>
+            {
                 commands.push(Command::Erase { name, generation: generation.id });
             }
             record::State::Forgotten { .. } => {}

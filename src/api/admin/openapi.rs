@@ -14,6 +14,7 @@
     super::healing::set_dead_after,
     super::healing::undrain,
     super::import::import,
+    super::lookup::look_up,
     super::members::add_node,
     super::members::move_shard,
     super::members::remove_node,

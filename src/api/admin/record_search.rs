@@ -127,9 +127,9 @@ impl<'a> Search<'a> {
 
     /// The stage that returns a record; `None` if it does not match.
     fn stage_of(&self, name: &RecordName, record: &Record) -> Option<Stage> {
-        let kind = first_match(self.backend, &self.needles, name, record)?;
+        let is_indexed = first_match(self.backend, &self.needles, name, record)?;
         Some(match record.indeterminate_since() {
-            _ if kind != Kind::DerivedKey && !record.search_terms().is_empty() => Stage::Index,
+            _ if is_indexed => Stage::Index,
             Some(_) => Stage::Queue,
             None => Stage::Scan,
         })
@@ -181,17 +181,23 @@ pub(super) fn needles(query: &ListQuery) -> Vec<Needle<'_>> {
     given.into_iter().filter_map(|(kinds, value)| Some((kinds, value.as_deref()?))).collect()
 }
 
-/// The kind of value that matches the first needle, provided that the record matches them all.
+/// Whether the index has the value that matches the first needle, provided that each needle matches
+/// the record or one of its attempts.
 pub(super) fn first_match(
     backend: &Store,
     needles: &[Needle<'_>],
     name: &RecordName,
     record: &Record,
-) -> Option<Kind> {
-    let details = match record {
-        Record::Live(generation) => Details::of(name, generation),
-        Record::Tombstone(_) => Details::default(),
+) -> Option<bool> {
+    let (details, attempts) = match record {
+        Record::Live(it) => (Details::of(name, it), it.recorded_attempts()),
+        Record::Tombstone(_) => (Details::default(), &[][..]),
     };
+    let has_key = details.key.is_some();
+    let mut requests = Vec::from_iter(
+        attempts.iter().map(|it| (Details::of_attempt(name, it), !it.search_terms.is_empty())),
+    );
+    requests.push((details, attempts.is_empty() && !record.search_terms().is_empty()));
     // An imported or erased record has its key only in its name, possibly as a digest.
     let is_named = |key: &str| {
         let Some((scope, own)) = name.parts() else { return false };
@@ -200,9 +206,13 @@ pub(super) fn first_match(
         own == key || stored.as_ref() == Some(name)
     };
     let matches = |(kinds, value): &Needle<'_>| {
-        let has = |kind: &&Kind| details.searchable().any(|it| it == (**kind, kind.stored(value)));
-        let by_name = || kinds.contains(&Kind::Key) && details.key.is_none() && is_named(value);
-        kinds.iter().find(has).copied().or_else(|| by_name().then_some(Kind::Key))
+        let found = requests.iter().filter_map(|(details, is_indexed)| {
+            let has =
+                |kind: &&Kind| details.searchable().any(|it| it == (**kind, kind.stored(value)));
+            kinds.iter().find(has).map(|kind| *is_indexed && *kind != Kind::DerivedKey)
+        });
+        let by_name = || kinds.contains(&Kind::Key) && !has_key && is_named(value);
+        found.max().or_else(|| by_name().then_some(false))
     };
     let (first, others) = needles.split_first()?;
     matches(first).filter(|_| others.iter().all(|needle| matches(needle).is_some()))

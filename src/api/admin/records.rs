@@ -22,6 +22,7 @@ use utoipa::ToSchema;
 use super::approval::{self, PendingApproval};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
 use super::record_search::{Search, first_match, needles};
+use super::timeline::{AttemptView, timeline};
 use super::{RecordSelector, Target, id, named};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
@@ -56,6 +57,9 @@ pub(crate) struct Item<'a> {
     pub(crate) record: RecordView<'a>,
     #[serde(flatten)]
     pub(crate) details: DetailsView<'a>,
+    /// The key's attempts, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    timeline: Vec<AttemptView>,
     /// The earliest time at which a release does not require `force`.
     releasable_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,12 +74,15 @@ pub(crate) struct ReconcilerView<'a> {
     lookups: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_at: Option<String>,
-    /// `not_found`, `unproven`, `inconclusive`, `error` or `skipped`.
+    /// `not_found`, `unproven`, `inconclusive`, `declined`, `error` or `skipped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) result: Option<&'a str>,
     /// The status of the API's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<u16>,
+    /// The values of that response that the lookup's settings test, by JSON pointer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    answer: BTreeMap<String, String>,
     /// Absent if no further lookup is planned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_at: Option<String>,
@@ -123,6 +130,9 @@ pub(crate) struct DetailsView<'a> {
     /// The `Idempotency-Key` that the upstream received.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upstream_key: Option<String>,
+    /// Whether that is a derived key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    key_derived: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -272,8 +282,9 @@ fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> Details
             RecordStatus::Indeterminate | RecordStatus::Claimable
         );
     let cause = was_unknown.then(|| generation.cause());
+    let details = Details::of(name, generation);
     let Details { key, method, path, request_id, trace, gateway, upstream_key, references, .. } =
-        Details::of(name, generation);
+        details;
     DetailsView {
         key,
         method,
@@ -282,6 +293,7 @@ fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> Details
         trace_id: trace.map(|trace| trace.trace_id_hex()),
         gateway,
         upstream_key,
+        key_derived: details.is_key_derived,
         cause: cause.map(Cause::name),
         upstream_status: cause.and_then(Cause::status),
         references,
@@ -320,8 +332,20 @@ fn item<'a>(
     }
     let settings = api.policy.of_stored(named.operation.unwrap_or_default()).settings;
     let reconciler = reconciler(record, settings.reconcile.as_ref().map(|it| it.max_age));
-    let record = view(now, record)?;
-    Some(Item { named, record, details, releasable_at, reconciler, pending_approval: None })
+    let timeline = timeline(&target.name, now, record);
+    let mut record = view(now, record)?;
+    if let Some((generation, last)) = record.generation.as_mut().zip(timeline.last()) {
+        generation.attempts = generation.attempts.max(last.attempt);
+    }
+    Some(Item {
+        named,
+        record,
+        details,
+        timeline,
+        releasable_at,
+        reconciler,
+        pending_approval: None,
+    })
 }
 
 /// `max_age` is that of the operation's reconciler, if it has one.
@@ -329,13 +353,14 @@ fn reconciler(record: &Record, max_age: Option<Millis>) -> Option<ReconcilerView
     let Record::Live(generation) = record else { return None };
     let trail = generation.trail().copied().unwrap_or_default();
     let max_age = max_age.filter(|_| record.indeterminate_since().is_some());
-    let next_at = trail.lookup.map_or(Some(generation.drained_at()), |lookup| lookup.next_at);
+    let next_at = trail.lookup.map_or(record.indeterminate_since(), |lookup| lookup.next_at);
     let next_at = next_at.filter(|at| Some(at.since(generation.first_granted_at)) <= max_age);
     (max_age.is_some() || trail.lookup.is_some()).then(|| ReconcilerView {
         lookups: trail.lookups,
         last_at: trail.lookup.map(|lookup| time(lookup.at)),
         result: trail.lookup.map(|lookup| lookup.result.name()),
         status: trail.lookup.and_then(|lookup| lookup.status),
+        answer: serde_json::from_slice(generation.lookup_answer()).unwrap_or_default(),
         next_at: next_at.map(time),
         may_be_pending: trail.may_be_pending,
     })

@@ -9,6 +9,7 @@ use axum::response::Response;
 use cluster::{Certainty, SubmitError};
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{Context, decide};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{Record, Resolution};
 use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::{Fence, Timestamp};
@@ -50,6 +51,9 @@ struct ResolveBody<'a> {
     reason: Cow<'a, str>,
     #[serde(default)]
     force: bool,
+    /// Gives the retry of a released request a new derived key.
+    #[serde(default)]
+    new_key: bool,
     /// Checks the request against the record without changing it.
     #[serde(default)]
     dry_run: bool,
@@ -105,13 +109,14 @@ pub(in crate::api) async fn resolve(
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: ResolveBody<'_> = extract::body(&call.body)?;
     let ResolveBody { record, tenant, credential, operation, key, sub_account, .. } = body;
-    let ResolveBody { fence, verdict, response, reason, force, dry_run, .. } = body;
+    let ResolveBody { fence, verdict, response, reason, force, new_key, dry_run, .. } = body;
     let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
         .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let verdict = match (&*verdict, response) {
         ("released", None) => Verdict::Released,
+        ("completed", _) if new_key => return Err(Problem::invalid("\"new_key\" needs a release")),
         ("completed", Some(response)) => {
             Verdict::Completed(response::stored(&target.matched, &response)?)
         }
@@ -127,13 +132,14 @@ pub(in crate::api) async fn resolve(
             refuse_pending(&api.backend, &call, &target).await?;
         }
         let action = ApprovalAction::Release;
-        let proposal = Proposal { action, fence, reason: &reason, force, dry_run };
+        let proposal = Proposal { action, fence, reason: &reason, force, new_key, dry_run };
         match proposal.review(&api, &call, &target).await? {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
             Review::Pending(response) => return Ok(response),
         }
     }
-    let decision = AdminDecision { verdict, reason: &reason, force };
+    let handover = api.backend.handover(new_key);
+    let decision = AdminDecision { verdict, reason: &reason, force, handover };
     if dry_run {
         decision.check(&api.backend, &call, &target, Fence::from_number(fence)).await?;
         return Ok(rendered(&ResolveResponse { state: decision.word(), fence, dry_run }));
@@ -182,7 +188,7 @@ pub(in crate::api) async fn forget(
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let action = ApprovalAction::Forget;
-    let proposal = Proposal { action, fence, reason, force: false, dry_run: false };
+    let proposal = Proposal { action, fence, reason, force: false, new_key: false, dry_run: false };
     let (reason, requested_by) = match proposal.review(&api, &call, &target).await? {
         Review::Approved(reason, by) => (reason, by),
         Review::Pending(response) => return Ok(response),
@@ -235,6 +241,7 @@ struct AdminDecision<'a> {
     verdict: Verdict,
     reason: &'a str,
     force: bool,
+    handover: Handover,
 }
 
 impl AdminDecision<'_> {
@@ -246,7 +253,11 @@ impl AdminDecision<'_> {
     }
 
     fn describe(&self, entry: Entry, fence: u64) -> Entry {
-        entry.detail("verdict", self.word()).detail("fence", fence).detail("force", self.force)
+        entry
+            .detail("verdict", self.word())
+            .detail("fence", fence)
+            .detail("force", self.force)
+            .detail("new_key", (self.handover == Handover::NewKey).then_some(true))
     }
 
     fn command(&self, call: &Call<'_>, target: &Target<'_>, fence: Fence) -> Command {
@@ -257,6 +268,7 @@ impl AdminDecision<'_> {
             by: call.admin.name.clone(),
             reason: self.reason.to_owned(),
             force: self.force,
+            handover: self.handover,
         }
     }
 

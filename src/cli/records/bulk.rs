@@ -41,8 +41,8 @@ enum RowOutcome {
 }
 
 pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
-    let ResolveArgs { released, force, dry_run, .. } = *args;
-    let defaults = Defaults { released, reason: args.reason.as_deref(), force, dry_run };
+    let ResolveArgs { released, force, new_key, dry_run, .. } = *args;
+    let defaults = Defaults { released, reason: args.reason.as_deref(), force, new_key, dry_run };
     let text = read_input(file, FILE_BYTES_MAX, "save the sheet as CSV")?;
     let rows = decisions::parse(&text, &defaults).map_err(|errors| {
         errors.iter().for_each(|error| eprintln!("{}", printable(error)));

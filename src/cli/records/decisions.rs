@@ -27,6 +27,8 @@ pub(super) struct Decision {
     #[serde(default)]
     force: bool,
     #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    new_key: bool,
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
 
@@ -36,6 +38,7 @@ pub(super) struct Defaults<'a> {
     pub(super) released: bool,
     pub(super) reason: Option<&'a str>,
     pub(super) force: bool,
+    pub(super) new_key: bool,
     pub(super) dry_run: bool,
 }
 
@@ -122,6 +125,7 @@ fn csv_row(cells: &HashMap<&str, &str>) -> Result<Decision, String> {
         response: response.map_err(|error| format!("\"response\" is not JSON: {error}"))?,
         reason: text("reason"),
         force: force.map_err(|_| "\"force\" must be true or false")?,
+        new_key: false,
         dry_run: false,
     })
 }
@@ -141,6 +145,7 @@ impl Decision {
         self.verdict = self.verdict.or_else(|| defaults.released.then(|| "released".into()));
         self.reason = self.reason.or_else(|| defaults.reason.map(str::to_owned));
         (self.force, self.dry_run) = (self.force || defaults.force, defaults.dry_run);
+        self.new_key = defaults.new_key && self.response.is_none();
         let error = match (self.verdict.as_deref(), self.response.is_some()) {
             (None, false) => return Ok(self),
             (None | Some("released"), true) => "a \"response\" needs the verdict \"completed\"",

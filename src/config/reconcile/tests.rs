@@ -172,3 +172,21 @@ fn money_needs_more_than_an_error_status_to_release() {
         assert_eq!(lookup.not_found_status.is_empty(), is_rejected, "{more}");
     }
 }
+
+#[test]
+fn a_status_must_be_an_outcome_that_the_operation_can_store() {
+    let is_valid = |more: &str, status: &str| {
+        let text = format!(
+            "[[operation]]\nmatch = 'POST /p'\n{more}\n[operation.reconcile]\n\
+             url = 'http://api.test/{{upstream_key}}'\nfound = {{ '/ok' = true }}\n\
+             response.status = {status}"
+        );
+        Policy::parse(Path::new("policy.toml"), &text).is_ok()
+    };
+    let natural = "natural_key = ['/order']";
+    assert!(is_valid("", "402") && is_valid(natural, "201") && !is_valid(natural, "402"));
+    for status in ["500", "429", "true", "'code'", "{}", "{ '/a' = {} }", "{ '/a' = { b = 503 } }"]
+    {
+        assert!(!is_valid("", status), "{status}");
+    }
+}

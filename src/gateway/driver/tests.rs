@@ -86,6 +86,8 @@ impl Bench {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: self.operation.lease,
             terms: self.operation.record_policy(),
             token: Token::new(rand::random()),

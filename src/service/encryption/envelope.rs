@@ -98,6 +98,25 @@ pub(super) fn decrypt_details(
     request.set_details(open(keys, name, DETAILS, envelope)?).map_err(|_| DecryptError::Corrupt)
 }
 
+/// Encrypts a value for a record's lineage, which stores it as it does request details.
+pub(super) fn encrypt_value(key: &Key, name: &RecordName, value: &mut Vec<u8>) {
+    if !value.is_empty() {
+        *value = seal(key, name, DETAILS, value);
+    }
+}
+
+/// Leaves a plaintext value unchanged.
+pub(super) fn decrypt_value(
+    keys: Option<&Keyring>,
+    name: &RecordName,
+    value: &mut Vec<u8>,
+) -> Result<(), DecryptError> {
+    if value.starts_with(&[FORMAT]) {
+        *value = open(keys, name, DETAILS, value)?;
+    }
+    Ok(())
+}
+
 /// Decrypts every envelope of a stored record, and returns for each the ID of its key or the error.
 pub(super) fn verify_record(
     keys: Option<&Keyring>,
@@ -105,7 +124,8 @@ pub(super) fn verify_record(
     record: &Record,
 ) -> Vec<Result<KeyId, DecryptError>> {
     let Record::Live(generation) = record else { return Vec::new() };
-    let details = generation.print.details().filter(|it| it.starts_with(&[FORMAT]));
+    let earlier = generation.lineage.iter().flat_map(|it| it.opaque_values());
+    let details = earlier.chain(generation.print.details()).filter(|it| it.starts_with(&[FORMAT]));
     let mut envelopes = Vec::from_iter(details.map(|envelope| (DETAILS, envelope)));
     if let State::Done { revisions, .. } = &generation.state {
         for response in revisions.iter().map(|it| &it.response) {

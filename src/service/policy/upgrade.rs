@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
-use cluster::features::{BASELINE, FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES};
+use cluster::features::{BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES};
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
 
@@ -13,6 +13,7 @@ use super::barrier::{PAUSE, STEP};
 use super::document::{has_rest_routes, rejecting_unlisted};
 use super::plan::Plan;
 use crate::config::policy::baseline;
+use crate::config::reconcile::StatusMapping;
 use crate::config::{Diagnostic, Policy};
 use crate::net::offload;
 use crate::service::backend::Store;
@@ -32,6 +33,14 @@ pub(super) async fn keep_compatible(
     (next, policy): (&mut PolicyDocument, &Policy),
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
+    let maps_status = policy
+        .listed()
+        .filter_map(|it| it.reconcile.as_ref())
+        .any(|it| !matches!(it.response.status, StatusMapping::Fixed(..300)));
+    if maps_status && !has_feature(backend, ENVELOPES).await {
+        let setting = "operation.reconcile.response.status, unless it is a 2xx".to_owned();
+        return Err(ApplyError::SettingPending(setting, ENVELOPES));
+    }
     if backend.features().active >= SETTINGS_AFTER_0_2 {
         return Ok(());
     }

@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use cluster::SubmitError;
 use metrics::counter;
 use protocol::internal::annex::{self, LookupResult};
 use protocol::internal::command::Verdict;
-use protocol::internal::reconcile::{Finding, Reconciliation};
+use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::internal::record::Generation;
 use protocol::internal::{Command, Outcome, Record};
 use protocol::naming::Qualifier;
-use protocol::{RecordName, Timestamp};
+use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::OnceCell;
 
 use super::client::LookupClient;
@@ -42,12 +43,21 @@ pub(super) struct Worker<'a> {
     pub(super) precedents: &'a OnceCell<Precedents>,
 }
 
+/// What a lookup did to its record.
+pub(crate) struct Conclusion {
+    /// The verdict, or else the name of a [`LookupResult`].
+    pub(crate) result: &'static str,
+    pub(crate) error: Option<String>,
+}
+
 /// What one lookup showed.
 struct Report {
     finding: Finding,
     /// How the record shows it, unless it leads to a verdict.
     result: LookupResult,
     status: Option<u16>,
+    /// See [`Lookup::answer`].
+    answer: Vec<u8>,
     /// For the log, so it contains nothing from the request or the response body.
     error: Option<String>,
 }
@@ -55,9 +65,9 @@ struct Report {
 impl Report {
     /// Counts a lookup that was sent, or could not be.
     fn new(finding: Result<Finding, String>, status: Option<u16>) -> Self {
-        let ambiguous = || "the response must match exactly one of found and not_found".to_owned();
+        let ambiguous = || "the response shows neither an outcome nor its absence".to_owned();
         let (label, finding, result, error) = match finding {
-            Ok(found @ Finding::Found(_)) => ("found", found, LookupResult::Inconclusive, None),
+            Ok(found @ Finding::Found(_)) => ("found", found, LookupResult::Declined, None),
             Ok(Finding::NotFound) => ("not_found", Finding::NotFound, LookupResult::NotFound, None),
             Ok(finding) => ("inconclusive", finding, LookupResult::Inconclusive, Some(ambiguous())),
             Err(_) if cluster::failpoint::is_armed(INJECTED_BUG) => {
@@ -69,7 +79,7 @@ impl Report {
             Err(error) => ("error", Finding::Inconclusive, LookupResult::Error, Some(error)),
         };
         counter!(LOOKUPS, "result" => label).increment(1);
-        Self { finding, result, status, error }
+        Self { finding, result, status, answer: Vec::new(), error }
     }
 }
 
@@ -80,38 +90,79 @@ impl Worker<'_> {
         name: &RecordName,
         progress: &mut Reconciliation,
     ) -> Result<(), String> {
-        let settings = &self.target.settings;
         let read = self.backend.read(name, Instant::now() + SUBMIT_TIMEOUT).await;
         let read = read.map_err(|error| format!("cannot read the record: {error}"))?;
         let Some(Record::Live(generation)) = &read.record else { return Ok(()) };
-        let is_young = |at: Timestamp| at.since(generation.first_granted_at) <= settings.max_age;
-        if !progress.may_look_up(generation, read.basis.time) || !is_young(read.basis.time) {
+        let now = read.basis.time;
+        if !progress.may_look_up(generation, now) || !self.is_young(generation, now) {
             return Ok(());
         }
+        if generation.trail().is_some_and(|trail| trail.may_be_pending) {
+            // An operator's lookup may have seen that, in another process.
+            progress.restart_confirmations();
+        }
+        let conclusion = self.conclude(name, generation, read.basis, Some(progress)).await?;
+        conclusion.and_then(|it| it.error).map_or(Ok(()), Err)
+    }
+
+    /// Looks up a generation that was read at `read`, and resolves it or notes why not. An
+    /// operator's lookup has no `progress`. Returns `None` if someone else has decided the record.
+    pub(super) async fn conclude(
+        &self,
+        name: &RecordName,
+        generation: &Generation,
+        read: ShardPosition,
+        progress: Option<&mut Reconciliation>,
+    ) -> Result<Option<Conclusion>, String> {
+        let planned = generation.trail().and_then(|it| it.lookup).filter(|_| progress.is_none());
+        let mut unscheduled = Reconciliation::new(generation);
+        let progress = progress.unwrap_or(&mut unscheduled);
         let values = Values::of(self.target, name, generation);
         let values = values.and_then(|values| values.require_all(self.target));
-        let release = match (progress.spans_restore(read.basis.epoch), &values) {
-            (false, _) => settings.release,
+        let release = match (progress.spans_restore(read.epoch), &values) {
+            _ if !self.is_young(generation, read.time) => None,
+            (false, _) => self.target.settings.release,
             (true, Ok(values)) if values.spans_generations => {
-                let load = || Precedents::load(self.backend.client(), self.policy);
-                let precedents = self.precedents.get_or_try_init(load).await?;
-                precedents.release((self.policy, self.target), &Details::of(name, generation))
+                self.release_after_restore(&Details::of(name, generation)).await?
             }
             (true, _) => None,
         };
-        let Report { finding, mut result, status, error } = self.look_up(values).await;
-        if let Some(verdict) = progress.observe_any_generation(read.basis, finding, release) {
+        let Report { finding, result, status, answer, error } = self.look_up(values).await;
+        if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
             return self.resolve(name, generation, verdict).await;
         }
-        if result == LookupResult::NotFound && release.is_none() {
-            result = LookupResult::Unproven;
-        }
+        // A later lookup may still find a request that is running.
+        let is_drained = read.time >= generation.drained_at();
+        let result = match result {
+            LookupResult::Unproven if !is_drained => LookupResult::NotFound,
+            LookupResult::NotFound if is_drained && release.is_none() => LookupResult::Unproven,
+            // A cluster's initial policy can map declines before the record can show them.
+            LookupResult::Declined if !self.backend.stores_lineage() => LookupResult::Inconclusive,
+            result => result,
+        };
         // Every new request is held, so hopeless ones must not use up the rate.
         let gives_up = generation.is_held() && result.needs_operator();
-        let next_at = Some(progress.due_at()).filter(|at| is_young(*at) && !gives_up);
-        let lookup = annex::Lookup::new(read.basis.time, result, status, next_at);
-        self.note(name, Qualifier::LookedUp { fence: progress.fence(), lookup }).await;
-        error.map_or(Ok(()), Err)
+        let next_at = Some(progress.due_at()).filter(|at| self.is_young(generation, *at));
+        let next_at = planned.map_or(next_at.filter(|_| !gives_up), |it| it.next_at);
+        let lookup = annex::Lookup::new(read.time, result, status, next_at);
+        if let Err(error) = self.note(name, generation, lookup, answer).await {
+            tracing::debug!(%error, "cannot add a lookup to its record");
+        }
+        Ok(Some(Conclusion { result: result.name(), error }))
+    }
+
+    /// Whether the API is still expected to remember the request.
+    fn is_young(&self, generation: &Generation, at: Timestamp) -> bool {
+        at.since(generation.first_granted_at) <= self.target.settings.max_age
+    }
+
+    async fn release_after_restore(
+        &self,
+        details: &Details<'_>,
+    ) -> Result<Option<ReleasePolicy>, String> {
+        let load = || Precedents::load(self.backend.client(), self.policy);
+        let precedents = self.precedents.get_or_try_init(load).await?;
+        Ok(precedents.release((self.policy, self.target), details))
     }
 
     async fn look_up(&self, values: Result<Values, String>) -> Report {
@@ -126,17 +177,30 @@ impl Worker<'_> {
             Err(error) => return Report::new(Err(error), None),
         };
         let status = Some(response.status().as_u16());
-        let finding = offload::run(response.body().len(), move || lookup.interpret(&response));
-        Report::new(finding.await, status)
+        offload::run(response.body().len(), move || Report {
+            answer: lookup.answer(&response),
+            ..Report::new(lookup.interpret(&response), status)
+        })
+        .await
     }
 
     /// Adds a lookup to the record. If that is lost, the next one is added.
-    async fn note(&self, name: &RecordName, qualifier: Qualifier) {
-        let Some(backend) = self.backend.qualified(qualifier) else { return };
-        let command = Command::Expire { name: name.clone() };
-        if let Err(error) = backend.submit(command, Instant::now() + SUBMIT_TIMEOUT).await {
-            tracing::debug!(%error, "cannot add a lookup to its record");
+    async fn note(
+        &self,
+        name: &RecordName,
+        generation: &Generation,
+        lookup: annex::Lookup,
+        answer: Vec<u8>,
+    ) -> Result<(), SubmitError> {
+        let (fence, deadline) = (generation.fence, Instant::now() + SUBMIT_TIMEOUT);
+        if let Some(backend) = self.backend.qualified(Qualifier::LookedUp { fence, lookup }) {
+            backend.submit(Command::Expire { name: name.clone() }, deadline).await?;
         }
+        if answer != generation.lookup_answer() && self.backend.stores_lineage() {
+            let command = Command::NoteAnswer { name: name.clone(), fence, answer };
+            self.backend.submit(command, deadline).await?;
+        }
+        Ok(())
     }
 
     /// Submits the verdict once. If it is lost, the next attempt reads the record again.
@@ -145,7 +209,7 @@ impl Worker<'_> {
         name: &RecordName,
         generation: &Generation,
         verdict: Verdict,
-    ) -> Result<(), String> {
+    ) -> Result<Option<Conclusion>, String> {
         let fence = generation.fence;
         let (word, reason) = match (&verdict, self.target.settings.release) {
             (Verdict::Released, _) if generation.is_held() => {
@@ -168,6 +232,7 @@ impl Worker<'_> {
             by: AUTHOR.to_owned(),
             reason: reason.clone(),
             force: false,
+            handover: self.backend.handover(false),
         };
         let output = self.backend.submit(command, Instant::now() + SUBMIT_TIMEOUT).await;
         entry.finish_later(match output.as_ref().map(|output| &output.outcome) {
@@ -177,7 +242,8 @@ impl Worker<'_> {
         });
         let output = output.map_err(|error| format!("verdict {word} is unconfirmed: {error}"))?;
         // Any other outcome means that the holder or an operator decided first.
-        if let Outcome::Resolved { .. } = output.outcome {
+        let is_resolved = matches!(output.outcome, Outcome::Resolved { .. });
+        if is_resolved {
             counter!(RESOLUTIONS, "verdict" => word).increment(1);
             tracing::info!(
                 by = AUTHOR,
@@ -190,6 +256,6 @@ impl Worker<'_> {
                 "record resolved"
             );
         }
-        Ok(())
+        Ok(is_resolved.then_some(Conclusion { result: word, error: None }))
     }
 }

@@ -1,7 +1,7 @@
 //! Builds a lookup from a record and interprets the response. Performs no I/O.
 
 use bytes::Bytes;
-use http::header::{ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{HeaderName, HeaderValue, Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::fields::JsonPointer;
@@ -14,10 +14,15 @@ use serde_json::value::RawValue;
 use super::targets::Target;
 use super::values::Values;
 use crate::config::reconcile::{BodyMapping, Condition, Placeholder, Test};
+use crate::service::details::truncated;
 use crate::service::raw_json;
 
 const JSON: &str = "application/json";
 const HEADER_BYTES_MAX: usize = 8 << 10;
+
+/// The limits of what a record keeps of a response.
+const ANSWER_VALUES_MAX: usize = 8;
+const ANSWER_VALUE_BYTES_MAX: usize = 128;
 
 /// The error for a miss that proves nothing.
 pub(super) const OTHER_VALUES: &str =
@@ -82,10 +87,40 @@ impl Lookup {
         let found = status.is_success() && self.matches(&settings.found, document)?;
         let absent = may_be_absent && self.matches(&settings.not_found, document)?;
         match (found, absent) {
-            (true, false) => self.stored_response(document).map(Finding::Found),
+            (true, false) if let Some(status) = self.stored_status(document) => {
+                self.stored_response(status, document).map(Finding::Found)
+            }
             (false, true) => self.miss(),
             _ => Ok(Finding::Inconclusive),
         }
+    }
+
+    /// The scalars of `response` that the settings test, as a JSON object by pointer. Empty if
+    /// there are none. Values that must equal the request's are left out, because a different one
+    /// may be another caller's.
+    pub(super) fn answer(&self, response: &Response<Bytes>) -> Vec<u8> {
+        let (settings, document) = (&self.target.settings, raw_json::parse(response.body()));
+        let conditions = settings.found.iter().chain(&settings.not_found);
+        let pointers = conditions.filter_map(|condition| match &condition.test {
+            Test::OneOf(texts) if texts.iter().all(|it| it.placeholders().next().is_none()) => {
+                condition.pointer.as_ref()
+            }
+            _ => None,
+        });
+        let values = settings.response.status.pointer().into_iter().chain(pointers);
+        let values = values.filter_map(|pointer| {
+            let value = raw_json::scalar(raw_json::select(document?, pointer)?)?;
+            Some((pointer.to_string(), Value::from(truncated(&value, ANSWER_VALUE_BYTES_MAX))))
+        });
+        let values = serde_json::Map::from_iter(values.take(ANSWER_VALUES_MAX));
+        if values.is_empty() { Vec::new() } else { Value::Object(values).to_string().into() }
+    }
+
+    fn stored_status(&self, document: &RawValue) -> Option<u16> {
+        let mapping = &self.target.settings.response.status;
+        let value = mapping.pointer().and_then(|it| raw_json::select(document, it));
+        let status = mapping.status(value.and_then(raw_json::scalar).as_deref());
+        status.filter(|status| *status < 400 || self.target.stores_declines)
     }
 
     fn miss(&self) -> Result<Finding, String> {
@@ -117,12 +152,12 @@ impl Lookup {
         Ok(true)
     }
 
-    fn stored_response(&self, document: &RawValue) -> Result<StoredResponse, String> {
+    fn stored_response(&self, status: u16, document: &RawValue) -> Result<StoredResponse, String> {
         let mapping = &self.target.settings.response;
         let missing = |pointer: &JsonPointer| format!("the response has no value at {pointer}");
         let select = |it: &JsonPointer| raw_json::select(document, it).ok_or_else(|| missing(it));
         let body = match &mapping.body {
-            _ if matches!(mapping.status, 204 | 205) => String::new(),
+            _ if matches!(status, 204 | 205) => String::new(),
             BodyMapping::Value(None) => document.to_string(),
             BodyMapping::Value(Some(pointer)) => select(pointer)?.to_string(),
             BodyMapping::Object(members) => {
@@ -136,7 +171,9 @@ impl Lookup {
             return Err(format!("the response of {} bytes exceeds max_snapshot", body.len()));
         }
         let mut headers = Vec::new();
-        for (name, template) in &mapping.headers {
+        // A declined request has created nothing that `Location` could point to.
+        for (name, template) in mapping.headers.iter().filter(|it| status < 400 || it.0 != LOCATION)
+        {
             let value = template.render(|placeholder, _| match placeholder {
                 Placeholder::Response(it) => {
                     raw_json::scalar(select(it)?).ok_or_else(|| missing(it))
@@ -149,7 +186,7 @@ impl Lookup {
         if !body.is_empty() && !mapping.headers.iter().any(|(name, _)| name == CONTENT_TYPE) {
             headers.push(StoredHeader { name: CONTENT_TYPE.to_string(), value: JSON.into() });
         }
-        Ok(StoredResponse { status: mapping.status, headers, body: StoredBody::Whole(body.into()) })
+        Ok(StoredResponse { status, headers, body: StoredBody::Whole(body.into()) })
     }
 }
 

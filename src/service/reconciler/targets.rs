@@ -17,6 +17,8 @@ pub(super) struct Target {
     pub(super) settings: Arc<Reconcile>,
     pub(super) rule: LookupRule,
     pub(super) max_snapshot: u64,
+    /// False if the operation stores only successes, as with a natural key.
+    pub(super) stores_declines: bool,
     /// Whether the API reads the key header as a quoted string.
     pub(super) quoted_keys: bool,
 }
@@ -49,6 +51,7 @@ impl Target {
             rule: LookupRule::new(policy, operation, &settings),
             settings,
             max_snapshot: operation.max_snapshot.as_u64(),
+            stores_declines: policy.of_stored(&operation.name).can_store(402),
             quoted_keys: operation.quoted_keys,
         })
     }
@@ -74,7 +77,7 @@ impl Targets {
         else {
             return self.positions.get(&operation).copied();
         };
-        let former = policy.origin_of(&operation, generation.id).of_record(&operation);
+        let former = policy.origin_of(&operation, generation.named_at()).of_record(&operation);
         // Another service does not know the request.
         let active = policy.successor(&former).filter(|it| it.service == former.service)?;
         let position = *self.positions.get(&*active.name)?;

@@ -173,6 +173,7 @@ impl Stored {
             cause: None,
             trail: None,
             release: None,
+            lineage: None,
             terms: operation.record_policy(),
             first_granted_at: Timestamp::ZERO,
             granted_at: Timestamp::ZERO,
@@ -225,4 +226,34 @@ fn miss_is_inconclusive_if_a_takeover_may_have_sent_other_values() {
         let lookup = Stored { attempts, ..Stored::new() }.lookup("", query).unwrap();
         assert_eq!(lookup.interpret(&miss) == Ok(Finding::NotFound), is_conclusive, "{query}");
     }
+}
+
+#[test]
+fn the_stored_status_can_come_from_the_response() {
+    let stored = |mapping: &str, state: &str| {
+        let settings = format!("{BY_PATH}response.status = {mapping}");
+        match finding(&settings, 200, &format!(r#"{{"id":1,"state":{state}}}"#)).unwrap() {
+            Finding::Found(response) => Some(response.status),
+            other => {
+                assert_eq!(other, Finding::Inconclusive);
+                None
+            }
+        }
+    };
+    let table = "{ '/state' = { paid = 201, declined = 402 } }";
+    assert_eq!(stored(table, r#""paid""#), Some(201));
+    assert_eq!(stored(table, r#""declined""#), Some(402));
+    assert_eq!(stored(table, r#""pending""#), None);
+    assert_eq!(stored("402", "null"), Some(402));
+    assert_eq!(stored("'/state'", "422"), Some(422));
+    for state in ["500", "429", "302", "70000", "null", "{}"] {
+        assert_eq!(stored("'/state'", state), None, "{state}");
+    }
+}
+
+#[test]
+fn an_answer_has_only_the_values_that_are_compared_with_constants() {
+    let body = r#"{"data":[{"order":"other","status":"pending","card":"4242"}]}"#;
+    let answer = lookup(SEARCH, "1000").answer(&Response::new(body.into()));
+    assert_eq!(answer, br#"{"/data/0/status":"pending"}"#);
 }

@@ -41,10 +41,20 @@ async function releaseFromAnOutdatedPageIsRefused(page) {
   await click(page, "Cancel");
 }
 
+async function queueFitsALaptopScreen(page) {
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await capture(page, "queue-1280");
+  for (const element of [page.getByText("May be pending"), page.getByRole("table")]) {
+    const { x, width } = await element.boundingBox();
+    assert.ok(x + width <= 1280, `${element} ends at ${x + width} px`);
+  }
+}
+
 run(async (signIn, [provider, address]) => {
   const page = await signIn(address, { provider, user: "ann", groups: ["team-a"] });
   await see(page, "Indeterminate records");
   await see(page.getByRole("row", { name: "4712" }), "May be pending");
+  await queueFitsALaptopScreen(page);
 
   await longSearchAsksBeforeItContinues(page);
   assert.equal(new URL(page.url()).hash, "#/search?q=4711");
@@ -65,7 +75,9 @@ run(async (signIn, [provider, address]) => {
   await follow(page, "4712");
   await check(page, "A release could pay twice");
   await see(page, "as for a pending payment");
-  await see(page, "Next try");
+  for (const text of ["Next try", "/status: pending", "Attempt 1"]) await see(page, text);
+  await click(page, "Look up now");
+  await see(page, "Inconclusive: the response");
   await capture(page, "pending");
 
   await releaseFromAnOutdatedPageIsRefused(page);

@@ -13,6 +13,11 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
     match row {
         Row::Absent => begin(context, FreeKey::default(), claim),
         Row::Tombstone(tombstone) => begin(context, FreeKey::of(tombstone), claim),
+        Row::Released(Generation { lineage: Some(lineage), .. }, _)
+            if let Some(stored) = lineage.incomparable_with(claim) =>
+        {
+            Decision::keep(Outcome::Reused { stored: Box::new(stored.clone()) })
+        }
         Row::Released(generation, release) => {
             begin(context, FreeKey::released(generation, release.watermark, claim), claim)
         }
@@ -32,14 +37,14 @@ struct FreeKey<'a> {
     history: &'a [Resolution],
     /// Whether this shard has freed the key for this request, as opposed to the backup.
     is_known: bool,
-    /// Whether the key was released for one request only.
-    is_reserved: bool,
+    /// The generation that was released, if the record has kept it.
+    released: Option<&'a Generation>,
 }
 
 impl<'a> FreeKey<'a> {
     fn of(tombstone: &'a Tombstone) -> Self {
         let (watermark, history) = (Some(tombstone.watermark), &tombstone.history[..]);
-        Self { watermark, history, is_known: !tombstone.is_of_backup(), is_reserved: false }
+        Self { watermark, history, is_known: !tombstone.is_of_backup(), released: None }
     }
 
     /// A lookup may have searched for this request's values alone, so it shows nothing about
@@ -50,7 +55,7 @@ impl<'a> FreeKey<'a> {
             watermark: Some(watermark),
             history: &generation.history,
             is_known,
-            is_reserved: true,
+            released: Some(generation),
         }
     }
 }
@@ -58,25 +63,26 @@ impl<'a> FreeKey<'a> {
 /// Starts a new generation on a free key. In quarantine, the key may have executed since the
 /// backup.
 fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
+    let first = || Generation::first(context, claim, key.history).succeeding(key.released);
     let known_until = quarantine::known_until(context, claim);
     let lost_since = known_until.filter(|_| !key.is_known);
     if let Some(since) = lost_since.filter(|it| !quarantine::is_recognised(context, claim, *it)) {
-        return quarantine::hold(context, claim, since, key.history);
+        return quarantine::hold(context, claim, since, first());
     }
     if !admitted(context, claim, key.watermark) {
         return Decision::keep(Outcome::Superseded);
     }
-    let first = Generation::first(context, claim, key.history);
+    let first = first().with_attempt(claim);
     grant(match lost_since {
         Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first },
-        None if known_until.is_some() && key.is_reserved => first.with_trail(|_| {}),
+        None if known_until.is_some() && key.released.is_some() => first.with_trail(|_| {}),
         None => first,
     })
 }
 
 impl Generation {
     /// The generation that `claim` starts.
-    pub(super) fn first(context: &Context, claim: &Claim, history: &[Resolution]) -> Self {
+    fn first(context: &Context, claim: &Claim, history: &[Resolution]) -> Self {
         Self {
             id: context.next_fence,
             fence: context.next_fence,
@@ -88,6 +94,7 @@ impl Generation {
             cause: None,
             trail: None,
             release: None,
+            lineage: None,
             terms: claim.terms,
             first_granted_at: context.now,
             granted_at: context.now,
@@ -140,7 +147,11 @@ fn over(
     if generation.takeover_until(claim.lease).is_none_or(|last| context.now > last) {
         return Decision::keep(Outcome::Indeterminate);
     }
-    grant(Generation {
+    let mut generation = generation.clone();
+    if claim.keeps_attempts {
+        generation.start_lineage();
+    }
+    let taken_over = Generation {
         fence: context.next_fence,
         token: claim.token,
         holder: Some(claim.holder),
@@ -151,17 +162,19 @@ fn over(
         ..generation
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)
-    })
+    };
+    grant(taken_over.with_attempt(claim))
 }
 
 /// Decides a claim on an indeterminate key, and persists that state if it is not stored yet.
 fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> Decision {
     if generation.is_freed_by_quarantine_end() && quarantine::known_until(context, claim).is_none()
     {
-        return Decision::put(generation.buried(context), Outcome::Superseded);
+        return Decision::put(generation.freed(context), Outcome::Superseded);
     }
     let outcome = another(generation, claim)
         .or_else(|| spent(generation, claim))
+        .or_else(|| awaiting_lookup(context, generation, claim))
         .unwrap_or_else(|| quarantine::rejection(context, generation, claim));
     match generation.state {
         State::Indeterminate { .. } => Decision::keep(outcome),
@@ -169,6 +182,15 @@ fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> D
             Decision::put(generation.in_state(State::Indeterminate { since: context.now }), outcome)
         }
     }
+}
+
+/// Tells a claim to retry while the reconciler can decide its key. A generation that a restore has
+/// left open follows the quarantine's rule.
+fn awaiting_lookup(context: &Context, generation: &Generation, claim: &Claim) -> Option<Outcome> {
+    let next_at = generation.awaited_lookup(claim.lookup_max_age?, context.now)?;
+    let lease_until = next_at.max(context.now.plus(quarantine::RETRY_MIN));
+    let is_restored = generation.is_held() || generation.fence.epoch() < context.epoch;
+    (!is_restored).then_some(Outcome::InProgress { lease_until })
 }
 
 /// Decides a claim on a completed key.
@@ -212,7 +234,7 @@ fn grant(generation: Generation) -> Decision {
 fn granted(generation: &Generation, lease_until: Timestamp) -> Outcome {
     Outcome::Granted {
         grant: proof(generation),
-        generation: generation.id,
+        generation: generation.key_fence(),
         attempt_no: generation.attempts,
         lease_until,
     }

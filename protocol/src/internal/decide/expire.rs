@@ -17,7 +17,7 @@ pub(super) fn expire(context: &Context, row: Row<'_>, record: Option<&Record>) -
         Row::Indeterminate(held)
             if context.quarantine.is_none() && held.is_freed_by_quarantine_end() =>
         {
-            Decision::put(held.buried(context), Outcome::Expired)
+            Decision::put(held.freed(context), Outcome::Expired)
         }
         Row::Over(generation, None) | Row::Indeterminate(generation) => match generation.state {
             State::Indeterminate { .. } => nothing,

@@ -2,6 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::command::{Grant, Outcome};
+use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::{Generation, OnUnknown, State};
 use crate::lease::Token;
 use crate::response::{StoredBody, StoredResponse};
@@ -61,12 +62,16 @@ pub(super) fn complete(
 /// Releases a grant whose request did not execute. Frees the key immediately unless an earlier
 /// attempt of the generation may have executed.
 pub(super) fn release(context: &Context, row: Row<'_>, grant: &Grant) -> Option<Decision> {
-    let generation = unfinished(row, grant)?;
+    let generation =
+        unfinished(row, grant)?.clone().with_attempt_outcome(AttemptOutcome::NotExecuted);
     if !generation.tainted {
-        let tombstone = generation.buried(context);
         // In quarantine, the key stays free only for the request that it was released for.
         let keeps_request = context.quarantine.is_some() && generation.trail().is_some();
-        let record = if keeps_request { generation.released(tombstone) } else { tombstone.into() };
+        let record = if keeps_request {
+            generation.released(generation.buried(context))
+        } else {
+            generation.freed(context)
+        };
         return Some(Decision::put(record, Outcome::Released));
     }
     let state = match generation.state {

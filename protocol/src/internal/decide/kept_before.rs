@@ -72,6 +72,7 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
         cause: None,
         trail: None,
         release: None,
+        lineage: None,
         terms: import.terms,
         first_granted_at: now,
         granted_at: now,
@@ -87,7 +88,11 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
         },
         history,
     };
-    Decision::put(generation, Outcome::Kept).with_fence()
+    let previous = match row {
+        Row::Released(previous, _) | Row::Indeterminate(previous) => Some(previous),
+        _ => None,
+    };
+    Decision::put(generation.succeeding(previous), Outcome::Kept).with_fence()
 }
 
 impl Generation {

@@ -2,6 +2,7 @@
 //! command is stale.
 
 use crate::internal::command::{Outcome, Verdict};
+use crate::internal::lineage::Handover;
 use crate::internal::record::{
     Generation, HISTORY_MAX, REVISIONS_MAX, Resolution, Revision, State,
 };
@@ -17,6 +18,7 @@ pub(super) struct OperatorDecision<'a> {
     pub(super) by: &'a str,
     pub(super) reason: &'a str,
     pub(super) force: bool,
+    pub(super) handover: Handover,
 }
 
 /// Resolves an indeterminate record under a new fence, which makes later holder commands stale.
@@ -54,7 +56,10 @@ pub(super) fn resolve(
     let decision = match decree.verdict {
         Verdict::Released => match generation.buried_with(context, history) {
             tombstone if generation.trail().is_none() => Decision::put(tombstone, outcome),
-            tombstone => Decision::put(generation.released(tombstone), outcome),
+            tombstone => {
+                let handed_over = generation.clone().handed_over(decree.handover);
+                Decision::put(handed_over.released(tombstone), outcome)
+            }
         },
         Verdict::Completed(response) => {
             let state = generation.done(context, response.clone(), true);
@@ -63,6 +68,16 @@ pub(super) fn resolve(
         }
     };
     Some(decision.with_fence())
+}
+
+/// Keeps the answer to a lookup, unless the record has changed since.
+pub(super) fn note_answer(row: Row<'_>, fence: Fence, answer: &[u8]) -> Decision {
+    match row {
+        Row::Indeterminate(generation) if generation.fence == fence => {
+            Decision::put(generation.clone().with_answer(answer), Outcome::Nothing)
+        }
+        _ => Decision::keep(Outcome::Nothing),
+    }
 }
 
 /// Removes an outcome. The key is freed once no replica can still replay it. Idempotent.
@@ -112,14 +127,19 @@ pub(super) fn revise(
 }
 
 /// Removes the content of a completed generation. The fingerprint stays, so retries are still
-/// recognised and never execute. Of a released generation, only the tombstone stays.
+/// recognised and never execute. Of a released generation, only the tombstone stays, and what its
+/// retry inherits.
 pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
     let (generation, done) = match row {
         Row::Done(generation, done) if generation.id == id => (generation, done),
         Row::Released(generation, _)
             if let Some(tombstone) = generation.tombstone().filter(|_| generation.id == id) =>
         {
-            return Decision::put(tombstone, Outcome::Revised { revision: 0 });
+            let record = match generation.has_released_request() {
+                true => without_details(generation.clone()).released(tombstone),
+                false => tombstone.into(),
+            };
+            return Decision::put(record, Outcome::Revised { revision: 0 });
         }
         _ => return Decision::keep(Outcome::Conflict),
     };
@@ -132,15 +152,16 @@ pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
     };
     let revisions = revisions.iter().map(status_only).collect();
     let state = State::Done { completed_at, retain_until, revisions, by_operator };
-    let erased = Generation {
-        print: generation.print.erased(),
-        search_terms: Vec::new(),
-        provisional: false,
-        cause: None,
-        trail: None,
-        ..generation.in_state(state)
-    };
+    let erased = without_details(generation.in_state(state));
     if erased == *generation { Decision::keep(outcome) } else { Decision::put(erased, outcome) }
+}
+
+fn without_details(mut generation: Generation) -> Generation {
+    if let Some(lineage) = &mut generation.lineage {
+        lineage.erase();
+    }
+    let (print, search_terms) = (generation.print.erased(), Vec::new());
+    Generation { print, search_terms, provisional: false, cause: None, trail: None, ..generation }
 }
 
 /// Returns the unexpired generation, if any.

@@ -6,13 +6,13 @@
 use crate::cause::Cause;
 use crate::internal::annex::QuarantineRule;
 use crate::internal::command::{Claim, Outcome};
-use crate::internal::record::{Generation, OnUnknown, Resolution, State};
+use crate::internal::record::{Generation, OnUnknown, State};
 use crate::time::{Millis, Timestamp};
 
 use super::{Context, Decision};
 
 /// The minimum retry delay returned to a claim.
-const RETRY_MIN: Millis = Millis::from_secs(1);
+pub(super) const RETRY_MIN: Millis = Millis::from_secs(1);
 
 /// The time up to which the shard knows every key, if the quarantine applies to `claim`.
 pub(super) fn known_until(context: &Context, claim: &Claim) -> Option<Timestamp> {
@@ -33,7 +33,7 @@ pub(super) fn hold(
     context: &Context,
     claim: &Claim,
     known_until: Timestamp,
-    history: &[Resolution],
+    first: Generation,
 ) -> Decision {
     // The cause, which marks the generation as held, is stored with the details.
     let (Some(QuarantineRule::Hold { restored_at, .. }), Some(_)) =
@@ -47,7 +47,7 @@ pub(super) fn hold(
         granted_at: restored_at.min(context.now),
         tainted: true,
         state: State::Indeterminate { since: context.now },
-        ..Generation::first(context, claim, history)
+        ..first
     };
     let held = held.provisional(false).caused_by(Cause::Quarantined);
     let outcome = rejection(context, &held, claim);

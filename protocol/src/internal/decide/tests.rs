@@ -6,6 +6,7 @@ mod reconcile;
 
 use crate::Fingerprint;
 use crate::internal::command::{Claim, Grant, ShardPosition, Verdict};
+use crate::internal::lineage::Handover;
 use crate::internal::record::{HISTORY_MAX, OnUnknown, RecordPolicy, Retention};
 use crate::lease::{HolderId, MAX_CLOCK_SKEW, Token};
 use crate::response::{BodySummary, StoredBody};
@@ -43,6 +44,7 @@ fn released(history: Vec<Resolution>) -> Next {
         by: "ann".to_owned(),
         reason: "checked".to_owned(),
         force: false,
+        handover: Handover::None,
     };
     decided(&generation, &command).next
 }
@@ -130,6 +132,7 @@ fn generation(state: State, history: Vec<Resolution>) -> Generation {
         cause: None,
         trail: None,
         release: None,
+        lineage: None,
         terms: RecordPolicy {
             retention: Retention::Forever,
             on_unknown: OnUnknown::FailClosed,
@@ -169,6 +172,8 @@ fn applied_of(
         search_terms: Vec::new(),
         provisional: false,
         quarantine: None,
+        keeps_attempts: false,
+        lookup_max_age: None,
         lease: generation.lease,
         terms: generation.terms,
         token: Token::new([1; 16]),

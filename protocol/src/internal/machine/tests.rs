@@ -167,6 +167,8 @@ fn claim(key: &str, attempt: u8) -> Command {
         search_terms: Vec::new(),
         provisional: false,
         quarantine: None,
+        keeps_attempts: false,
+        lookup_max_age: None,
         lease: Millis::new(10_000),
         terms: RecordPolicy {
             retention: Retention::Forever,

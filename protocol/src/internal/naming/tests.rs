@@ -44,6 +44,8 @@ impl Shard {
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: LEASE,
             terms: TERMS,
             naming: 0,

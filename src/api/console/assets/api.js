@@ -156,6 +156,9 @@ export async function fillPage(query, size, load) {
 /** @type {(action: string, body: object) => Promise<{state: string}>} */
 export const changeRecord = (action, body) => call(`records/${action}`, body);
 
+/** @type {(record: string) => Promise<LookupResponse>} */
+export const lookUp = (record) => call("records/lookup", { record });
+
 /** @returns {Promise<Cluster>} */
 export async function cluster() {
   /** @type {[ClusterView, Replication]} */

@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { block, code, field, input, notice, openDialog, toast } from "./components.js";
 import { h, patch, withValues } from "./dom.js";
 import { message, plural, utc } from "./format.js";
-import { mayBePending } from "./record-state.js";
+import { LOOKUPS, mayBePending } from "./record-state.js";
 import { draft, encode, httpText, placeholders } from "./template.js";
 
 const CONCURRENCY = 4;
@@ -53,11 +53,27 @@ export function actionButtons(context, records) {
       button("Reject…", reject, pending),
     ],
     records.every((it) => it.state === "indeterminate") && [
+      records.length === 1 && records[0].reconciler && lookUpButton(context, records[0]),
       button("Complete…", complete, records, "c"),
       button(rest.some(mayBePending) ? "Release anyway…" : "Release…", release, rest, "r"),
     ],
     rest[0]?.state === "completed" && button("Forget…", forget, rest),
   ];
+}
+
+/** @type {(context: PageContext, record: AdminRecord) => Element} */
+function lookUpButton(context, record) {
+  /** @param {LookupResponse} response */
+  const describe = ({ result, error }) =>
+    result === "completed" || result === "released"
+      ? `The lookup ${result} the record`
+      : [LOOKUPS[result]?.summary ?? result, error].filter(Boolean).join(": ");
+  const onclick = async () => {
+    toast("Asking the API…");
+    toast(await api.lookUp(record.record).then(describe, message));
+    context.refresh();
+  };
+  return h("button", { "data-key": "lookup", onclick }, "Look up now");
 }
 
 /** @type {(records: AdminRecord[]) => Action} */
@@ -109,6 +125,13 @@ function release(records) {
     style: "danger",
     content: [
       h("p", {}, "Use this only if the request did not execute. The next retry will execute it."),
+      records.some((it) => it.key_derived) &&
+        h(
+          "label.row",
+          {},
+          h("input", { type: "checkbox", name: "new_key" }),
+          "Send the retry with a new upstream key, which the API cannot recognize as a duplicate",
+        ),
       pendingAcknowledgement(records),
       early.length > 0 &&
         notice(
@@ -125,7 +148,7 @@ function release(records) {
     // A record that may be pending has been acknowledged by now.
     change: (record, form) => [
       "resolve",
-      { fence: record.fence, verdict: "released", force: "force" in form || mayBePending(record) },
+      { fence: record.fence, verdict: "released", force: "force" in form || mayBePending(record), new_key: "new_key" in form || undefined },
     ],
     verify: refuseIfNewlyPending,
   };
@@ -177,7 +200,7 @@ function approve(records) {
     change: ({ fence, pending_approval: request }) =>
       request?.action === "forget"
         ? ["forget", { fence }]
-        : ["resolve", { fence, verdict: "released", force: request?.force }],
+        : ["resolve", { fence, verdict: "released", force: request?.force, new_key: request?.new_key }],
     verify: refuseIfNewlyPending,
   };
 }
@@ -204,7 +227,8 @@ function forget() {
 /** @param {AdminRecord[]} records */
 export function approvalRequests(records) {
   const texts = records.flatMap(({ pending_approval: it }) =>
-    it ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}: ${it.reason}` : [],
+    it ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}` +
+ `${it.new_key ? " with a new upstream key" : ""}: ${it.reason}` : [],
   );
   return [...new Set(texts)].map((text) => notice("accent", text));
 }

@@ -44,6 +44,10 @@ export const LOOKUPS = {
     summary: "Inconclusive",
     meaning: "The API's answer meant neither found nor not found, as for a pending payment.",
   },
+  declined: {
+    summary: "Declined",
+    meaning: "The API reports a decline. It is stored once the request can no longer be running.",
+  },
   error: { summary: "Lookup failed", meaning: "The API gave no usable answer." },
   skipped: {
     summary: "Lookup skipped",

@@ -2,6 +2,7 @@
 
 use protocol::cause::Cause;
 use protocol::internal::command::{Grant, Outcome, Verdict};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::Retention;
 use protocol::record::OnUnknown;
 use protocol::response::{StoredBody, StoredResponse};
@@ -271,6 +272,7 @@ async fn execution_that_lost_its_grant_responds_from_the_record() {
         by: "ops".into(),
         reason: "seen in the books".into(),
         force: false,
+        handover: Handover::None,
     });
     assert!(matches!(resolved.outcome, Outcome::Resolved { .. }), "{resolved:?}");
     go.notify_one();

@@ -50,3 +50,18 @@ fn inconclusive_lookups_back_off_to_ten_minutes() {
         assert_eq!(progress.due_at().since(read.time), Millis::from_secs(secs));
     }
 }
+
+#[test]
+fn only_a_success_counts_before_the_drain_period_ends() {
+    let verdict_at = |finding: Finding| {
+        let mut progress = Reconciliation::new(&indeterminate()).immediate();
+        let policy = Some(ReleasePolicy { after: Millis::ZERO, confirmations: 2 });
+        (0..10).find_map(|_| {
+            let read = ShardPosition { time: progress.due_at(), ..ShardPosition::default() };
+            progress.observe(read, finding.clone(), policy).map(|_| read.time.as_millis())
+        })
+    };
+    assert_eq!(verdict_at(Finding::Found(stored_response(201, whole("paid")))), Some(0));
+    assert_eq!(verdict_at(Finding::Found(stored_response(402, whole("declined")))), Some(4000));
+    assert_eq!(verdict_at(NotFound), Some(8000));
+}

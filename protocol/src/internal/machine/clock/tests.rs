@@ -8,6 +8,7 @@ use crate::internal::RecordPolicy;
 use crate::internal::command::{
     Batch, Claim, Command, Grant, Import, Outcome, ShardCommand, Verdict,
 };
+use crate::internal::lineage::Handover;
 use crate::internal::machine::{Directive, ExtendedMachine, LogEntry, MemoryRecords, RecordStore};
 use crate::response::{StoredBody, StoredResponse};
 use crate::{Fingerprint, HolderId, RecordName, ShardPosition, Token};
@@ -92,6 +93,8 @@ impl Shard {
                 search_terms: Vec::new(),
                 provisional: false,
                 quarantine: None,
+                keeps_attempts: false,
+                lookup_max_age: None,
                 lease: Millis::new(LEASE),
                 terms,
                 naming: 0,
@@ -118,7 +121,15 @@ impl Shard {
 
     fn release(&mut self, key: u8, fence: Fence) -> Outcome {
         let (by, reason, verdict) = (String::new(), String::new(), Verdict::Released);
-        self.submit(Command::Resolve { name: name(key), fence, verdict, by, reason, force: false })
+        self.submit(Command::Resolve {
+            name: name(key),
+            fence,
+            verdict,
+            by,
+            reason,
+            force: false,
+            handover: Handover::None,
+        })
     }
 
     /// Does what the leader does after a step back.

@@ -5,6 +5,7 @@ use crate::internal::RequestDigest;
 use crate::internal::annex::{Lookup, LookupResult, QuarantineRule};
 use crate::internal::command::{Claim, Import, Verdict};
 use crate::internal::decide::{RecordStatus, standing};
+use crate::internal::lineage::Handover;
 use crate::internal::naming::NameStatus;
 use crate::internal::record::{Generation, OnUnknown, RecordPolicy, Retention};
 use crate::lease::{HolderId, Token};
@@ -63,6 +64,8 @@ impl Shard {
             search_terms: vec![4711],
             provisional: false,
             quarantine: rule,
+            keeps_attempts: false,
+            lookup_max_age: None,
             lease: Millis::from_secs(2),
             terms: TERMS,
             naming: 0,
@@ -159,7 +162,15 @@ fn a_released_generation_keeps_its_details_and_decides_nothing() {
     let mut shard = Shard::holding();
     let (by, reason, fence) = ("ada".to_owned(), String::new(), shard.generation().fence);
     let verdict = Verdict::Released;
-    let resolve = Command::Resolve { name: name(), fence, verdict, by, reason, force: false };
+    let resolve = Command::Resolve {
+        name: name(),
+        fence,
+        verdict,
+        by,
+        reason,
+        force: false,
+        handover: Handover::None,
+    };
     shard.apply(resolve, Some(Qualifier::KeepDetails));
     let (record, released) = (shard.record().unwrap(), shard.generation());
     assert_eq!(standing(NOW, Some(&record)), RecordStatus::Released);

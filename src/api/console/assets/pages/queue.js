@@ -60,13 +60,12 @@ export function queuePage(context) {
         plural(records.length, "record") + (next || params.after ? " on this page" : "");
       const columns = [
         h("div.pick", {}, checkbox("Select all", records), "Key"),
+        "Last lookup",
+        "Release",
+        "Cause",
         "Tenant",
         "Operation",
         "References",
-        "Cause",
-        "Since",
-        "Last lookup",
-        "Release",
       ];
       const rows = records.map((it) => row(it, checkbox(`Select ${it.key}`, [it])));
       const actions = [
@@ -141,6 +140,7 @@ function filters(params) {
 function row(record, checkbox) {
   /** @param {Maybe<string>[]} parts */
   const detail = (...parts) => h("small.muted", { title: parts.join(" ") }, parts.join(" ").trim());
+  const since = record.indeterminate_since;
   const link = recordLink(record.record, code(record.key));
   const references = Object.entries(record.references ?? {}).map(([name, value]) =>
     h("div", { title: name }, code(value)),
@@ -150,13 +150,12 @@ function row(record, checkbox) {
     { "data-key": identity(record) },
     cells([
       h("div.pick", {}, checkbox, h("div", {}, link, detail(record.request_id))),
+      lookup(record),
+      releaseState(record),
+      [cause(record), since && h("small.muted", {}, ago(since)), detail(record.gateway)],
       [record.tenant, detail(record.credential, ...(record.sub_account ?? []))],
       [record.operation, detail(record.method, record.path)],
       references.length ? references : "–",
-      [cause(record), detail(record.gateway)],
-      record.indeterminate_since && ago(record.indeterminate_since),
-      lookup(record),
-      releaseState(record),
     ]),
   );
 }

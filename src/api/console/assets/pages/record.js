@@ -202,6 +202,9 @@ function reconciler({ reconciler: it, state }) {
       ],
       Result: summary && [h("strong", {}, summary), h("p", {}, meaning)],
       "API status": it.status,
+      Answer:
+        it.answer &&
+        Object.entries(it.answer).map(([name, value]) => h("div", {}, code(`${name}: ${value}`))),
       "Next try": isOpen && (isDue ? "Due now" : next),
     }),
   );
@@ -238,6 +241,25 @@ function copyable(value) {
   return h("span.copyable", {}, code(value), isSecureContext && iconButton("copy", "Copy", copy));
 }
 
+/** @param {AttemptView} it */
+function attempt(it) {
+  /** @type {Record<string, string | undefined>} */
+  const outcomes = {
+    in_flight: "In flight",
+    completed: "Completed",
+    not_executed: "Not executed",
+    unknown: `Outcome unknown: ${cause(it)}`,
+  };
+  /** @type {(label: string, value: Maybe<string>) => Child} */
+  const line = (label, value) => value && [h("br", {}), h("span.muted", {}, label), code(value)];
+  return [
+    outcomes[it.outcome] ?? it.outcome,
+    line("Key ", it.upstream_key),
+    line("Request ID ", it.request_id),
+    line("Gateway ", it.gateway),
+  ];
+}
+
 /** @param {AdminRecord} record */
 function history(record) {
   /** @type {{at: string, tone: string, title: string, detail?: Child}[]} */
@@ -246,9 +268,9 @@ function history(record) {
   const add = (at, tone, title, detail) => {
     if (at) events.push({ at, tone, title, detail });
   };
-  add(record.first_granted_at, "accent", record.attempts === 0 ? "Created" : "Claimed");
-  if (Number(record.attempts) > 1)
-    add(record.granted_at, "accent", `Attempt ${record.attempts} took over`);
+  if (!record.timeline) add(record.first_granted_at, "accent", "Created");
+  for (const it of record.timeline ?? [])
+    add(it.at, it.cause ? "warn" : "accent", `Attempt ${it.attempt}`, attempt(it));
   add(record.indeterminate_since, "warn", "Became indeterminate", cause(record));
   const { last_at, result } = record.reconciler ?? {};
   add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result ?? ""]?.summary);

@@ -213,6 +213,11 @@ function matchOf(record, text) {
     ["Key sent upstream", record.upstream_key],
     ["Request ID", record.request_id],
     ["Trace ID", record.trace_id],
+    ...(record.timeline ?? []).flatMap((it) => [
+      [`Key of attempt ${it.attempt}`, it.upstream_key],
+      [`Request ID of attempt ${it.attempt}`, it.request_id],
+      [`Trace ID of attempt ${it.attempt}`, it.trace_id],
+    ]),
   ];
   return fields.find(([, value]) => value?.toLowerCase() === text.toLowerCase()) ?? ["", text];
 }

@@ -1,0 +1,62 @@
+//! Shows a record's attempts.
+
+use protocol::cause::Cause;
+use protocol::internal::lineage::{Attempt, AttemptOutcome};
+use protocol::internal::record::Record;
+use protocol::{RecordName, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::api::record_view::time;
+use crate::service::details::Details;
+
+/// One grant of a key.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(super) struct AttemptView {
+    /// Counts from 1, across releases.
+    pub(super) attempt: u32,
+    fence: u64,
+    at: String,
+    /// `in_flight`, `completed`, `not_executed` or `unknown`.
+    outcome: String,
+    /// Why the outcome is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upstream_status: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upstream_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<String>,
+}
+
+pub(super) fn timeline(name: &RecordName, now: Timestamp, record: &Record) -> Vec<AttemptView> {
+    let Record::Live(generation) = record else { return Vec::new() };
+    generation.timeline(now).iter().map(|attempt| view(name, attempt)).collect()
+}
+
+fn view(name: &RecordName, attempt: &Attempt) -> AttemptView {
+    let (outcome, cause) = match attempt.outcome {
+        AttemptOutcome::Unknown(cause) => ("unknown", Some(cause)),
+        AttemptOutcome::NotExecuted => ("not_executed", None),
+        AttemptOutcome::InFlight => ("in_flight", None),
+        AttemptOutcome::Completed => ("completed", None),
+    };
+    let details = Details::of_attempt(name, attempt);
+    AttemptView {
+        attempt: attempt.number,
+        fence: attempt.fence.as_number(),
+        at: time(attempt.at),
+        outcome: outcome.to_owned(),
+        cause: cause.map(|it| it.name().to_owned()),
+        upstream_status: cause.and_then(Cause::status),
+        upstream_key: details.upstream_key,
+        request_id: details.request_id.map(str::to_owned),
+        trace_id: details.trace.map(|it| it.trace_id_hex()),
+        gateway: details.gateway.map(str::to_owned),
+    }
+}
