@@ -9,6 +9,7 @@ pub(crate) mod details;
 pub(crate) mod encryption;
 pub(crate) mod field_key;
 pub(crate) mod graphql;
+pub(crate) mod journal;
 pub(crate) mod latency;
 pub(crate) mod naming;
 mod parsed_body;

@@ -17,6 +17,12 @@ groups:
         annotations:
           summary: "A record has been indeterminate for over 30 minutes"
 
+      - alert: OncegateJournalMissing
+        expr: sum by (namespace, job, operation) (increase(oncegate_journal_responses_total{marker="missing"}[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The handler of {{ $labels.operation }} keeps no journal, so resuming has stopped"
+
       - alert: OncegateProcessDown
         expr: up == 0 and on (job, instance) last_over_time(oncegate_build_info[1d])
         for: 2m

@@ -452,6 +452,21 @@ tests:
           - exp_labels: { severity: critical, job: j, instance: a, file: a.pem }
             exp_annotations: { summary: "a.pem on a expires within two days, or has expired" }
 
+  # One success without a marker is enough.
+  - interval: 1m
+    input_series:
+      - series: oncegate_journal_responses_total{job="j",operation="pay",marker="missing"}
+        values: 0x20 1x20
+      - series: oncegate_journal_responses_total{job="j",operation="pay",marker="complete"}
+        values: 0+5x40
+    alert_rule_test:
+      - { alertname: OncegateJournalMissing, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateJournalMissing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, operation: pay }
+            exp_annotations: { summary: "The handler of pay keeps no journal, so resuming has stopped" }
+
   # Targets of other software are ignored.
   - interval: 1m
     input_series:

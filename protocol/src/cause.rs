@@ -25,6 +25,12 @@ pub enum Cause {
     Restored,
     /// The backup lacks the key, so the lost cluster may have executed the request.
     Quarantined,
+    /// Middleware reported that the handler failed without a response, as after an exception.
+    HandlerError,
+    /// The handler reported that its journal is incomplete.
+    Incomplete,
+    /// The handler reported that its journal is blocked.
+    Blocked,
 }
 
 impl Cause {
@@ -37,6 +43,9 @@ impl Cause {
         "reported",
         "restored",
         "quarantined",
+        "handler_error",
+        "incomplete",
+        "blocked",
         "unrecorded",
     ];
 
@@ -51,6 +60,9 @@ impl Cause {
             Self::Reported => "reported",
             Self::Restored => "restored",
             Self::Quarantined => "quarantined",
+            Self::HandlerError => "handler_error",
+            Self::Incomplete => "incomplete",
+            Self::Blocked => "blocked",
         }
     }
 

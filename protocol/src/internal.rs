@@ -9,6 +9,7 @@ pub mod decide;
 pub mod envelope;
 pub mod execution;
 mod formats;
+pub mod journal;
 pub mod lineage;
 pub mod machine;
 pub mod naming;

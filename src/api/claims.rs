@@ -32,6 +32,7 @@ pub(super) mod body;
 mod claim;
 mod grant;
 pub(super) mod input;
+mod journal;
 pub(super) mod lease_stats;
 mod lookup;
 mod middleware;

@@ -38,6 +38,15 @@ pub(crate) struct GenerationView {
     pub(crate) attempts: u32,
     first_granted_at: String,
     pub(crate) granted_at: String,
+    /// The value of `Idempotency-Journal`, if the operation resumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) journal: Option<String>,
+    /// The step whose outcome the handler cannot tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) blocked_step: Option<String>,
+    /// Whether the next retry continues this unfinished request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) resumable: bool,
 }
 
 /// Fields of an in-flight generation.
@@ -115,6 +124,7 @@ fn generation_view<'a>(
     generation: &'a Generation,
     state: &'static str,
 ) -> RecordView<'a> {
+    let journal = generation.journal.as_deref();
     let mut shown = RecordView {
         state,
         generation: Some(GenerationView {
@@ -123,6 +133,9 @@ fn generation_view<'a>(
             attempts: generation.attempts,
             first_granted_at: time(generation.first_granted_at),
             granted_at: time(generation.granted_at),
+            journal: journal.map(ToString::to_string),
+            blocked_step: journal.and_then(|it| it.blocked_step()).map(str::to_owned),
+            resumable: generation.is_resumable() && matches!(state, "claimable" | "indeterminate"),
         }),
         indeterminate_since: generation.trail().and_then(|it| it.indeterminate_since).map(time),
         history: history(&generation.history),

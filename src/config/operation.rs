@@ -6,6 +6,7 @@ pub(super) mod lint;
 pub(super) mod natural;
 pub(super) mod profile;
 pub(crate) mod references;
+pub(super) mod resume;
 pub(super) mod scope_by;
 pub(super) mod settings;
 pub(super) mod stored;
@@ -205,7 +206,8 @@ fn view(section: &Section<'_>, name: String, route: Option<Route>) -> Option<Ope
 
 fn on_unknown(draft: &Draft) -> OnUnknown {
     match draft.on_unknown.value {
-        UnknownText::FailClosed => OnUnknown::FailClosed,
+        // A claim's journal, not its terms, lets a request resume.
+        UnknownText::FailClosed | UnknownText::Resume => OnUnknown::FailClosed,
         UnknownText::Takeover => OnUnknown::Takeover {
             downstream_retention: draft.downstream_retention(),
             by_client_key: !draft.derived_key,
@@ -271,7 +273,11 @@ fn draft(
 /// Reads `on_unknown`. An operation's `money` overrides an inherited takeover, but not an explicit
 /// one.
 fn unknown_text(section: &Section<'_>, money: &Located<bool>) -> Option<Located<UnknownText>> {
-    let choices = [("fail_closed", UnknownText::FailClosed), ("takeover", UnknownText::Takeover)];
+    let choices = [
+        ("fail_closed", UnknownText::FailClosed),
+        ("takeover", UnknownText::Takeover),
+        ("resume", UnknownText::Resume),
+    ];
     let given = section.choice("on_unknown", &choices);
     let effective = section.effective("on_unknown", given, UnknownText::FailClosed)?;
     let outranked = money.value && money.own && !effective.own;

@@ -17,6 +17,7 @@ use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 mod evidence;
 mod graphql;
+pub(crate) mod journal;
 mod rpc;
 #[cfg(test)]
 mod tests;

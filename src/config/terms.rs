@@ -425,10 +425,11 @@ impl Mismatch {
 }
 
 impl Unknown {
-    fn of(operation: &Operation) -> Self {
-        let Operation { on_unknown, indeterminate_status, .. } = operation;
+    fn of(operation: &OperationSettings) -> Self {
+        let Operation { on_unknown, indeterminate_status, .. } = &operation.view;
         Self {
             on_unknown: match on_unknown {
+                _ if operation.resume.is_some() => "resume",
                 OnUnknown::FailClosed | OnUnknown::Forget => "fail_closed",
                 OnUnknown::Takeover { .. } => "takeover",
             },

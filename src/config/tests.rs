@@ -13,6 +13,7 @@ mod fingerprint;
 mod homes;
 mod natural_keys;
 mod profiles;
+mod resume;
 mod sharing;
 mod timing;
 mod upstreams;
@@ -216,10 +217,6 @@ fn a_takeover_needs_downstreams_that_remember_the_key_long_enough() {
     assert_refused(
         &one("{ idempotent = true }, { idempotent = false }"),
         "takeover-needs-idempotent-downstream",
-    );
-    assert_refused(
-        &one("{ idempotent = true, retention = \"12h\" }"),
-        "retention-above-downstream",
     );
     let seconds = "{ idempotent = true, retention = \"79s\" }";
     assert_refused(&one(seconds), "takeover-never-possible");

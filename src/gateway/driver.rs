@@ -13,17 +13,18 @@ use axum::response::Response;
 use cluster::SubmitError;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use protocol::Millis;
 use protocol::cause::Cause;
 use protocol::internal::command::{Claim, Command, Grant, Replay};
 use protocol::internal::execution::{
-    Action, ClientResponse, Disposition, Event, Execution, RecordAt, Upstream as UpstreamEvent,
+    Action, ClientResponse, Disposition, Event, Execution, Upstream as UpstreamEvent,
 };
 use protocol::internal::{Outcome, RequestDigest};
-use protocol::{Millis, RecordName};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::Instrument;
 
+use self::resend::{NO_TIMEOUT, Resends};
 use self::submission::{SUBMIT_WAIT, failure, in_time};
 use super::body_digest;
 use super::exchange::{
@@ -43,19 +44,12 @@ use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
-use crate::service::submit;
+use crate::service::{journal, submit};
 use crate::telemetry::trace;
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
 /// response only lacks the expiry header.
 const EXPIRY_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How long before the client's deadline a claim submission ends. This leaves time for a definite
-/// failure to arrive, which needs no cleanup.
-const CLAIM_REPLY_MARGIN: Millis = Millis::new(50);
-
-/// Minimum claim timeout. Even a local leader could not reply in less.
-const CLAIM_WAIT_MIN: Millis = Millis::new(10);
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -73,6 +67,8 @@ pub(crate) struct Job {
     pub(crate) answer_within: Millis,
     /// When to respond.
     pub(crate) timing: ResponseTiming,
+    /// The operation's name, if it resumes.
+    pub(crate) resumes: Option<String>,
     /// The request.
     pub(crate) outgoing: UpstreamRequest,
     /// What to store from the response.
@@ -104,6 +100,7 @@ struct Driver {
     upstream_reply: Option<Box<UpstreamResponse>>,
     /// How the exchange ended. It is stored if the outcome is unknown.
     cause: Cause,
+    resends: Resends,
     /// Shared with any task that finishes the response.
     in_flight: Arc<InFlight>,
 }
@@ -132,7 +129,8 @@ impl Job {
     ) -> BoxFuture<()> {
         let begun = now(&self.backend);
         let claim = self.claim.clone();
-        let (mut execution, actions) = Execution::begin(claim, self.answer_within, begun);
+        let within = if self.resumes.is_some() { NO_TIMEOUT } else { self.answer_within };
+        let (mut execution, actions) = Execution::begin(claim, within, begun);
         if self.timing.early {
             execution.allow_early_response();
         }
@@ -147,9 +145,13 @@ impl Job {
             attempt: None,
             upstream_reply: None,
             cause: Cause::Timeout,
+            resends: Resends::default(),
             in_flight: Arc::new(in_flight),
         });
-        Box::pin(async move { driver.drive(actions).await })
+        match driver.job.resumes {
+            Some(_) => Box::pin(async move { driver.drive_with_resends(actions).await }),
+            None => Box::pin(async move { driver.drive(actions).await }),
+        }
     }
 }
 
@@ -161,16 +163,20 @@ impl Driver {
                     return;
                 }
             }
+            if self.resends.is_due() {
+                return;
+            }
             let event = self.next_event().await;
             let event = self.compared(event).await;
             self.is_retry |= shows_earlier_attempt(&event);
             self.commit_stream(&event);
+            self.track_journal(&event);
             actions = self.execution.handle(now(&self.job.backend), event);
         }
     }
 
     fn execute(&mut self, action: Action) -> ControlFlow<()> {
-        match action {
+        match self.with_marker(action) {
             Action::Submit { number, command: Command::Unknown { name, grant, .. } }
                 if self.job.backend.stores_details() =>
             {
@@ -186,7 +192,7 @@ impl Driver {
             Action::Send => self.send(),
             Action::CloseUpstream => self.exchange = Exchange::Idle,
             Action::Answer(_) if self.stream().is_some() => {}
-            Action::Answer(response) => self.respond(response),
+            Action::Answer(response) => self.respond_or_withhold(response),
             Action::Finish if self.execution.has_lost_early_response() => {
                 let record = self.job.backend.log_id(&self.job.claim.name);
                 tracing::warn!(%record, "early response not stored: key resolved or restored");
@@ -230,23 +236,6 @@ impl Driver {
         self.replies.push(Box::pin(submission.instrument(span)));
     }
 
-    /// The timeout for one submission of the claim.
-    fn claim_wait(&self) -> Duration {
-        let left = self.execution.patience_ends().minus(now(&self.job.backend));
-        left.minus(CLAIM_REPLY_MARGIN).max(CLAIM_WAIT_MIN).to_std().min(SUBMIT_WAIT)
-    }
-
-    fn read(&mut self, number: u32, name: RecordName) {
-        let backend = self.job.backend.clone();
-        self.replies.push(Box::pin(async move {
-            let reply = in_time(backend.read(&name, Instant::now() + SUBMIT_WAIT)).await;
-            let reply = reply
-                .map(|found| RecordAt { at: found.basis.time, record: found.record.map(Box::new) })
-                .map_err(|error| failure(&error));
-            (Event::Read { number, reply }, None)
-        }));
-    }
-
     /// Sends the request. Queueing and scheduling can delay the first byte, so the send deadline is
     /// checked again at the socket.
     fn send(&mut self) {
@@ -254,6 +243,9 @@ impl Driver {
         // The state machine permits a send only after a connection is ready.
         let (Exchange::Ready(connection), Some(attempt)) = (exchange, self.attempt) else { return };
         let limit = self.execution.send_before().to_std();
+        if self.job.resumes.is_some() {
+            self.job.upstream.avoid(&connection);
+        }
         let job = &self.job;
         self.exchange = Exchange::Step(Box::pin(exchange::send(
             &job.outgoing,
@@ -334,6 +326,9 @@ impl Driver {
             }
             (ClientResponse::ShardUnavailable, Some(refusal)) => {
                 self.job.terms.style.render(Problem::from(refusal))
+            }
+            (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
+                self.job.terms.style.render(journal::blocked(self.job.terms.indeterminate_status))
             }
             (ClientResponse::InProgress { lease_left }, _) => {
                 waiting::conflict(&self.job, lease_left)
@@ -454,6 +449,7 @@ impl Driver {
                 let status = self.job.store_policy.status(&upstream_reply);
                 let disposition = self.job.store_policy.disposition(&upstream_reply);
                 self.cause = Cause::UpstreamStatus(status);
+                self.read_marker(&upstream_reply);
                 self.upstream_reply = Some(upstream_reply);
                 UpstreamEvent::Answered { status, disposition }
             }
@@ -492,6 +488,7 @@ fn now(backend: &Store) -> Millis {
     Millis::new(u64::try_from(backend.boot().as_millis()).unwrap_or(u64::MAX))
 }
 
+mod resend;
 mod submission;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,7 @@ use http::{HeaderMap, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
 use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
+use protocol::internal::journal::{Marker, Progress};
 use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
 use protocol::policy::{Effect, ResponseSource};
 use protocol::response::{BodySummary, StoredBody};
@@ -40,6 +41,7 @@ use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
 use crate::service::field_key::{UnreadKey, may_be_in_body};
+use crate::service::journal;
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
 use crate::service::traffic::Traffic;
 
@@ -266,6 +268,10 @@ pub(crate) struct Finished<'a> {
     pub(crate) shape: RequestShape,
     /// `None` if the application did not respond. The body is `None` if it was too large to buffer.
     pub(crate) response: Option<(response::Parts, Option<Bytes>)>,
+    /// See [`StorePolicy::continues_journal`].
+    pub(crate) continues_journal: Option<bool>,
+    /// What the attempt showed about its journal.
+    pub(crate) progress: Option<Progress>,
 }
 
 /// What the client receives after an execution.
@@ -276,11 +282,28 @@ pub(crate) enum Delivery {
 }
 
 impl Finished<'_> {
+    /// Reads the response's marker. `reported` is the marker of a handler that did not respond.
+    pub(crate) fn read_marker(&mut self, reported: Option<Marker>, memory: BodyMemory) {
+        self.progress = match &self.response {
+            Some((head, body)) => self.store_policy(memory).progress(head, body.as_deref()),
+            None => self.continues_journal.and(reported).map(Progress::Marked),
+        };
+        if let (Some(_), Some(progress)) = (self.route.settings.resume, &self.progress) {
+            journal::observe(&self.route.operation.name, progress);
+        }
+    }
+
     /// The command that records the outcome.
     pub(crate) fn command(&self, store: &Store, memory: BodyMemory) -> Command {
         let (name, grant) = (self.name.clone(), self.grant);
+        // Earlier releases cannot decode this cause.
+        let failure = if store.supports(cluster::features::ENVELOPES) {
+            Cause::HandlerError
+        } else {
+            Cause::Reported
+        };
         let status = self.response.as_ref().map(|(head, _)| head.status.as_u16());
-        match self.disposition(memory) {
+        let command = match self.disposition(memory) {
             Disposition::Store(response) => Command::Complete { name, grant, response },
             Disposition::Retryable => {
                 Command::Release { name, grant, evidence: ReleaseEvidence::Response }
@@ -288,17 +311,25 @@ impl Finished<'_> {
             Disposition::Unknown if store.stores_details() => Command::Unknown {
                 name,
                 grant,
-                cause: status.map_or(Cause::Reset, Cause::UpstreamStatus),
+                cause: status.map_or(failure, Cause::UpstreamStatus),
             },
             Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
-        }
+        };
+        journal::reported(command, self.progress.as_ref())
+    }
+
+    fn store_policy(&self, memory: BodyMemory) -> StorePolicy {
+        // Middleware callers are named or anonymous, and both kinds have the same rules.
+        let rules = self.route.storage_rules(CallerKind::Named, ResponseSource::Application);
+        let mut policy =
+            StorePolicy::new(self.route.operation, rules.for_request(self.shape), memory);
+        policy.continues_journal = self.continues_journal;
+        policy
     }
 
     fn disposition(&self, memory: BodyMemory) -> Disposition {
         let Some((head, body)) = &self.response else { return Disposition::Unknown };
-        // Middleware callers are named or anonymous, and both kinds have the same rules.
-        let rules = self.route.storage_rules(CallerKind::Named, ResponseSource::Application);
-        let policy = StorePolicy::new(self.route.operation, rules.for_request(self.shape), memory);
+        let policy = self.store_policy(memory);
         let effect = policy.effect(head, body.as_deref(), self.attempt_no);
         match policy.disposition(&without_body(head.clone(), effect)) {
             Disposition::Store(mut stored) => {
@@ -324,6 +355,12 @@ impl Finished<'_> {
         let options = response_options(operation, traffic);
         if let Some(stored) = self.other_outcome(&decided) {
             return Delivery::Replaced(replay(operation, stored, now, traffic));
+        }
+        if let (Some(Progress::Marked(Marker::Blocked(_))), Outcome::Unknown { .. }) =
+            (&self.progress, &decided.outcome)
+        {
+            let problem = options.traffic.failed(journal::blocked(options.indeterminate_status));
+            return Delivery::Replaced(options.style.render(problem));
         }
         let unknown = |cause| {
             let response = render(ClientResponse::OutcomeUnknown(cause), None, &options, now);

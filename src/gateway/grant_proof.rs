@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::internal::Record;
+use protocol::internal::record::Generation;
 use protocol::{RecordName, Token};
 use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
@@ -18,7 +19,7 @@ use crate::problem::Problem;
 use crate::service::backend::Store;
 
 /// Carries the proof to the upstream.
-pub(super) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");
+pub(crate) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");
 
 /// The proof that a request is sent under the grant with this token.
 pub(super) fn of(token: &Token) -> HeaderValue {
@@ -29,20 +30,21 @@ pub(super) fn of(token: &Token) -> HeaderValue {
     HeaderValue::try_from(text).expect("Base64 is a valid header value")
 }
 
-/// Whether the gateway that holds an in-progress key sent the request with these headers.
+/// The generation of an in-progress key, if its gateway sent the request with these headers.
 ///
 /// # Errors
 ///
 /// If the record cannot be read.
-pub(crate) async fn is_from_holder(
+pub(crate) async fn held_by_sender(
     store: &Store,
     name: &RecordName,
     headers: &HeaderMap,
     deadline: Instant,
-) -> Result<bool, Problem> {
-    let Some(proof) = headers.get(GRANT) else { return Ok(false) };
+) -> Result<Option<Generation>, Problem> {
+    let Some(proof) = headers.get(GRANT) else { return Ok(None) };
     let record = store.read(name, deadline).await?.record;
-    let Some(generation) = record.as_ref().and_then(Record::generation) else { return Ok(false) };
+    let Some(generation) = record.as_ref().and_then(Record::generation) else { return Ok(None) };
     // Comparing digests takes a time that is independent of the proof.
-    Ok(Sha256::digest(of(&generation.token)) == Sha256::digest(proof))
+    let is_proven = Sha256::digest(of(&generation.token)) == Sha256::digest(proof);
+    Ok(is_proven.then(|| generation.clone()))
 }

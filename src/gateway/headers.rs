@@ -13,11 +13,13 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, response};
 use protocol::Fence;
 use protocol::derived::derived_key;
+use protocol::internal::journal::Journal;
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
 use crate::config::AuthSettings;
 use crate::config::storage::OUTCOME;
+use crate::config::storage::journal::JOURNAL;
 use crate::problem::PROBLEM;
 pub(crate) use crate::service::naming::ForwardedKey;
 use crate::service::replay::{EXPIRES, REPLAYED, STALE};
@@ -111,7 +113,7 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     // Room for the headers added below.
     headers.reserve(8);
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &[FENCE, ATTEMPT, GRANT, EXPECT]);
+    remove_all(&mut headers, &[FENCE, ATTEMPT, GRANT, JOURNAL, EXPECT]);
     if !caller.authorization {
         caller.tenants.remove_credentials(&mut headers);
     }
@@ -156,6 +158,15 @@ pub(crate) fn protect(headers: &mut HeaderMap, protected: &ProtectionHeaders, bo
     headers.insert(CONTENT_LENGTH, HeaderValue::from(body_bytes));
 }
 
+/// Tells the handler which journal the attempt belongs to, if it has one.
+pub(super) fn set_journal(headers: &mut HeaderMap, journal: Option<&Journal>) {
+    let value = |it: &Journal| HeaderValue::try_from(it.to_string()).expect("the value is ASCII");
+    match journal {
+        Some(journal) => headers.insert(JOURNAL, value(journal)),
+        None => headers.remove(JOURNAL),
+    };
+}
+
 /// Filters upstream response headers for the client.
 pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
     // `Transfer-Encoding` overrides `Content-Length` (RFC 9112, 6.3).
@@ -163,7 +174,7 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
         headers.remove(CONTENT_LENGTH);
     }
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &[REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM]);
+    remove_all(&mut headers, &[REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM, JOURNAL]);
     drop_unclear_length(&mut headers);
     headers
 }
@@ -230,7 +241,7 @@ fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a Header
     if !headers.keys().any(|name| name.as_str().contains('_')) {
         return;
     }
-    let own = [KEY, FENCE, ATTEMPT, GRANT, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO];
+    let own = [KEY, FENCE, ATTEMPT, GRANT, JOURNAL, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO];
     let of_body = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, ACCEPT_ENCODING];
     let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP);
     let own: Vec<HeaderName> = own.chain(more.cloned()).collect();

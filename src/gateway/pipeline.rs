@@ -222,6 +222,7 @@ impl Gateway {
             input,
             answer_within,
             timing: matched.settings.timing,
+            resumes: matched.settings.resume.map(|_| operation.name.clone()),
             outgoing: UpstreamRequest { target, headers, method, key, body },
             store_policy,
             terms: response_options(operation, &self.shared.traffic),

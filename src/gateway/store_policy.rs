@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, response};
 use protocol::Millis;
 use protocol::internal::execution::Disposition;
+use protocol::internal::journal::Progress;
 use protocol::policy::Effect;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 
@@ -40,6 +41,8 @@ pub(crate) struct StorePolicy {
     pub(crate) stream: Option<StreamWriter>,
     /// The budget for unstored responses larger than `max_snapshot`.
     pub(crate) memory: BodyMemory,
+    /// Whether another attempt may have begun the journal; `None` if the grant has no journal.
+    pub(crate) continues_journal: Option<bool>,
 }
 
 impl StorePolicy {
@@ -53,6 +56,7 @@ impl StorePolicy {
             latency: None,
             stream: None,
             memory,
+            continues_journal: None,
         }
     }
 
@@ -64,7 +68,13 @@ impl StorePolicy {
     /// The policy for refreshes, which execute nothing: latency is not tracked and oversized bodies
     /// are not drained.
     pub(crate) fn for_refresh(&self) -> Self {
-        Self { max_execution: Millis::new(0), latency: None, stream: None, ..self.clone() }
+        Self {
+            max_execution: Millis::new(0),
+            latency: None,
+            stream: None,
+            continues_journal: None,
+            ..self.clone()
+        }
     }
 
     /// How long after sending the request to keep buffering if no client waits for the buffer:
@@ -82,7 +92,18 @@ impl StorePolicy {
         attempt_no: u32,
     ) -> Effect {
         let (status, headers) = (head.status.as_u16(), &head.headers);
-        self.rules.effect(&ResponseParts { status, headers, body, attempt_no })
+        let response = ResponseParts { status, headers, body, attempt_no };
+        match self.continues_journal {
+            Some(is_continued) => self.rules.journaled(&response, is_continued).1,
+            None => self.rules.effect(&response),
+        }
+    }
+
+    /// What a response shows about the grant's journal, if it has one.
+    pub(crate) fn progress(&self, head: &response::Parts, body: Option<&[u8]>) -> Option<Progress> {
+        let (status, headers) = (head.status.as_u16(), &head.headers);
+        let response = ResponseParts { status, headers, body, attempt_no: 1 };
+        Some(self.rules.journaled(&response, self.continues_journal?).0)
     }
 
     /// Classifies a complete response. An RPC library fails running calls when it closes their
@@ -96,7 +117,7 @@ impl StorePolicy {
     ) -> Effect {
         let (status, headers) = (head.status.as_u16(), &head.headers);
         let response = ResponseParts { status, headers, body: Some(body), attempt_no };
-        let effect = self.rules.effect(&response);
+        let effect = self.effect(head, Some(body), attempt_no);
         let rules = (effect == Effect::Release).then(|| self.rules.for_closing_connection());
         let if_closing = rules.flatten().map_or(effect, |rules| rules.effect(&response));
         if if_closing != effect && reply.may_be_closing().await { if_closing } else { effect }

@@ -142,7 +142,13 @@ fn every_refusal_has_a_problem_and_no_success_has_one() {
         assert_eq!(problem.code(), code, "{outcome:?}");
     }
     for outcome in [
-        Outcome::Granted { grant, generation: grant.fence, attempt_no: 1, lease_until: at },
+        Outcome::Granted {
+            grant,
+            generation: grant.fence,
+            attempt_no: 1,
+            lease_until: at,
+            journal: None,
+        },
         Outcome::Renewed { lease_until: at },
         Outcome::Completed,
         Outcome::Released,

@@ -33,6 +33,7 @@ pub(crate) struct ClaimBuilder<'a> {
     lease: Millis,
     terms: RecordPolicy,
     origin: Option<&'a Origin>,
+    may_resume: bool,
 }
 
 impl<'a> ClaimBuilder<'a> {
@@ -43,7 +44,7 @@ impl<'a> ClaimBuilder<'a> {
         record: &'a NamedRecord,
     ) -> Self {
         let (lease, terms) = (route.operation.lease, route.operation.record_policy());
-        Self { policy, route, record, attempt: None, lease, terms, origin: None }
+        Self { policy, route, record, attempt: None, lease, terms, origin: None, may_resume: true }
     }
 
     /// Uses the caller's attempt id, so that a retried claim gets the same grant. The default is a
@@ -60,6 +61,11 @@ impl<'a> ClaimBuilder<'a> {
     /// Overrides the operation's retention and its handling of unknown outcomes.
     pub(crate) fn terms(self, terms: RecordPolicy) -> Self {
         Self { terms, ..self }
+    }
+
+    /// Lets a worker opt out of its operation's journal.
+    pub(crate) fn may_resume(self, may_resume: bool) -> Self {
+        Self { may_resume, ..self }
     }
 
     /// Sets the identifiers of the call. A request ID in the claim's content takes precedence.
@@ -82,8 +88,11 @@ impl<'a> ClaimBuilder<'a> {
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
         let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
         let rule = self.quarantine_rule(store);
+        let journal = super::journal::claim(store, self.policy, self.route, &name)?;
+        let journal = journal.filter(|_| self.may_resume);
         let mut prepared = self.finish(store, input, |_| name)?;
         let claim = &mut prepared.claim;
+        claim.journal = journal;
         if is_indexed {
             let details = Details::decode(&claim.name, details.as_deref(), Fence::new(0, 0));
             claim.set_search_terms(details.terms());
@@ -176,6 +185,7 @@ impl<'a> ClaimBuilder<'a> {
             naming: self.policy.naming_version(),
             token: Token::new(rand::random()),
             operation: record.operation.clone(),
+            journal: None,
             name,
         };
         Ok(PreparedClaim { claim, input: Arc::new(input) })

@@ -169,6 +169,7 @@ impl Encryption {
             Command::Resolve { name, verdict: Verdict::Released, .. }
             | Command::Renew { name, .. }
             | Command::Release { name, .. }
+            | Command::Report { name, .. }
             | Command::Unknown { name, .. }
             | Command::Withdraw { name, .. }
             | Command::Forget { name, .. }

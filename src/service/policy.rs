@@ -8,6 +8,7 @@ mod census;
 mod diff;
 mod document;
 pub(crate) mod drain;
+mod journals;
 mod plan;
 mod progress;
 mod reload;

@@ -45,6 +45,7 @@ impl Default for Traffic {
 
 impl Traffic {
     pub(crate) fn new(policy: &Policy) -> Self {
+        policy.resuming().iter().for_each(|name| super::journal::register(name));
         let names = policy.operations().iter().take(LABELS_MAX).map(|it| &it.name);
         let by_operation = names.map(|name| (name.clone(), OperationTraffic::new(name))).collect();
         Self { by_operation, ..Self::default() }

@@ -68,6 +68,7 @@ mod resharding;
 mod resolution;
 mod response_timing;
 mod responses;
+mod resume;
 mod retention;
 mod rollback;
 mod rotation;

@@ -441,6 +441,7 @@ pub(super) fn claim(
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        journal: None,
         lookup_max_age: None,
         operation: None,
         lease: lease_of(attempt),

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::Cause;
 use crate::internal::RequestDigest;
 use crate::internal::annex::QuarantineRule;
+use crate::internal::journal::{Journal, JournalClaim, Marker};
 use crate::internal::lineage::Handover;
 use crate::internal::record::{Generation, Record, RecordPolicy, State};
 use crate::lease::{Fence, HolderId, Token};
@@ -186,6 +187,16 @@ pub enum Command {
         /// The record from the backup.
         record: Box<Record>,
     },
+    /// Ends an attempt with its handler's marker and no response to store. A complete journal frees
+    /// the key, and any other leaves the outcome unknown.
+    Report {
+        /// The record.
+        name: RecordName,
+        /// The holder's proof.
+        grant: Grant,
+        /// The state of the journal.
+        marker: Marker,
+    },
 }
 
 impl Command {
@@ -199,6 +210,7 @@ impl Command {
             | Self::Withdraw { name, .. }
             | Self::Erase { name, .. }
             | Self::Unknown { name, .. }
+            | Self::Report { name, .. }
             | Self::Resolve { name, .. }
             | Self::Forget { name, .. }
             | Self::NoteAnswer { name, .. }
@@ -293,6 +305,8 @@ pub struct Claim {
     pub naming: u64,
     /// The secret for this grant. A retried claim from the same holder gets the original token.
     pub token: Token,
+    /// Set if the operation resumes.
+    pub journal: Option<Box<JournalClaim>>,
 }
 
 impl Claim {
@@ -361,6 +375,8 @@ pub enum Outcome {
         attempt_no: u32,
         /// Shard time at which the lease ends.
         lease_until: Timestamp,
+        /// The journal that the attempt begins or continues.
+        journal: Option<Box<Journal>>,
     },
     /// Another holder is executing the request.
     InProgress {

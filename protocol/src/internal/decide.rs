@@ -56,6 +56,12 @@
 //!
 //! [Withdraw](Command::Withdraw) is a release that applies only while the grant is *provisional*.
 //!
+//! # Journals
+//!
+//! A generation with a [journal](crate::internal::journal) is *over* at first and *indeterminate* later, and
+//! an admitted claim resumes it in either row. A [report](Command::Report) frees its key, leaves it
+//! to be resumed, or blocks it.
+//!
 //! # Operator commands
 //!
 //! Resolve applies to an indeterminate record. It allocates a new fence, so a late complete cannot
@@ -87,6 +93,7 @@ mod hold;
 mod kept_before;
 mod operator;
 mod quarantine;
+mod resume;
 mod row;
 mod status;
 
@@ -153,6 +160,7 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
+        Command::Report { grant, marker, .. } => resume::report(context, row, grant, marker),
         Command::Resolve { fence, verdict, by, reason, force, handover, .. } => {
             let decree = operator::OperatorDecision {
                 verdict,
@@ -232,6 +240,7 @@ impl Generation {
             operation: self.operation.clone(),
             state,
             history: self.history.clone(),
+            journal: self.journal.clone(),
         }
     }
 
@@ -247,7 +256,9 @@ impl Generation {
         if row::may_take_over(self, context.now) {
             State::Over { watermark: Some(context.watermark()) }
         } else {
-            State::Indeterminate { since: context.now }
+            // Further attempts do not make a request younger in the queue.
+            let queued_at = self.takeover_until(self.lease).filter(|_| self.is_resumable());
+            State::Indeterminate { since: queued_at.unwrap_or(context.now) }
         }
     }
 
@@ -292,7 +303,9 @@ impl Generation {
         let audited = history.last().map_or(Timestamp::ZERO, |last| {
             self.terms.retention.until(last.at).unwrap_or(Timestamp::MAX)
         });
-        let keep_until = unadmitted.max(audited);
+        // Without a record, the key's next request would pass for a retry from before a restore.
+        let restored = self.journal.as_ref().map_or(Timestamp::ZERO, |it| it.restored_until);
+        let keep_until = unadmitted.max(audited).max(restored);
         Tombstone { watermark: context.watermark(), keep_until, history }
     }
 }

@@ -5,6 +5,7 @@
 
 use super::annex::Trail;
 use super::command::{Claim, Command, Import, Outcome};
+use super::journal::{Journal, JournalClaim};
 use super::record::{Generation, RecordPolicy, Tombstone};
 use crate::envelope;
 
@@ -19,6 +20,7 @@ envelope! { struct Generation {
     7 => trail,
     8 => release,
     9 => lineage,
+    10 => journal,
 }}
 
 envelope! { struct Tombstone { watermark, keep_until; 1 => history } }
@@ -26,6 +28,23 @@ envelope! { struct Tombstone { watermark, keep_until; 1 => history } }
 envelope! { struct Trail { indeterminate_since, lookup, lookups, may_be_pending } }
 
 envelope! { struct RecordPolicy { retention, on_unknown, max_execution } }
+
+envelope! { struct Journal {
+    key, since, digest, retention, provider;
+    1 => is_restored,
+    2 => is_continued,
+    3 => stop,
+    4 => restored_until,
+    5 => watermark,
+}}
+
+envelope! { struct JournalClaim {
+    key, provider;
+    1 => is_suspended,
+    2 => spans_restore,
+    3 => restored_until,
+    4 => resends,
+}}
 
 envelope! { struct Claim {
     name, holder, seen, print, lease, terms, naming, token;
@@ -35,6 +54,7 @@ envelope! { struct Claim {
     4 => quarantine,
     5 => keeps_attempts,
     6 => lookup_max_age,
+    7 => journal,
 }}
 
 envelope! { struct Import {
@@ -58,10 +78,11 @@ envelope! { enum Command {
     11 => Erase { name, generation },
     12 => Withdraw { name, token },
     13 => NoteAnswer { name, fence, answer },
+    14 => Report { name, grant, marker },
 }}
 
 envelope! { enum Outcome {
-    0 => Granted { grant, generation, attempt_no, lease_until },
+    0 => Granted { grant, generation, attempt_no, lease_until; 1 => journal },
     1 => InProgress { lease_until },
     2 => Reused { stored },
     3 => OtherOperation {},

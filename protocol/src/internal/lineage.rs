@@ -12,6 +12,7 @@ use super::command::Claim;
 use super::record::{Generation, Record, State};
 use crate::cause::Cause;
 use crate::envelope;
+use crate::internal::journal::Journal;
 use crate::lease::Fence;
 use crate::time::Timestamp;
 
@@ -42,6 +43,7 @@ struct Identity {
     operation: Option<String>,
     /// `None` if an operator has asked for a new key.
     key_fence: Option<Fence>,
+    journal: Option<Box<Journal>>,
 }
 
 /// One grant of a key.
@@ -90,7 +92,7 @@ pub enum Handover {
 
 envelope! { struct Lineage { attempts; 1 => root, 2 => key_fence, 3 => released, 4 => answer } }
 
-envelope! { struct Identity { digest, operation, key_fence } }
+envelope! { struct Identity { digest, operation, key_fence; 1 => journal } }
 
 envelope! { struct Attempt { number, fence, key_fence, at, outcome, details, search_terms } }
 
@@ -271,15 +273,19 @@ impl Generation {
     }
 
     /// Keeps this indeterminate request's identity for its retry. A held request was never sent,
-    /// so it has no identity of its own.
+    /// so it has no identity of its own, except for the journal that the lost cluster may have
+    /// used.
     pub(crate) fn handed_over(mut self, handover: Handover) -> Self {
-        if !self.has_released_request() && (handover == Handover::None || self.is_held()) {
+        let has_identity =
+            self.journal.is_some() || !(handover == Handover::None || self.is_held());
+        if !self.has_released_request() && !has_identity {
             return self;
         }
         let identity = Identity {
             digest: self.print.erased(),
             operation: self.operation.clone(),
             key_fence: (handover != Handover::NewKey).then(|| self.key_fence()),
+            journal: self.journal.clone(),
         };
         let root = self.named_at();
         let lineage = self.start_lineage();
@@ -288,6 +294,24 @@ impl Generation {
         lineage.released.push(identity);
         lineage.released.drain(..lineage.released.len().saturating_sub(IDENTITIES_MAX));
         self
+    }
+
+    /// The journal that this request had when it was last released.
+    pub(crate) fn released_journal(&self) -> Option<&Journal> {
+        let mut released = self.lineage.as_ref()?.released.iter();
+        released.find(|it| it.is_of(&self.print, self.operation.as_deref()))?.journal.as_deref()
+    }
+
+    /// Whether the retry of a released request must continue a journal.
+    pub(crate) fn has_released_journal(&self) -> bool {
+        self.lineage.iter().flat_map(|it| &it.released).any(|it| it.journal.is_some())
+    }
+
+    /// Drops this request's identity, because the outcome of all its attempts is known.
+    pub(crate) fn without_identity(mut self) -> Self {
+        let Some(lineage) = &mut self.lineage else { return self };
+        lineage.released.retain(|it| !it.is_of(&self.print, self.operation.as_deref()));
+        if lineage.released.is_empty() { self.vacated() } else { self }
     }
 
     /// Makes this new generation the successor of `previous`, if that has anything to pass on.

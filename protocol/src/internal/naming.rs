@@ -119,9 +119,15 @@ impl Qualifier {
             }
             _ if !self.applies_to(now, record) => Some(Outcome::OtherNaming { naming }),
             (Self::FormerName { takeover: false, .. }, Command::Claim(claim)) => {
+                // Under its current name, a released request would begin a second journal.
+                if record?.generation().is_none() && record?.occupant()?.has_released_journal() {
+                    return Some(Outcome::Indeterminate);
+                }
                 // The holder still gets `Spent`, so that it can release a grant it did not use.
                 let is_holder = record?.generation()?.holder == Some(claim.holder);
-                let is_claimable = standing(now, record) == RecordStatus::Claimable;
+                let is_claimable = standing(now, record) == RecordStatus::Claimable
+                    || (standing(now, record) == RecordStatus::Indeterminate
+                        && record?.generation()?.is_resumable());
                 (is_claimable && !is_holder).then_some(Outcome::Indeterminate)
             }
             _ => None,
@@ -137,8 +143,10 @@ impl Qualifier {
     ) -> Option<Record> {
         if let (Self::FormerName { takeover: false, .. }, Command::Claim(_)) = (self, command) {
             // The key is free, but this claim cannot execute here. It needs its current name.
-            let released = record?.occupant().filter(|it| it.release.is_some())?;
-            return self.admits(now, record).then(|| released.clone().vacated().into());
+            let released = record?
+                .occupant()
+                .filter(|it| it.release.is_some() && !it.has_released_journal())?;
+            return self.applies_to(now, record).then(|| released.clone().vacated().into());
         }
         let generation = record?.generation()?;
         let updated = match *self {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::Cause;
 use crate::internal::RequestDigest;
 use crate::internal::annex::{Release, Trail};
+use crate::internal::journal::{Journal, QUEUED_AFTER};
 use crate::internal::lineage::Lineage;
 use crate::lease::{DRAIN_MARGIN, Fence, HolderId, Token};
 use crate::response::StoredResponse;
@@ -123,6 +124,8 @@ pub struct Generation {
     /// Operators' decisions, oldest first, those of earlier generations included; at most
     /// [`HISTORY_MAX`].
     pub history: Vec<Resolution>,
+    /// The handler's journal, if the operation resumes.
+    pub journal: Option<Box<Journal>>,
 }
 
 impl Generation {
@@ -130,7 +133,13 @@ impl Generation {
     ///
     /// The attempt must finish while the downstream still retains the key:
     /// `now + lease + max_execution <= first_granted_at + downstream_retention`.
+    ///
+    /// For a request with a journal, this is when it enters the indeterminate queue.
     pub fn takeover_until(&self, lease: Millis) -> Option<Timestamp> {
+        if let Some(journal) = &self.journal {
+            let began = self.first_granted_at.max(journal.since);
+            return self.is_resumable().then(|| began.plus(QUEUED_AFTER));
+        }
         self.terms.takeover_until(self.first_granted_at, lease)
     }
 

@@ -170,6 +170,7 @@ impl From<old::Generation> for new::Generation {
             provisional,
             cause,
             lineage: None,
+            journal: None,
             release: trail.as_ref().and_then(|trail| trail.release),
             trail: trail.map(|trail| boxed(*trail)),
         )
@@ -198,6 +199,7 @@ impl From<old::Claim> for new::Claim {
             provisional: it.print.is_provisional(),
             quarantine: it.print.quarantine_rule(),
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             print: it.print.into(),
         )
@@ -286,6 +288,7 @@ impl TryFrom<new::Command> for old::Command {
                 Cause::Reported => Self::Unknown { name, grant },
                 _ => Self::unknown_because(name, grant, cause),
             },
+            new::Command::Report { .. } => return Err(NoLegacyForm),
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
             new::Command::NoteAnswer { .. } => return Err(NoLegacyForm),
@@ -312,7 +315,8 @@ impl From<old::LogEntry> for new::LogEntry {
 impl From<old::Outcome> for new::Outcome {
     fn from(outcome: old::Outcome) -> Self {
         variants!(outcome, old::Outcome => new::Outcome, [
-            Granted { grant, generation, attempt_no, lease_until }, InProgress { lease_until },
+            Granted { grant, generation, attempt_no, lease_until; journal },
+            InProgress { lease_until },
             OtherOperation, Spent { grant }, Superseded, OtherNaming { naming }, Restoring,
             Indeterminate, Forgetting { until }, Replay(replay), Renewed { lease_until },
             Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },

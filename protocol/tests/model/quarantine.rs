@@ -131,6 +131,7 @@ impl World {
             provisional: false,
             quarantine: rule,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: MAX_EXECUTION },

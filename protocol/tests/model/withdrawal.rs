@@ -88,6 +88,7 @@ impl Config {
             provisional: is_provisional,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: LEASE,
             terms: RecordPolicy { retention, on_unknown, max_execution: LEASE },

@@ -205,6 +205,7 @@ impl World {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: Millis::new(config.lease),
             terms: config.terms(),

@@ -146,6 +146,7 @@ impl Attempt {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: LEASE,
             terms: terms(config),

@@ -118,6 +118,7 @@ impl Generator {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: Millis::new(self.pick(&[0, 2000, 3000, 5000, 10_000, 20_000])),
             terms: RecordPolicy {

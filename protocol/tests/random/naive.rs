@@ -58,7 +58,12 @@ impl Naive {
                 }
             }
             Command::Complete { grant, response, .. } => self.complete(&mut key, grant, response),
-            Command::Withdraw { .. } | Command::Erase { .. } => unreachable!("never generated"),
+            Command::Withdraw { .. }
+            | Command::Erase { .. }
+            | Command::NoteAnswer { .. }
+            | Command::Report { .. } => {
+                unreachable!("never generated")
+            }
             Command::Release { grant, .. } => self.release(&mut key, grant),
             Command::Unknown { grant, .. } => self.unknown(&mut key, grant),
             Command::Import(_) | Command::Restore { .. } => unreachable!("it is not generated"),
@@ -121,7 +126,7 @@ impl Naive {
         if !over {
             let (attempt_no, lease_until) = (key.attempts, at(key.lease_end));
             let generation = number(key.generation);
-            return Outcome::Granted { grant, generation, attempt_no, lease_until };
+            return Outcome::Granted { grant, generation, attempt_no, lease_until, journal: None };
         }
         if mine {
             return Outcome::Spent { grant };
@@ -169,6 +174,7 @@ impl Naive {
             generation: number(key.generation),
             attempt_no: key.attempts,
             lease_until: at(key.lease_end),
+            journal: None,
         }
     }
 

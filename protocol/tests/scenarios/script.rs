@@ -132,6 +132,7 @@ impl Script {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: span(words.or("lease", "10s")),
             terms: words.terms(),

@@ -37,6 +37,7 @@ impl Case<'_> {
                 generation: self.live().id,
                 attempt_no: self.live().attempts,
                 lease_until: at(NOW + 1),
+                journal: None,
             },
             "in progress" => Outcome::InProgress { lease_until: at(NOW + 1) },
             "spent" => Outcome::Spent { grant: self.stored_grant() },
@@ -118,7 +119,7 @@ impl Case<'_> {
         };
         let grant = Grant { fence: fence(77), token: Token::new([9; 16]) };
         let lease_until = self.new_lease().1;
-        Outcome::Granted { grant, generation, attempt_no, lease_until }
+        Outcome::Granted { grant, generation, attempt_no, lease_until, journal: None }
     }
 
     /// Returns the claim's lease duration and expiry time.
@@ -142,6 +143,7 @@ impl Case<'_> {
             trail: None,
             release: None,
             lineage: None,
+            journal: None,
             terms: fixture::claimed_terms(),
             first_granted_at: at(NOW),
             granted_at: at(NOW),

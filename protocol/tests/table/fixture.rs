@@ -98,6 +98,7 @@ fn generation(facts: &Facts, state: State) -> Generation {
         trail: None,
         release: None,
         lineage: None,
+        journal: None,
         terms: RecordPolicy {
             retention: retention(facts),
             on_unknown,
@@ -211,6 +212,7 @@ fn claim(facts: &Facts, name: RecordName) -> Claim {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        journal: None,
         lookup_max_age: None,
         lease: Millis::new(pick(facts, "ask", &[LEASE, LEASE + 2])),
         terms: claimed_terms(),

@@ -380,6 +380,11 @@ fn rejection(
 fn conflict(now: Timestamp, record: &Record, decision: Option<&AdminDecision<'_>>) -> Problem {
     let drained = match (record, record.indeterminate_since()) {
         (Record::Live(generation), Some(_)) => Some(generation.drained_at()),
+        (Record::Live(it), None)
+            if it.is_resumable() && matches!(it.state, protocol::record::State::Over { .. }) =>
+        {
+            Some(it.drained_at())
+        }
         _ => None,
     };
     let early = drained.filter(|at| *at > now);

@@ -38,7 +38,7 @@ pub(in crate::api) struct ClaimBody<'a> {
     /// Shortens the operation's retention.
     #[serde(borrow)]
     pub(in crate::api) retention: Option<Cow<'a, str>>,
-    /// `fail_closed` opts out of takeover.
+    /// `fail_closed` opts out of takeover and of resuming.
     #[serde(borrow)]
     pub(in crate::api) on_unknown: Option<Cow<'a, str>>,
     #[serde(borrow)]
@@ -117,6 +117,8 @@ pub(super) struct CompleteBody<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     #[schema(value_type = Option<Value>)]
     pub(super) json: Option<&'a RawValue>,
+    /// The journal's marker, if the grant has a journal.
+    pub(super) journal: Option<String>,
 }
 
 /// The body of `release` and of `unknown`.
@@ -136,6 +138,8 @@ pub(super) struct GrantBody<'a> {
     #[serde(borrow)]
     #[schema(pattern = "^[0-9a-fA-F]{32}$")]
     pub(super) token: Cow<'a, str>,
+    /// The journal's marker, if the grant has a journal.
+    pub(super) journal: Option<String>,
 }
 
 /// The body of `revise`.

@@ -99,12 +99,13 @@ pub(super) async fn decide(
     metrics::decided(started.elapsed());
     let now = decided.basis.time;
     let claimed = match decided.outcome {
-        Outcome::Granted { grant, attempt_no, lease_until, .. } => {
+        Outcome::Granted { grant, attempt_no, lease_until, journal, .. } => {
             metrics::granted();
             traffic.executed.increment(1);
             api.lease_stats.granted(grant.token, &operation, lease);
             let rest = remaining_lease(lease_until, now, started);
-            Ok(Claimed::Granted(outcome::granted(&grant, attempt_no, lease, rest), pending))
+            let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref());
+            Ok(Claimed::Granted(granted, pending))
         }
         Outcome::Replay(retry) => {
             metrics::replayed();
@@ -151,6 +152,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
             .origin(origin.as_ref())
             .lease(requested.unwrap_or(operation.lease))
             .terms(terms(operation, &wanted)?)
+            .may_resume(wanted.on_unknown.is_none())
             .build(&store, subject.into_content())?;
         let (replay, indeterminate) = (operation.replay, operation.indeterminate_status);
         Ok(ClaimRequest {

@@ -9,6 +9,7 @@ use http::header::CONTENT_LOCATION;
 use protocol::RecordName;
 use protocol::cause::Cause;
 use protocol::command::Grant;
+use protocol::internal::journal::{Marker, Progress};
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::naming::Qualifier;
 use protocol::record::REVISIONS_MAX;
@@ -17,13 +18,14 @@ use protocol::response::StoredResponse;
 use super::body::{CompleteBody, GrantBody, RenewBody, ResponseBody, ReviseBody, grant};
 use super::claim::{lease, remaining_lease};
 use super::outcome::{RenewResponse, ReviseResponse, StateResponse};
-use super::{Call, locate, outcome, response};
+use super::{Call, journal, locate, outcome, response};
 use crate::api::Api;
 use crate::api::extract;
 use crate::config::{Operation, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
+use crate::service::journal::{observe, reported};
 use crate::service::naming::{self, Located};
 use crate::service::submit;
 
@@ -72,8 +74,25 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
 pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'static>, Problem> {
     let (policy, body) = (Arc::clone(&api.policy), call.body.clone());
     let parsed = offload::run(body.len(), move || completion(&policy, &body));
-    let (named, grant, response) = parsed.await?;
+    let Completion { named, grant, response, marker } = parsed.await?;
     let target = Target::of(api, &call, named).await?;
+    let Some(response) = response else {
+        return end_attempt(api, &call, target, grant, marker).await;
+    };
+    if target.matched.settings.resume.is_some() {
+        let status = journal::status(&response);
+        let progress = match marker {
+            Some(marker) => Some(Progress::of(status, Some(marker), true)),
+            None => {
+                journal::unmarked(&target.store, &target.name, grant, status, call.deadline).await?
+            }
+        };
+        progress.iter().for_each(|it| observe(&target.matched.operation.name, it));
+        if progress.is_some_and(|it| !it.is_outcome()) {
+            end_attempt(api, &call, target, grant, None).await?;
+            return Err(journal::not_stored());
+        }
+    }
     let command = Command::Complete { name: target.name, grant, response };
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
@@ -85,14 +104,24 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
     }
 }
 
+/// The body of `complete`, validated.
+struct Completion {
+    named: naming::Call,
+    grant: Grant,
+    /// `None` if the marker says that the journal is unfinished.
+    response: Option<StoredResponse>,
+    marker: Option<Marker>,
+}
+
 /// Parses and validates a completion.
-fn completion(
-    policy: &Policy,
-    body: &[u8],
-) -> Result<(naming::Call, Grant, StoredResponse), Problem> {
+fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
     let body: CompleteBody<'_> = extract::body(body)?;
     let named = naming::Call::reference(&body.operation, &body.key, body.sub_account);
     let grant = grant(body.fence, &body.token)?;
+    let marker = journal::marker(body.journal.as_deref())?;
+    if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
+        return Ok(Completion { named, grant, response: None, marker });
+    }
     let response = match (body.response, body.json) {
         (Some(response), None) => response,
         // A top-level `json` is shorthand for a 200 response.
@@ -106,7 +135,7 @@ fn completion(
         _ => return Err(Problem::invalid("set one of \"response\" and \"json\"")),
     };
     let response = response::stored(&named.settings(policy)?, &response)?;
-    Ok((named, grant, response))
+    Ok(Completion { named, grant, response: Some(response), marker })
 }
 
 /// `POST /v1/claims/release`: frees the key because nothing was executed.
@@ -121,8 +150,14 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let body: GrantBody<'_> = extract::body(&call.body)?;
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
+    let marker = journal::marker(body.journal.as_deref())?;
+    if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
+        return Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, marker).await?));
+    }
     api.lease_stats.forget(&grant.token);
+    let progress = target.observed(marker);
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
+    let command = reported(command, progress.as_ref());
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
@@ -142,13 +177,27 @@ pub(super) async fn unknown(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let body: GrantBody<'_> = extract::body(&call.body)?;
     let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
     let grant = grant(body.fence, &body.token)?;
+    let marker = journal::marker(body.journal.as_deref())?;
+    Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, marker).await?))
+}
+
+/// Ends an attempt whose outcome is unknown.
+async fn end_attempt(
+    api: &Api,
+    call: &Call,
+    target: Target<'_>,
+    grant: Grant,
+    marker: Option<Marker>,
+) -> Result<StateResponse<'static>, Problem> {
     api.lease_stats.forget(&grant.token);
+    let progress = target.observed(marker);
     let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
-    let decided = submit(&api, &target.store, command, call.deadline).await?;
+    let command = reported(command, progress.as_ref());
+    let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
-        Outcome::Unknown { takeover: true } => Ok(outcome::state("claimable")),
-        Outcome::Unknown { takeover: false } => Ok(outcome::state("indeterminate")),
-        _ => Err(refused(&api, target.matched.operation, &decided)),
+        Outcome::Unknown { takeover: true } => Ok(StateResponse { state: "claimable" }),
+        Outcome::Unknown { takeover: false } => Ok(StateResponse { state: "indeterminate" }),
+        _ => Err(refused(api, target.matched.operation, &decided)),
     }
 }
 
@@ -201,6 +250,12 @@ struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
+    /// Counts a marker, which has no effect unless the operation resumes.
+    fn observed(&self, marker: Option<Marker>) -> Option<Progress> {
+        let progress = self.matched.settings.resume.and(marker).map(Progress::Marked);
+        progress.inspect(|it| observe(&self.matched.operation.name, it))
+    }
+
     async fn find(
         api: &'a Api,
         call: &Call,

@@ -11,12 +11,13 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 use protocol::Millis;
-use protocol::internal::{Command, Outcome, ReleaseEvidence};
+use protocol::internal::journal::{Journal, Marker, Progress};
+use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 
 use super::claim::{check_attempt, lease, remaining_lease};
 use super::outcome::{self, RenewResponse, StateResponse, rendered};
 use super::pending::{ClaimOptions, PendingClaim};
-use super::{Call, grant};
+use super::{Call, grant, journal};
 use crate::api::{Api, extract, json, metrics};
 use crate::config::RouteMatch;
 use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
@@ -24,9 +25,11 @@ use crate::gateway::grant_proof;
 use crate::net::offload;
 use crate::problem::{Audience, Code, Problem};
 use crate::service::claim::PreparedClaim;
+use crate::service::claim_input::ClaimInput;
+use crate::service::journal::blocked;
 use messages::{
-    Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
-    HttpRenewBody, HttpResponse, decode_body,
+    Handle, HandleJournal, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant,
+    HttpReleaseBody, HttpRenewBody, HttpResponse, decode_body,
 };
 use routing::Routing;
 
@@ -93,6 +96,9 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         let response = HttpResponse::of(response, added).await?;
         return Err(problem.member("response", serde_json::json!(response)));
     }
+    let is_blocked = problem.code() == Code::OutcomeIndeterminate
+        && journal::is_expected(&incoming.head.headers);
+    let added = journal::relayed(added, is_blocked.then_some(Marker::Blocked(None)));
     respond(&api, response, added).await
 }
 
@@ -107,7 +113,7 @@ async fn decide(
     let (started, operation) = (Instant::now(), route.operation);
     let Some(located) = incoming.locate(&api.policy, &api.backend, call.deadline).await? else {
         let added = incoming.pass(&api.policy, &api.traffic).await?;
-        return Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(&added) }));
+        return Ok(pass(&added, None));
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
     let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));
@@ -117,44 +123,57 @@ async fn decide(
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
     let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
-    let now = decided.basis.time;
-    let (grant, attempt_no, rest, headers) = match decided.outcome {
-        Outcome::Granted { grant, generation, attempt_no, lease_until } => {
+    let (now, sent) = (decided.basis.time, &incoming.head.headers);
+    let relays_marker = journal::is_expected(sent);
+    let (grant, attempt_no, rest, headers, journal) = match decided.outcome {
+        Outcome::Granted { grant, generation, attempt_no, lease_until, journal } => {
             api.lease_stats.granted(grant.token, &operation.name, lease);
-            let headers =
-                forwarding.headers(&incoming.head.headers, grant.fence, generation, attempt_no);
-            (grant, attempt_no, remaining_lease(lease_until, now, started), headers)
+            let headers = forwarding.headers(sent, grant.fence, generation, attempt_no);
+            (grant, attempt_no, remaining_lease(lease_until, now, started), headers, journal)
         }
         // The middleware releases a grant that has no time left, and claims again.
-        Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new()),
+        Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new(), None),
         Outcome::Replay(replay) => {
             let response = embedded::replay(operation, *replay, now, &api.traffic);
-            let response = Audience::of(&incoming.head.headers).adapt(response);
-            return respond(api, response, added.clone()).await;
+            let response = Audience::of(sent).adapt(response);
+            let added = journal::relayed(added.clone(), relays_marker.then_some(Marker::Complete));
+            return respond(api, response, added).await;
         }
         Outcome::InProgress { lease_until } => {
-            let sent = &incoming.head.headers;
-            if grant_proof::is_from_holder(&store, pending.name(), sent, call.deadline).await? {
-                return Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(added) }));
+            let held = grant_proof::held_by_sender(&store, pending.name(), sent, call.deadline);
+            if let Some(held) = held.await? {
+                return Ok(pass(added, held.journal.as_deref()));
             }
             return Err(api.lease_stats.in_progress(&operation.name, lease_until.since(now)));
         }
-        Outcome::Reused { stored } => {
-            return Err(offload::run(input.bytes(), move || input.reused(&stored)).await);
-        }
-        _ => return Err(outcome::refused(&decided, operation.indeterminate_status)),
+        _ => return Err(refused(route, input, decided).await),
     };
     let (operation, added) = (route.name.to_string(), HeaderLines::of(added));
     let name = pending.name().clone();
     if rest > Millis::ZERO {
         pending.deliver();
     }
-    let granted = HttpGrant {
-        grant: outcome::granted(&grant, attempt_no, lease, rest),
-        handle: Handle { name, operation, grant, attempt_no, added, shape }.encode(),
-        headers: HeaderLines::of(&headers),
-    };
+    let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref());
+    let journal = HandleJournal { is_continued: journal.map(|it| it.is_continued), relays_marker };
+    let handle = Handle { name, operation, grant, attempt_no, added, shape, journal }.encode();
+    let granted = HttpGrant { grant: granted, handle, headers: HeaderLines::of(&headers) };
     Ok(json(StatusCode::CREATED, outcome::serialize(&granted)))
+}
+
+/// The client's error for a claim that the shard rejected.
+async fn refused(
+    route: &RouteMatch<'_>,
+    input: Arc<ClaimInput>,
+    decided: CommandOutput,
+) -> Problem {
+    let status = route.operation.indeterminate_status;
+    match decided.outcome {
+        Outcome::Reused { stored } => {
+            offload::run(input.bytes(), move || input.reused(&stored)).await
+        }
+        Outcome::Indeterminate if route.settings.resume.is_some() => blocked(status),
+        _ => outcome::refused(&decided, status),
+    }
 }
 
 /// `POST /v1/claims/http/complete`: stores, releases or fails the key as the gateway would.
@@ -166,8 +185,8 @@ async fn decide(
     responses((status = 200, description = "The outcome is durable", body = HttpDecision))
 )]
 pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
-    let HttpCompleteBody { handle, response } = extract::body(&call.body)?;
-    let Handle { name, operation, grant, attempt_no, added, shape } =
+    let HttpCompleteBody { handle, response, journal: marker } = extract::body(&call.body)?;
+    let Handle { name, operation, grant, attempt_no, added, shape, journal } =
         Handle::decode(&handle, &api.policy, &call.identity)?;
     api.policy.disabled.check_operation(&operation)?;
     let route = api.policy.of_stored(&operation);
@@ -175,16 +194,34 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     // Like the gateway, treat a malformed response as none.
     let response = response.and_then(|it| it.head()).map(|head| (head, body));
     let length = response.as_ref().and_then(|(head, _)| head.headers.get(CONTENT_LENGTH).cloned());
-    let finished = Finished { route, name, grant, attempt_no, shape, response };
+    let HandleJournal { is_continued: continues_journal, relays_marker } = journal;
+    let mut finished = Finished {
+        route,
+        name,
+        grant,
+        attempt_no,
+        shape,
+        response,
+        continues_journal,
+        progress: None,
+    };
+    finished.read_marker(journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
-    let added = added.parse().unwrap_or_default();
+    let marker = match (&finished.progress, &decided.outcome) {
+        // The response becomes a replay, or a server error that no marker can finish.
+        (_, Outcome::Stale { .. }) => Some(Marker::Complete),
+        (Some(Progress::Marked(marker)), _) => Some(marker.clone()),
+        _ => None,
+    };
+    let added =
+        journal::relayed(added.parse().unwrap_or_default(), marker.filter(|_| relays_marker));
     match finished.delivery(decided, &api.traffic) {
         Delivery::Own(mut headers) => {
             headers.extend(added);
             headers.extend(length.map(|length| (CONTENT_LENGTH, length)));
-            Ok(rendered(&HttpDecision::Pass { headers: HeaderLines::of(&headers) }))
+            Ok(pass(&headers, None))
         }
         Delivery::Replaced(response) => respond(&api, response, added).await,
     }
@@ -236,6 +273,12 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
         Outcome::Released => Ok(outcome::state("released")),
         _ => Err(outcome::refused(&decided, StatusCode::CONFLICT)),
     }
+}
+
+/// Tells the middleware to use the application's own response.
+fn pass(headers: &HeaderMap, journal: Option<&Journal>) -> Response {
+    let journal = journal.map(Journal::to_string);
+    rendered(&HttpDecision::Pass { headers: HeaderLines::of(headers), journal })
 }
 
 /// Tells the middleware to send `response` with the `added` headers.

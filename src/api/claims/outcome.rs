@@ -3,6 +3,7 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use protocol::command::{Grant, Replay};
+use protocol::internal::journal::Journal;
 use protocol::internal::{CommandOutput, Outcome};
 use protocol::{Fence, Millis, Timestamp, Token};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,9 @@ pub(super) struct GrantResponse {
     pub(super) lease_expires_in_ms: u64,
     /// The full length of the lease, for use in renewals.
     lease_ms: u64,
+    /// The value of `Idempotency-Journal`, if the operation resumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    journal: Option<String>,
 }
 
 /// An extended lease.
@@ -72,6 +76,7 @@ pub(super) fn granted(
     attempt_no: u32,
     lease: Millis,
     rest: Millis,
+    journal: Option<&Journal>,
 ) -> GrantResponse {
     GrantResponse {
         state: "claimed",
@@ -80,6 +85,7 @@ pub(super) fn granted(
         attempt_no,
         lease_expires_in_ms: rest.get(),
         lease_ms: lease.get(),
+        journal: journal.map(Journal::to_string),
     }
 }
 

@@ -13,6 +13,7 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     shared_keys(root, policy);
     shared_named_callers(root, policy);
     changing_credentials(root, policy);
+    resumed_callers(root, policy);
     tenants(root, policy);
     reserved_credentials(root, policy);
     stored_credentials(root, policy);
@@ -37,6 +38,21 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
             label(operation)
         );
         root.findings.warn(&root.place("auth"), "unverified-forward", message);
+    }
+}
+
+/// Warns that a refreshed token names another caller, who cannot resume the request.
+fn resumed_callers(root: &Section<'_>, policy: &Policy) {
+    if policy.auth_options.rotation().is_none_or(|it| it == Rotation::Stable) {
+        return;
+    }
+    for operation in authenticated(policy).filter(|it| it.resume.is_some()) {
+        let message = format!(
+            "{}: a retry with a refreshed credential counts as another caller, and cannot resume \
+             the request; identify callers with [auth.forward] or [auth.jwt]",
+            label(operation)
+        );
+        root.findings.warn(&root.place("auth"), "resume-changing-credentials", message);
     }
 }
 

@@ -68,6 +68,20 @@ impl PolicyChange<'_> {
             || (self.old.protect, self.new.protect) == (Protect::Keyed, Protect::Listed)
     }
 
+    /// The operations that the old policy resumes, and whose requests keep their journal keys.
+    pub(crate) fn kept_journals(&self) -> BTreeSet<String> {
+        let delegates = self.new.auth_options.delegates();
+        if self.api_keys().iter().any(|key| delegates || key.after.is_some()) {
+            return BTreeSet::new();
+        }
+        let renamed = self.rules("").map(|rules| rules.operations).unwrap_or_default();
+        // The requests of a removed operation may now belong to any other.
+        if renamed.iter().any(|name| !name.is_empty() && !self.new.by_name.contains_key(name)) {
+            return BTreeSet::new();
+        }
+        &self.old.resuming() - &renamed
+    }
+
     fn rules(&self, text: &str) -> Option<FormerRules> {
         let (old, new) = (self.old, self.new);
         let is_same_everywhere = identifies_alike(old, new)
@@ -267,6 +281,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         compress: _,
         references: _,
         reconcile: _,
+        resume: _,
     } = old;
     keys.are_kept_by(&new.keys)
         && old.names_by_graphql() == new.names_by_graphql()

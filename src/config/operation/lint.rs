@@ -22,6 +22,7 @@ pub(super) const MONEY_RETENTION: Millis = Millis::from_secs(7 * 86_400);
 pub(crate) enum UnknownText {
     FailClosed,
     Takeover,
+    Resume,
 }
 
 /// One of an operation's downstreams.
@@ -173,15 +174,6 @@ fn retention(section: &Section<'_>, draft: &Draft) {
             duration_text(draft.budget.max_backoff)
         );
         section.findings.error(at, "retention-under-retries", message);
-    }
-    let smallest = draft.downstream_retention();
-    // Only a takeover calls a downstream again under the same key.
-    if draft.on_unknown.value == UnknownText::Takeover && draft.idempotent() && given > smallest {
-        let message = format!(
-            "{label}: \"retention\" ({text}) is above the {} for which a downstream keeps the key",
-            duration_text(smallest)
-        );
-        section.findings.error(at, "retention-above-downstream", message);
     }
 }
 

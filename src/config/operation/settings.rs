@@ -7,6 +7,7 @@ use super::callers::Callers;
 use super::natural::KeyFields;
 use super::profile::{self, GRAPHQL, WEBHOOK};
 use super::references::{self, Reference};
+use super::resume::{self, Resume};
 use super::scope_by::{Source, scope_by};
 use super::timing::ResponseTiming;
 use crate::config::reconcile::{self, Reconcile};
@@ -44,6 +45,8 @@ pub(crate) struct OperationSettings {
     pub(crate) references: Vec<Reference>,
     /// How to look up an indeterminate request.
     pub(crate) reconcile: Option<Arc<Reconcile>>,
+    /// Set by `on_unknown = "resume"`.
+    pub(crate) resume: Option<Resume>,
 }
 
 impl OperationSettings {
@@ -63,7 +66,8 @@ impl OperationSettings {
         let timing = ResponseTiming::read(section, view.as_ref());
         let references = references::read(section);
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
-        Some(Self {
+        let settings = Self {
+            resume: None,
             view: view?,
             callers,
             is_exempt: false,
@@ -79,7 +83,8 @@ impl OperationSettings {
             money: section.flag("money").is_some_and(|money| money.value),
             webhook: section.is_text("profile", WEBHOOK),
             graphql: section.is_text("profile", GRAPHQL),
-        })
+        };
+        Some(Self { resume: resume::read(section, &settings), ..settings })
     }
 
     /// The value of `profile`.

@@ -83,7 +83,7 @@ impl Template {
         self.parts.iter().any(|(_, it)| !matches!(it, Placeholder::Tenant | Placeholder::Secret(_)))
     }
 
-    pub(super) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
+    pub(crate) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
         self.parts.iter().map(|(_, placeholder)| placeholder)
     }
 }

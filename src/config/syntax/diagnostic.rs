@@ -96,7 +96,6 @@ const ADMISSION_RULES: &[&str] = &[
     "key-max-above-downstream",
     "money-released",
     "money-retention",
-    "retention-above-downstream",
     "retention-under-24h",
     "retention-under-retries",
 ];

@@ -83,6 +83,7 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
         (
             "unknown outcome",
             match unknown.on_unknown {
+                "resume" => "a retry continues the request where it stopped".to_owned(),
                 "takeover" => "the request may run again, because the API is idempotent".to_owned(),
                 _ => format!("{}, until an operator resolves it", refusal(unknown.refusal)),
             },

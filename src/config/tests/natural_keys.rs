@@ -48,12 +48,6 @@ fn for_ever_is_for_natural_keys_only() {
     assert_refused(forever, "forever-without-natural-key");
     assert_refused(&operation("retention = \"forever\""), "forever-without-natural-key");
     refused("retention = \"for ever\"", "wrong-unit");
-    // A takeover would call a downstream that has forgotten the key long ago.
-    let downstream = "downstream = [{ idempotent = true, retention = \"30d\" }]\n";
-    refused(
-        &format!("retention = \"forever\"\non_unknown = \"takeover\"\n{downstream}"),
-        "retention-above-downstream",
-    );
 }
 
 #[test]

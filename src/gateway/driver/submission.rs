@@ -1,10 +1,13 @@
 //! The timeout of a call to a shard, and what its failure means to the state machine.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::{Certainty, SubmitError};
-use protocol::execution::Failure;
+use protocol::internal::execution::{Event, Failure, RecordAt};
+use protocol::{Millis, RecordName};
 use tokio::time::timeout;
+
+use super::{Driver, now};
 
 /// Timeout for one submission. Leader failover takes up to two seconds and a submitted claim is
 /// valid for at most four, so retrying is better than waiting longer.
@@ -13,6 +16,32 @@ pub(super) const SUBMIT_WAIT: Duration = Duration::from_secs(2);
 /// Extra wait after a submission's deadline, so that the backend's own error, which may be
 /// definite, arrives first.
 const SUBMIT_GRACE: Duration = Duration::from_millis(250);
+
+/// How long before the client's deadline a claim submission ends. This leaves time for a definite
+/// failure to arrive, which needs no cleanup.
+const CLAIM_REPLY_MARGIN: Millis = Millis::new(50);
+
+/// Minimum claim timeout. Even a local leader could not reply in less.
+const CLAIM_WAIT_MIN: Millis = Millis::new(10);
+
+impl Driver {
+    /// The timeout for one submission of the claim.
+    pub(super) fn claim_wait(&self) -> Duration {
+        let left = self.execution.patience_ends().minus(now(&self.job.backend));
+        left.minus(CLAIM_REPLY_MARGIN).max(CLAIM_WAIT_MIN).to_std().min(SUBMIT_WAIT)
+    }
+
+    pub(super) fn read(&mut self, number: u32, name: RecordName) {
+        let backend = self.job.backend.clone();
+        self.replies.push(Box::pin(async move {
+            let reply = in_time(backend.read(&name, Instant::now() + SUBMIT_WAIT)).await;
+            let reply = reply
+                .map(|found| RecordAt { at: found.basis.time, record: found.record.map(Box::new) })
+                .map_err(|error| failure(&error));
+            (Event::Read { number, reply }, None)
+        }));
+    }
+}
 
 /// Applies the submission timeout to a backend call.
 pub(super) async fn in_time<T>(

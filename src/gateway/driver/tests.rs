@@ -76,7 +76,7 @@ impl Bench {
             credential: None,
             operation: Some("orders".into()),
         };
-        let name = RecordName::new(&scope, &IdempotencyKey::from_text(key, 255).unwrap());
+        let name = protocol::RecordName::new(&scope, &IdempotencyKey::from_text(key, 255).unwrap());
         let claim = Claim {
             naming: 0,
             operation: None,
@@ -87,6 +87,7 @@ impl Bench {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: self.operation.lease,
             terms: self.operation.record_policy(),

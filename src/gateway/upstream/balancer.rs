@@ -25,6 +25,8 @@ pub(crate) struct Upstream {
     pub(super) pool: Arc<Pool>,
     /// The requests that this handle opens connections for.
     pub(super) kind: RequestKind,
+    /// The replica that had the previous attempt of this handle's request.
+    avoided: Option<Arc<Replica>>,
 }
 
 impl Upstream {
@@ -37,12 +39,22 @@ impl Upstream {
             }
             replica
         });
-        Self { replicas: replicas.collect(), pool: Arc::clone(pool), kind: RequestKind::Plain }
+        Self {
+            replicas: replicas.collect(),
+            pool: Arc::clone(pool),
+            kind: RequestKind::Plain,
+            avoided: None,
+        }
     }
 
     /// A handle whose connections suit a request with these upstream headers.
     pub(crate) fn for_request(&self, headers: &HeaderMap) -> Self {
         Self { kind: RequestKind::of(headers), ..self.clone() }
+    }
+
+    /// Makes this handle prefer every other healthy replica to that of `connection`.
+    pub(crate) fn avoid(&mut self, connection: &Connection) {
+        self.avoided = Some(Arc::clone(&connection.replica));
     }
 
     /// A single replica with its own pool.
@@ -99,6 +111,9 @@ impl Upstream {
         self.pool.remove_closed();
         let mut ranked = self.replicas.to_vec();
         ranked.sort_by_cached_key(|replica| replica.health.rank());
+        if let Some(avoided) = &self.avoided {
+            ranked.sort_by_cached_key(|it| (!it.health.is_healthy(), Arc::ptr_eq(it, avoided)));
+        }
         let attempt = |index: usize| self.connect(&ranked[index], fresh, deadline);
         let result = race(ranked.len(), FAILOVER_DELAY, deadline, attempt).await;
         let was_too_slow = |replica: &&Arc<Replica>| match &result {

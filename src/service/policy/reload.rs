@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tower::Service;
 
 use super::document::{is_staged, pin_meaning};
-use super::{NamingProgress, place, read};
+use super::{NamingProgress, journals, place, read};
 use crate::config::Policy;
 use crate::config::naming::SetNames;
 use crate::net::listener::Routes;
@@ -49,9 +49,13 @@ pub(crate) async fn watch_policy(
             loaded = active;
             let folder = folder.clone();
             let bytes = namings.len() + metadata.policy.as_ref().map_or(0, |it| it.text.len());
+            let earlier = journals::since_backup(backend.client(), metadata.policy.as_ref()).await;
             take = offload::run_unqueued(bytes, move || {
                 if let Some(document) = &metadata.policy {
-                    let policy = load(document, &namings, &folder).with_sets(sets);
+                    let mut policy = load(document, &namings, &folder).with_sets(sets);
+                    if let Some(earlier) = earlier {
+                        policy.journaled_since_backup = journals::unchanged(&policy, &earlier);
+                    }
                     take(Arc::new(policy), document.version);
                     metrics::gauge!(POLICY_VERSION).set(document.version as f64);
                     tracing::info!(version = document.version, "policy loaded");

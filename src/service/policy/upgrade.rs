@@ -41,6 +41,10 @@ pub(super) async fn keep_compatible(
         let setting = "operation.reconcile.response.status, unless it is a 2xx".to_owned();
         return Err(ApplyError::SettingPending(setting, ENVELOPES));
     }
+    if policy.listed().any(|it| it.resume.is_some()) && !has_feature(backend, ENVELOPES).await {
+        let setting = "operation.on_unknown = \"resume\"".to_owned();
+        return Err(ApplyError::SettingPending(setting, ENVELOPES));
+    }
     if backend.features().active >= SETTINGS_AFTER_0_2 {
         return Ok(());
     }

@@ -174,6 +174,7 @@ impl Stored {
             trail: None,
             release: None,
             lineage: None,
+            journal: None,
             terms: operation.record_policy(),
             first_granted_at: Timestamp::ZERO,
             granted_at: Timestamp::ZERO,

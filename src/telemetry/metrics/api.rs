@@ -14,6 +14,12 @@ pub(crate) const UNPROTECTED_KEYS: &str = "oncegate_unprotected_keys_total";
 /// Problem responses to requests whose operation is known, by `operation` and `code`.
 pub(crate) const OPERATION_PROBLEMS: &str = "oncegate_operation_problems_total";
 
+/// Responses of handlers that keep a journal, by `operation` and `marker`.
+pub(crate) const JOURNAL_RESPONSES: &str = "oncegate_journal_responses_total";
+
+/// Attempts that the gateway began by itself, by `operation`.
+pub(crate) const RESENDS: &str = "oncegate_resends_total";
+
 /// Handler panics. Any nonzero value indicates a bug.
 pub const PANICS: &str = "oncegate_panics_total";
 
@@ -50,6 +56,8 @@ pub fn describe() {
     describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with an ignored or unreadable key");
     describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
+    describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");
+    describe_counter!(RESENDS, "Attempts that the gateway began by itself, by operation");
     describe_counter!(PANICS, "Handlers that panicked");
     describe_counter!(TLS_FAILED, "Failed TLS handshakes");
     describe_counter!(DECRYPTION_FAILURES, "Reads of records that could not be decrypted");

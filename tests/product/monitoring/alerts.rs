@@ -16,12 +16,16 @@ const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard.json"
 const RUNBOOK: &str = include_str!("../../../docs/operations/runbook.md");
 const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
 
-/// The shadow counters exist only for operations in shadow mode.
+/// Some counters exist only for operations that are in shadow mode or resume.
 const OPERATIONS: &str = r#"
 [[operation]]
 name = "trial"
 match = "POST /trial"
 mode = "shadow"
+
+[[operation]]
+match = "POST /resumed"
+on_unknown = "resume"
 "#;
 
 /// The metric names in `text`, each with the contents of its braces.

@@ -2,12 +2,13 @@
 
 use crate::fingerprint::Fingerprint;
 use crate::internal::command::{Claim, Grant, Outcome, Replay, ShardPosition};
+use crate::internal::journal::Journal;
 use crate::internal::record::{Generation, Resolution, State, Tombstone, Watermark};
 use crate::lease::claim_ttl;
 use crate::time::Timestamp;
 
 use super::row::Row;
-use super::{Context, Decision, quarantine};
+use super::{Context, Decision, quarantine, resume};
 
 pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision {
     match row {
@@ -63,7 +64,20 @@ impl<'a> FreeKey<'a> {
 /// Starts a new generation on a free key. In quarantine, the key may have executed since the
 /// backup.
 fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
-    let first = || Generation::first(context, claim, key.history).succeeding(key.released);
+    if claim.journal.as_ref().is_some_and(|it| it.resends.is_some()) {
+        // The request has ended, and only its client may start another.
+        return Decision::keep(Outcome::Indeterminate);
+    }
+    let first = || {
+        let first = Generation::first(context, claim, key.history).succeeding(key.released);
+        match first.released_journal().and_then(|it| it.continued(claim)) {
+            Some(journal) => Generation { journal: Some(journal), tainted: true, ..first },
+            None => {
+                let journal = resume::new_journal(context, claim, key.watermark, key.is_known);
+                Generation { journal, ..first }
+            }
+        }
+    };
     let known_until = quarantine::known_until(context, claim);
     let lost_since = known_until.filter(|_| !key.is_known);
     if let Some(since) = lost_since.filter(|it| !quarantine::is_recognised(context, claim, *it)) {
@@ -74,7 +88,8 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
     }
     let first = first().with_attempt(claim);
     grant(match lost_since {
-        Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first },
+        Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first }
+            .with_journal(Journal::restore),
         None if known_until.is_some() && key.released.is_some() => first.with_trail(|_| {}),
         None => first,
     })
@@ -104,6 +119,7 @@ impl Generation {
             operation: claim.operation.clone(),
             state: State::InFlight { lease_until: context.now.plus(claim.lease) },
             history: history.to_vec(),
+            journal: None,
         }
     }
 }
@@ -135,16 +151,21 @@ fn over(
     if let Some(refusal) = another(generation, claim).or_else(|| spent(generation, claim)) {
         return Decision::keep(refusal);
     }
+    if generation.journal.is_some() && !resume::resumes(context, generation, claim) {
+        return Decision::keep(Outcome::Indeterminate);
+    }
     if watermark.is_none() {
         // This entry makes the key claimable, so no sender can have seen the watermark yet.
         let opened = generation.in_state(generation.state_after_lease(context));
+        let opened = opened.with_journal(|it| it.watermark = Some(context.watermark()));
         return Decision::put(opened, Outcome::Superseded);
     }
     if !admitted(context, claim, watermark) {
         return Decision::keep(Outcome::Superseded);
     }
     // The row was computed with the previous grant's lease. This claim's may be longer.
-    if generation.takeover_until(claim.lease).is_none_or(|last| context.now > last) {
+    let is_late = generation.takeover_until(claim.lease).is_none_or(|last| context.now > last);
+    if is_late && generation.journal.is_none() {
         return Decision::keep(Outcome::Indeterminate);
     }
     let mut generation = generation.clone();
@@ -159,6 +180,7 @@ fn over(
         lease: claim.lease,
         attempts: generation.attempts.saturating_add(1),
         tainted: true,
+        journal: generation.journal.as_ref().and_then(|it| it.continued(claim)),
         ..generation
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)
@@ -171,6 +193,10 @@ fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> D
     if generation.is_freed_by_quarantine_end() && quarantine::known_until(context, claim).is_none()
     {
         return Decision::put(generation.freed(context), Outcome::Superseded);
+    }
+    if resume::resumes(context, generation, claim) {
+        let watermark = generation.journal.as_ref().and_then(|it| it.watermark);
+        return over(context, generation, watermark, claim);
     }
     let outcome = another(generation, claim)
         .or_else(|| spent(generation, claim))
@@ -237,6 +263,7 @@ fn granted(generation: &Generation, lease_until: Timestamp) -> Outcome {
         generation: generation.key_fence(),
         attempt_no: generation.attempts,
         lease_until,
+        journal: generation.journal.clone(),
     }
 }
 

@@ -79,6 +79,7 @@ pub(super) fn release(context: &Context, row: Row<'_>, grant: &Grant) -> Option<
         _ => generation.state_after_lease(context),
     };
     let unheld = Generation { holder: None, ..generation.in_state(state) };
+    let unheld = unheld.with_journal(|journal| journal.watermark = None);
     Some(Decision::put(unheld, Outcome::Released))
 }
 
@@ -109,18 +110,20 @@ pub(super) fn unknown(
         }
         Row::Leased(..) => {
             let state = generation.state_after_lease(context);
-            let takeover = matches!(state, State::Over { .. });
+            let takeover = matches!(state, State::Over { .. }) || generation.is_resumable();
             Decision::put(
                 generation.in_state(state).provisional(false).caused_by(cause),
                 Outcome::Unknown { takeover },
             )
         }
-        _ => Decision::keep(Outcome::Unknown { takeover: matches!(row, Row::Over(..)) }),
+        _ => Decision::keep(Outcome::Unknown {
+            takeover: matches!(row, Row::Over(..)) || generation.is_resumable(),
+        }),
     })
 }
 
 /// Returns the generation if `grant` holds it and it has no outcome yet.
-fn unfinished<'a>(row: Row<'a>, grant: &Grant) -> Option<&'a Generation> {
+pub(super) fn unfinished<'a>(row: Row<'a>, grant: &Grant) -> Option<&'a Generation> {
     match row {
         Row::Leased(generation, _) | Row::Over(generation, _) | Row::Indeterminate(generation) => {
             holds(generation, grant).then_some(generation)

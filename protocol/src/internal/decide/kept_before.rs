@@ -11,6 +11,7 @@
 
 use crate::cause::Cause;
 use crate::internal::command::{Import, Outcome};
+use crate::internal::journal::Journal;
 use crate::internal::record::{
     Generation, OnUnknown, Record, Revision, State, Tombstone, Watermark,
 };
@@ -87,6 +88,7 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
             by_operator: false,
         },
         history,
+        journal: None,
     };
     let previous = match row {
         Row::Released(previous, _) | Row::Indeterminate(previous) => Some(previous),
@@ -110,6 +112,9 @@ impl Generation {
             _ => State::Indeterminate { since: context.now },
         };
         let restored = Self { granted_at: context.now, tainted: true, ..self.in_state(state) };
+        let mut restored = restored.with_journal(Journal::restore);
+        // The holder may take its attempt for the only one, and store a rejection without a marker.
+        restored.holder = restored.holder.filter(|_| self.journal.is_none());
         match self.state {
             State::InFlight { .. } => restored.caused_by(Cause::Restored),
             _ => restored,

@@ -36,7 +36,9 @@ pub(super) fn resolve(
     }
     let released = matches!(decree.verdict, Verdict::Released);
     let early = released && context.now < generation.drained_at();
-    if !matches!(row, Row::Indeterminate(_)) || (early && !decree.force) {
+    let is_unfinished = matches!(row, Row::Indeterminate(_))
+        || matches!(row, Row::Over(..) if generation.journal.is_some());
+    if !is_unfinished || (early && !decree.force) {
         return Some(conflict);
     }
     let fence = context.next_fence;
@@ -55,7 +57,9 @@ pub(super) fn resolve(
     let outcome = Outcome::Resolved { fence };
     let decision = match decree.verdict {
         Verdict::Released => match generation.buried_with(context, history) {
-            tombstone if generation.trail().is_none() => Decision::put(tombstone, outcome),
+            tombstone if generation.trail().is_none() && generation.journal.is_none() => {
+                Decision::put(tombstone, outcome)
+            }
             tombstone => {
                 let handed_over = generation.clone().handed_over(decree.handover);
                 Decision::put(handed_over.released(tombstone), outcome)

@@ -6,6 +6,7 @@
 use crate::cause::Cause;
 use crate::internal::annex::QuarantineRule;
 use crate::internal::command::{Claim, Outcome};
+use crate::internal::journal::Stop;
 use crate::internal::record::{Generation, OnUnknown, State};
 use crate::time::{Millis, Timestamp};
 
@@ -23,6 +24,9 @@ pub(super) fn known_until(context: &Context, claim: &Claim) -> Option<Timestamp>
 
 /// Whether the downstream would deduplicate `claim` against an execution since `known_until`.
 pub(super) fn is_recognised(context: &Context, claim: &Claim, known_until: Timestamp) -> bool {
+    if let Some(journal) = &claim.journal {
+        return journal.spans_restore && !journal.is_suspended;
+    }
     let last = claim.terms.repeatable_until(known_until, claim.lease);
     last.is_some_and(|last| context.now <= last)
 }
@@ -50,6 +54,10 @@ pub(super) fn hold(
         ..first
     };
     let held = held.provisional(false).caused_by(Cause::Quarantined);
+    let held = held.with_journal(|journal| {
+        journal.restore();
+        journal.stop = Some(Stop::Unjournaled);
+    });
     let outcome = rejection(context, &held, claim);
     Decision::put(held, outcome).with_fence()
 }

@@ -3,6 +3,7 @@
 
 mod extensions;
 mod reconcile;
+mod resume;
 
 use crate::Fingerprint;
 use crate::internal::command::{Claim, Grant, ShardPosition, Verdict};
@@ -133,6 +134,7 @@ fn generation(state: State, history: Vec<Resolution>) -> Generation {
         trail: None,
         release: None,
         lineage: None,
+        journal: None,
         terms: RecordPolicy {
             retention: Retention::Forever,
             on_unknown: OnUnknown::FailClosed,
@@ -173,6 +175,7 @@ fn applied_of(
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        journal: None,
         lookup_max_age: None,
         lease: generation.lease,
         terms: generation.terms,

@@ -215,7 +215,8 @@ impl Execution {
     ) {
         let held = running.held;
         let decision = match disposition {
-            _ if means_in_use(held.attempt_no, status) => {
+            // With a journal, the marker shows whether such a response is the handler's own.
+            _ if self.claim.journal.is_none() && means_in_use(held.attempt_no, status) => {
                 Decision::Unknown(UnknownCause::Ambiguous)
             }
             Disposition::Store(response) => Decision::Complete(response),

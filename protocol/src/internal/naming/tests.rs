@@ -45,6 +45,7 @@ impl Shard {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: LEASE,
             terms: TERMS,

@@ -71,7 +71,12 @@ pub(super) struct HttpGrant {
 pub(super) enum HttpDecision {
     /// The application's response. `headers` are added after a claim, and replace its own after a
     /// completion.
-    Pass { headers: HeaderLines },
+    Pass {
+        headers: HeaderLines,
+        /// The value of `Idempotency-Journal`, if the gateway in front holds a grant that has one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        journal: Option<String>,
+    },
     /// This response.
     Respond { response: HttpResponse },
 }
@@ -82,6 +87,8 @@ pub(super) enum HttpDecision {
 pub(super) struct HttpCompleteBody {
     pub(super) handle: String,
     pub(super) response: Option<HttpResponse>,
+    /// The marker of a handler that failed without a response.
+    pub(super) journal: Option<String>,
 }
 
 /// A grant and the duration to extend it by.
@@ -111,6 +118,19 @@ pub(super) struct Handle {
     /// Absent from the handles of releases before 0.4.0.
     #[serde(default)]
     pub(super) shape: RequestShape,
+    #[serde(flatten)]
+    pub(super) journal: HandleJournal,
+}
+
+/// What a completion needs to know about its grant's journal.
+#[derive(Deserialize, Serialize)]
+pub(super) struct HandleJournal {
+    /// Whether another attempt may have begun the journal; `None` if the grant has no journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) is_continued: Option<bool>,
+    /// Whether a gateway in front, which holds another record, needs the marker too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) relays_marker: bool,
 }
 
 impl Handle {

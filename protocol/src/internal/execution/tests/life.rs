@@ -240,6 +240,7 @@ pub(super) fn claim(lease: u64, seen: ShardPosition) -> Claim {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        journal: None,
         lookup_max_age: None,
         lease: Millis::new(lease),
         terms: terms(),
@@ -271,7 +272,7 @@ fn first_fence(attempt_no: u32) -> Fence {
 pub(super) fn granted(attempt_no: u32) -> Outcome {
     let generation = first_fence(attempt_no);
     let lease_until = leader_time(BEGUN + LEASE);
-    Outcome::Granted { grant: grant(), generation, attempt_no, lease_until }
+    Outcome::Granted { grant: grant(), generation, attempt_no, lease_until, journal: None }
 }
 
 pub(super) fn response(status: u16) -> StoredResponse {
@@ -296,6 +297,7 @@ pub(super) fn generation(first: u64, current: u64, state: State) -> Record {
         trail: None,
         release: None,
         lineage: None,
+        journal: None,
         terms: terms(),
         first_granted_at: leader_time(BEGUN),
         granted_at: leader_time(BEGUN),

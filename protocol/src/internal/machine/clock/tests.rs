@@ -94,6 +94,7 @@ impl Shard {
                 provisional: false,
                 quarantine: None,
                 keeps_attempts: false,
+                journal: None,
                 lookup_max_age: None,
                 lease: Millis::new(LEASE),
                 terms,

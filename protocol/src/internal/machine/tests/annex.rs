@@ -65,6 +65,7 @@ impl Shard {
             provisional: false,
             quarantine: rule,
             keeps_attempts: false,
+            journal: None,
             lookup_max_age: None,
             lease: Millis::from_secs(2),
             terms: TERMS,

@@ -1,0 +1,109 @@
+//! Decisions about requests whose handlers keep a [journal](crate::internal::journal).
+
+use crate::cause::Cause;
+use crate::internal::command::{Claim, Grant, Outcome};
+use crate::internal::journal::{Journal, Marker, Stop};
+use crate::internal::record::{Generation, State, Watermark};
+use crate::time::Timestamp;
+
+use super::row::Row;
+use super::{Context, Decision, hold};
+
+/// The journal of a new request on a key that was freed at `watermark`. `is_known` tells whether
+/// this shard freed it.
+pub(super) fn new_journal(
+    context: &Context,
+    claim: &Claim,
+    watermark: Option<Watermark>,
+    is_known: bool,
+) -> Option<Box<Journal>> {
+    let claimed = claim.journal.as_ref()?;
+    // The previous request may have begun and ended in this millisecond.
+    let after_previous = watermark.and_then(|it| it.time.following());
+    Some(Box::new(Journal {
+        key: claimed.key,
+        since: context.now.max(after_previous.unwrap_or(Timestamp::ZERO)),
+        digest: claim.print.fingerprint.digest,
+        retention: claim.terms.retention,
+        provider: claimed.provider,
+        is_restored: !is_known && context.now < claimed.restored_until,
+        is_continued: false,
+        stop: claimed.is_suspended.then_some(Stop::Unjournaled),
+        restored_until: claimed.restored_until,
+        watermark: None,
+    }))
+}
+
+impl Journal {
+    /// The journal of the request's next attempt; `None` if the operation no longer keeps one.
+    pub(super) fn continued(&self, claim: &Claim) -> Option<Box<Self>> {
+        let claimed = claim.journal.as_ref()?;
+        Some(Box::new(Self {
+            provider: self.provider.min(claimed.provider),
+            is_continued: true,
+            stop: claimed.is_suspended.then_some(Stop::Unjournaled),
+            restored_until: claimed.restored_until,
+            watermark: None,
+            ..*self
+        }))
+    }
+
+    /// Notes that a lost cluster may have made further attempts.
+    pub(super) fn restore(&mut self) {
+        (self.is_restored, self.is_continued, self.watermark) = (true, true, None);
+    }
+}
+
+impl Generation {
+    /// Whether a retry resumes this request while it has neither an outcome nor a lease.
+    pub fn is_resumable(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.stop.is_none())
+    }
+
+    /// Changes the journal, if there is one.
+    pub(super) fn with_journal(mut self, update: impl FnOnce(&mut Journal)) -> Self {
+        if let Some(journal) = &mut self.journal {
+            update(journal);
+        }
+        self
+    }
+}
+
+/// Whether `claim` may be the next attempt of `generation`.
+pub(super) fn resumes(context: &Context, generation: &Generation, claim: &Claim) -> bool {
+    let is_of_backup = generation.fence.epoch() < context.epoch
+        && super::quarantine::known_until(context, claim).is_some();
+    generation.is_resumable()
+        && claim.journal.as_ref().is_some_and(|claimed| {
+            !claimed.is_suspended
+                && claimed.resends.is_none_or(|fence| fence == generation.fence)
+                && (claimed.spans_restore || !is_of_backup)
+        })
+}
+
+/// Ends an attempt that has a marker and no response to store. `None` means stale.
+pub(super) fn report(
+    context: &Context,
+    row: Row<'_>,
+    grant: &Grant,
+    marker: &Marker,
+) -> Option<Decision> {
+    let generation = hold::unfinished(row, grant)?;
+    let (stop, cause) = match marker {
+        // A finished journal accounts for every attempt, so even a tainted key is free.
+        Marker::Complete if generation.journal.is_some() => {
+            let freed = generation.clone().without_identity().freed(context);
+            return Some(Decision::put(freed, Outcome::Released));
+        }
+        Marker::Complete => return hold::release(context, row, grant),
+        Marker::Incomplete => (None, Cause::Incomplete),
+        Marker::Blocked(step) => (Some(Stop::Blocked(step.clone())), Cause::Blocked),
+    };
+    let mut ended = generation.clone().provisional(false).caused_by(cause);
+    ended = ended.with_journal(|journal| (journal.stop, journal.watermark) = (stop, None));
+    if !matches!(ended.state, State::Indeterminate { .. }) {
+        ended.state = ended.state_after_lease(context);
+    }
+    let takeover = ended.is_resumable() || matches!(ended.state, State::Over { .. });
+    Some(Decision::put(ended, Outcome::Unknown { takeover }))
+}

@@ -1,0 +1,108 @@
+//! The rules that can be removed, and the runs.
+
+use Event::*;
+use Kind::*;
+
+/// A rule of `docs/internals/protocol.md`, or one half of one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    OneRequest,
+    KeptAfterRelease,
+    NewRequest,
+    UnfinishedContinues,
+    EarlierRefused,
+    Restored,
+    FinishedKept,
+    UnfinishedKept,
+    OldRequestBlocked,
+    HolderStarts,
+    HolderFinishes,
+    IntentFirst,
+    KeylessStops,
+    OldCallStops,
+    OneTransaction,
+    SameStepsToStart,
+    SameStepsToFinish,
+    ErrorIsNoResult,
+    FinishedIsClosed,
+    Marker,
+    MarkerWhenRestored,
+    SameDigest,
+    WithdrawsUnsent,
+    OperatorCloses,
+    ResendNamesGrant,
+    ReleasedIsFound,
+    RenamedIsQuarantined,
+    KeyWithoutHome,
+    Guard,
+}
+
+/// The kind of a handler's step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Call,
+    CallOnce,
+    Transaction,
+}
+
+/// Something that happens at most once in a run, at any point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Event {
+    /// New attempts give their first step another name.
+    Deploy,
+    /// Until this event, the handler keeps no journal, and the gateway has noticed that.
+    AddJournal,
+    /// More than the retention passes. Records expire, and the provider forgets its keys.
+    Age,
+    Prune,
+    Forget,
+    /// An operator releases an unfinished request, without waiting for it to drain.
+    Release,
+    /// An operator finds no step in the journal, and stores a rejection.
+    Cancel,
+    Backup,
+    Restore,
+    Rename,
+    Reshard,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Config {
+    pub(crate) steps: &'static [Kind],
+    pub(crate) attempts: usize,
+    pub(crate) events: &'static [Event],
+    /// Whether calls fail and handlers reject requests.
+    pub(crate) has_errors: bool,
+    /// Whether the second request has another fingerprint.
+    pub(crate) changes_request: bool,
+    pub(crate) removed: Option<Rule>,
+}
+
+impl Config {
+    pub(crate) fn has(&self, rule: Rule) -> bool {
+        self.removed != Some(rule)
+    }
+}
+
+const fn run(steps: &'static [Kind], events: &'static [Event]) -> Config {
+    Config { steps, attempts: 2, events, has_errors: true, changes_request: false, removed: None }
+}
+
+pub(crate) const PAYMENT: Config = run(&[Call, CallOnce, Transaction], &[]);
+pub(crate) const THREE_ATTEMPTS: Config = Config { attempts: 3, ..run(&[Call], &[]) };
+pub(crate) const DEPLOY: Config = run(&[Call, Transaction], &[Deploy]);
+pub(crate) const EXPIRY: Config = run(&[Call], &[Age, Prune]);
+pub(crate) const FORGET: Config = Config { attempts: 3, ..run(&[Transaction], &[Forget]) };
+pub(crate) const OPERATOR: Config = run(&[CallOnce], &[Release, Cancel]);
+pub(crate) const LATE_RETRY: Config =
+    Config { has_errors: false, ..run(&[Call], &[Release, Age, Prune]) };
+pub(crate) const RESTORE: Config =
+    Config { changes_request: true, ..run(&[Call], &[Backup, Restore]) };
+pub(crate) const RESTORE_AND_REUSE: Config =
+    Config { events: &[Backup, Restore, Forget], steps: &[Transaction], ..RESTORE };
+pub(crate) const RENAMING: Config =
+    Config { has_errors: false, ..run(&[Transaction], &[Rename, Release, Backup, Restore]) };
+pub(crate) const RESHARDING: Config =
+    Config { events: &[Reshard, Release, Backup, Restore], ..RENAMING };
+pub(crate) const NO_JOURNAL: Config =
+    Config { has_errors: false, ..run(&[Transaction], &[AddJournal]) };

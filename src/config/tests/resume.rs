@@ -1,0 +1,48 @@
+use super::*;
+
+const RESUME: &str = "on_unknown = 'resume'\n";
+
+#[test]
+fn resume_takes_the_shortest_provider_retention_or_a_day() {
+    for (lines, seconds) in [
+        ("", 86_400),
+        ("money = true", 86_400),
+        ("money = true\ndownstream = [{ retention = '30d' }, { retention = '6h' }]", 21_600),
+    ] {
+        let policy = policy(&operation(&format!("{RESUME}{lines}"))).unwrap();
+        let resume = policy.matching(&Method::POST, "/v1/x").settings.resume;
+        assert_eq!(resume.map(|it| it.provider), Some(Millis::from_secs(seconds)), "{lines}");
+        assert_eq!(policy.matching(&Method::POST, "/other").settings.resume, None);
+    }
+}
+
+#[test]
+fn resume_is_refused_in_defaults_and_with_responses_before_the_commit() {
+    assert_refused(&format!("[defaults]\n{RESUME}"), "resume-in-defaults");
+    for (line, rule) in [("stream = true", "resume-stream"), ("respond = 'early'", "resume-early")]
+    {
+        assert_refused(&operation(&format!("{RESUME}{line}")), rule);
+        assert_refused(&format!("[defaults]\n{line}\n{}", operation(RESUME)), rule);
+    }
+}
+
+#[test]
+fn resume_warns_of_credentials_that_can_change() {
+    for (credentials, warns) in [("stable", false), ("rotating", true), ("mixed", true)] {
+        let auth = format!(
+            "[auth.passthrough]\ncredentials = '{credentials}'\n\
+             from = ['header:Authorization', 'cookie:session']\n"
+        );
+        let (_, warnings) = Policy::parse(Path::new("p"), &(auth + &operation(RESUME))).unwrap();
+        assert_eq!(warnings.iter().any(|it| it.rule == "resume-changing-credentials"), warns);
+    }
+}
+
+#[test]
+fn takeover_with_money_accepts_a_provider_that_keeps_keys_for_a_day() {
+    let lines = "money = true\non_unknown = 'takeover'\ndownstream = [{ idempotent = true }]";
+    let policy = policy(&operation(lines)).unwrap();
+    let terms = policy.matching(&Method::POST, "/v1/x").operation.terms();
+    let last = terms.takeover_until(protocol::Timestamp::ZERO, Millis::from_secs(10)).unwrap();
+    assert_eq!(last.as_millis(), (86_400 - 70) * 1000);
+}
