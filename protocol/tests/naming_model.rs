@@ -101,6 +101,7 @@ violation_is_found! {
     expired_is_absent: ExpiredIsAbsent,
     lookup_without_expire: LookupWithoutExpire,
     lookup_during_restore: LookupDuringRestore,
+    hidden_successor_ignored: HiddenSuccessorIgnored,
     retires_with_records: RetiresWithRecords,
     retires_with_older_records: RetiresWithOlderRecords,
     scan_before_barrier: ScanBeforeBarrier,

@@ -145,7 +145,7 @@ fn payments_in_flight_during_a_crash_are_resolved_and_execute_once() {
         // The gauge rises although no client retries.
         let survivors = [cluster.api(1), cluster.api(2)];
         gauge_reaches(&survivors, PAYMENTS).await;
-        assert_eq!(payment(0).deliver(cluster.gateway(1)).await.code(), "outcome-indeterminate");
+        assert_eq!(payment(0).deliver(cluster.gateway(1)).await.code(), "key-in-progress");
 
         provider.send_modify(|ledger| ledger.recovered = true);
         wait_for(&provider, |ledger| ledger.looked_up.len() == PAYMENTS).await;

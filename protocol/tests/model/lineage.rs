@@ -81,7 +81,7 @@ impl World {
     /// Whether the first name is in use. With `bug`, a released record does not count.
     fn has_former_record(&self, boundary: Fence, bug: Bug) -> bool {
         let record = self.record(0).filter(|it| self.bug != bug || it.generation().is_some());
-        NameStatus::new(record.as_ref(), boundary).generation_before(boundary).is_some()
+        NameStatus::of(record.as_ref(), boundary).generation_before(boundary).is_some()
     }
 
     fn claim(mut self, request: u8, takeover: bool) -> Self {

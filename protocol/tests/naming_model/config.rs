@@ -118,6 +118,8 @@ pub(crate) enum Variant {
     LookupWithoutExpire,
     /// A lookup may read a shard that is being restored.
     LookupDuringRestore,
+    /// A restored and released record grants its key, although the backup also has its successor.
+    HiddenSuccessorIgnored,
     /// A former naming is retired although it has records.
     RetiresWithRecords,
     /// The retirement scan ignores generations from before the previous boundary.
@@ -160,6 +162,7 @@ impl Variant {
         Self::ExpiredIsAbsent,
         Self::LookupWithoutExpire,
         Self::LookupDuringRestore,
+        Self::HiddenSuccessorIgnored,
         Self::RetiresWithRecords,
         Self::RetiresWithOlderRecords,
         Self::ScanBeforeBarrier,

@@ -157,8 +157,8 @@ impl World {
         let mut generations = replica.entries().iter().filter_map(|entry| entry.generation());
         config.has(Variant::RetiresWithRecords)
             || generations.all(|generation| {
-                generation.id > former.boundary
-                    || ignored.is_some_and(|older| generation.id <= older.boundary)
+                generation.named_at() > former.boundary
+                    || ignored.is_some_and(|older| generation.named_at() <= older.boundary)
             })
     }
 

@@ -50,6 +50,7 @@ struct Target {
     /// Set if the name is a former one.
     boundary: Option<Fence>,
     floor: Fence,
+    takeover: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +79,12 @@ impl Lookups {
         self.metadata.former.iter().filter_map(hit).collect()
     }
 
+    /// The generation of the oldest hit, if it is from a backup and so may hide its successor.
+    fn restored_hit(&self, config: &Config, caller: usize) -> Option<Fence> {
+        let epoch = self.found.iter().map(|(_, status)| status.last_fence.epoch()).max()?;
+        Some(self.hits(config, caller).first()?.1).filter(|it| it.epoch() < epoch)
+    }
+
     /// The names that remain to be looked up. The current name needs no lookup without a hit.
     fn pending(&self, config: &Config, caller: usize) -> Vec<Name> {
         let current = config.name_of(self.metadata.policy, caller);
@@ -85,6 +92,7 @@ impl Lookups {
             self.hits(config, caller).is_empty() || config.has(Variant::CurrentNameNeverWins);
         let names = self.metadata.former.iter().map(|it| config.name_of(it.policy, caller));
         names
+            .chain(self.restored_hit(config, caller).map(|_| current))
             .filter(|name| self.status(*name).is_none() && !(skips_current && *name == current))
             .collect()
     }
@@ -101,7 +109,11 @@ impl Lookups {
         let hit = hits.first().map(|(former, _)| former);
         let Metadata { policy, version, .. } = self.metadata;
         let fences = self.found.iter().map(|(_, status)| status.last_fence);
+        let current = self.status(config.name_of(policy, caller)).and_then(|it| it.generation);
+        let newest = hits.iter().map(|it| it.1).chain(current).max();
         Target {
+            takeover: self.restored_hit(config, caller).is_none_or(|it| Some(it) >= newest)
+                || config.has(Variant::HiddenSuccessorIgnored),
             name: config.name_of(hit.map_or(policy, |former| former.policy), caller),
             policy,
             version,
@@ -123,7 +135,8 @@ impl Attempt {
             Some(boundary) => {
                 let has_floor = !config.has(Variant::NoFenceFloorOnTakeover);
                 let floor = if has_floor { target.floor } else { NO_FENCE };
-                let qualifier = Qualifier::FormerName { boundary, takeover: true, floor };
+                let qualifier =
+                    Qualifier::FormerName { boundary, takeover: target.takeover, floor };
                 (qualifier, Variant::UnqualifiedFormerName)
             }
             None if self.is_import => {

@@ -246,6 +246,7 @@ pub(crate) fn detecting(variant: Variant) -> (Invariant, Config) {
             (OneGeneration, Config { retirement: true, stale_replicas: 1, ..BASE })
         }
         Variant::ScanDuringRestore => (OneGeneration, Config { retirement: true, ..restore }),
+        Variant::HiddenSuccessorIgnored => (RetryIsDecided, TORN_BACKUP),
         Variant::LookupDuringRestore
         | Variant::BackupWithoutFormerNamings
         | Variant::BackupSpansChange

@@ -36,10 +36,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn generation(&self) -> Option<&Generation> {
-        match &self.record {
-            Record::Live(generation) => Some(generation),
-            Record::Tombstone(_) => None,
-        }
+        self.record.occupant()
     }
 }
 

@@ -195,7 +195,7 @@ impl World {
                     force: true,
                     handover: Handover::SameKey,
                 };
-                self.leader(name).apply(resolve, None);
+                self.leader(name).apply(resolve, Some(Qualifier::KeepDetails));
             }
         }
     }

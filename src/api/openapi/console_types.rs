@@ -12,10 +12,11 @@ const HEADER: &str =
     "// Generated from the admin API's types by `cargo test --lib console_types`.\n";
 
 /// The responses that the console reads. The types that they contain are declared too.
-const ROOTS: [&str; 7] = [
+const ROOTS: [&str; 8] = [
     "AdminIdentity",
     "AuditPage",
     "ClusterView",
+    "LookupResponse",
     "OperationList",
     "RecordPage",
     "Replication",

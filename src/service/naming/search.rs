@@ -16,8 +16,8 @@ use crate::service::backend::Store;
 /// because there is no former record.
 type Found = Result<Result<Located, Problem>, Problem>;
 
-/// A candidate that has a record, and the shard set that stores it.
-type Hit<'a> = (&'a Candidate, Option<String>);
+/// A candidate that has a record, the shard set that stores it, and the record's generation.
+type Hit<'a> = (&'a Candidate, Option<String>, Fence);
 
 impl Search<'_> {
     pub(super) async fn search(
@@ -37,14 +37,24 @@ impl Search<'_> {
             all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok()));
         others.extend(current.iter().map(|it| Candidate::current(it.clone(), self.policy)));
         let (mut found, floor) = self.look_up(&others).await?;
-        if found.iter().any(|(it, _)| !it.is_current()) {
+        if found.iter().any(|(it, ..)| !it.is_current()) {
             // After a revert, the current name may hold an even older record.
             found.extend(self.look_up(&same).await?.0);
         }
         // The oldest naming wins: a later one may have merged this caller's keys with another's.
-        let rank = |(it, _): &Hit<'_>| (it.is_current(), it.predates_owner, it.ends, it.is_revoked);
+        let rank =
+            |(it, ..): &Hit<'_>| (it.is_current(), it.predates_owner, it.ends, it.is_revoked);
+        let newest = found.iter().map(|(.., generation)| *generation).max();
         if let Some(oldest) = found.into_iter().min_by_key(rank) {
-            return self.former((oldest, floor), current.ok(), subject).await.map(Ok);
+            // Shards are backed up one by one, so a restored record may hide its own successor.
+            let is_restored = floor.is_some_and(|it| oldest.2.epoch() < it.epoch());
+            let is_superseded = is_restored
+                && newest.max(self.current_generation(current.as_ref().ok()).await?)
+                    > Some(oldest.2);
+            return self
+                .former((oldest, floor), is_superseded, current.ok(), subject)
+                .await
+                .map(Ok);
         }
         let store = match floor {
             Some(floor) => qualified(self.store, Qualifier::FenceFloor(floor))?,
@@ -78,7 +88,9 @@ impl Search<'_> {
         let statuses = try_join_all(statuses.collect::<Vec<_>>()).await?;
         let floor = statuses.iter().map(|status| status.last_fence).max();
         let found = statuses.into_iter().zip(places).filter_map(|(status, place)| {
-            status.generation_before(place.0.boundary()).and(Some(place))
+            status
+                .generation_before(place.0.boundary())
+                .map(|generation| (place.0, place.1, generation))
         });
         Ok((found.collect(), floor))
     }
@@ -105,10 +117,20 @@ impl Search<'_> {
         Ok(status)
     }
 
-    /// Hands the request to a former record.
+    async fn current_generation(
+        &self,
+        current: Option<&NamedRecord>,
+    ) -> Result<Option<Fence>, Problem> {
+        let Some(current) = current else { return Ok(None) };
+        let candidate = Candidate::current(current.clone(), self.policy);
+        Ok(self.status(&candidate, current.name.home()).await?.generation)
+    }
+
+    /// Hands the request to a former record. One that `is_superseded` grants nothing.
     async fn former(
         &self,
-        ((found, set), floor): (Hit<'_>, Option<Fence>),
+        ((found, set, _), floor): (Hit<'_>, Option<Fence>),
+        is_superseded: bool,
         current: Option<NamedRecord>,
         mut subject: Subject,
     ) -> Result<Located, Problem> {
@@ -123,8 +145,9 @@ impl Search<'_> {
                           retry with a valid credential";
             return Err(unauthenticated(detail).may_have_executed());
         }
-        let takeover =
-            found.is_current() || self.may_take_over(found, current.as_ref(), &subject).await?;
+        let takeover = !is_superseded
+            && (found.is_current()
+                || self.may_take_over(found, current.as_ref(), &subject).await?);
         if let (Subject::Request(request), Some(target)) = (&mut subject, &found.target) {
             request.target.clone_from(target);
         }

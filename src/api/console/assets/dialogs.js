@@ -148,7 +148,12 @@ function release(records) {
     // A record that may be pending has been acknowledged by now.
     change: (record, form) => [
       "resolve",
-      { fence: record.fence, verdict: "released", force: "force" in form || mayBePending(record), new_key: "new_key" in form || undefined },
+      {
+        fence: record.fence,
+        verdict: "released",
+        force: "force" in form || mayBePending(record),
+        new_key: "new_key" in form || undefined,
+      },
     ],
     verify: refuseIfNewlyPending,
   };
@@ -200,7 +205,10 @@ function approve(records) {
     change: ({ fence, pending_approval: request }) =>
       request?.action === "forget"
         ? ["forget", { fence }]
-        : ["resolve", { fence, verdict: "released", force: request?.force, new_key: request?.new_key }],
+        : [
+            "resolve",
+            { fence, verdict: "released", force: request?.force, new_key: request?.new_key },
+          ],
     verify: refuseIfNewlyPending,
   };
 }
@@ -227,8 +235,10 @@ function forget() {
 /** @param {AdminRecord[]} records */
 export function approvalRequests(records) {
   const texts = records.flatMap(({ pending_approval: it }) =>
-    it ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}` +
- `${it.new_key ? " with a new upstream key" : ""}: ${it.reason}` : [],
+    it
+      ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}` +
+        `${it.new_key ? " with a new upstream key" : ""}: ${it.reason}`
+      : [],
   );
   return [...new Set(texts)].map((text) => notice("accent", text));
 }

@@ -20,6 +20,9 @@ export const CAUSES = {
   timeout: "Upstream timeout",
   upstream_status: "Upstream status",
   reported: "Reported by worker",
+  handler_error: "Handler raised an error",
+  incomplete: "Journal unfinished",
+  blocked: "Blocked on a step",
   restored: "Restored from backup",
   quarantined: "Missing from backup",
   unrecorded: "Not recorded",
@@ -75,7 +78,7 @@ export function bytes(count) {
 export const utc = (at, precision = "ms") =>
   at.replace("T", " ").replace(precision === "s" ? /(\.\d+)?Z/ : "Z", " UTC");
 
-/** @param {AdminRecord} record */
+/** @param {AdminRecord | AttemptView} record */
 export const cause = ({ cause, upstream_status }) =>
   upstream_status ? `Upstream returned ${upstream_status}` : cause && (CAUSES[cause] ?? cause);
 

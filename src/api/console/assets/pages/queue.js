@@ -75,7 +75,7 @@ export function queuePage(context) {
       return [
         pageHeader(
           "Indeterminate records",
-          "These requests may or may not have executed. Their retries are blocked until they are resolved.",
+          "These requests may or may not have executed. Unless they can resume, retries are blocked.",
         ),
         filters(params),
         h(
@@ -152,7 +152,12 @@ function row(record, checkbox) {
       h("div.pick", {}, checkbox, h("div", {}, link, detail(record.request_id))),
       lookup(record),
       releaseState(record),
-      [cause(record), since && h("small.muted", {}, ago(since)), detail(record.gateway)],
+      [
+        record.blocked_step ? ["Blocked on ", code(record.blocked_step)] : cause(record),
+        record.resumable && detail("A retry resumes it"),
+        since && h("small.muted", {}, ago(since)),
+        detail(record.gateway),
+      ],
       [record.tenant, detail(record.credential, ...(record.sub_account ?? []))],
       [record.operation, detail(record.method, record.path)],
       references.length ? references : "–",

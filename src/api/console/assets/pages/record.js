@@ -137,7 +137,7 @@ function details(context, record, audit) {
   return [
     pageHeader(
       code(record.key),
-      [badge(tone, record.state), " ", effect],
+      [badge(tone, record.state), " ", record.resumable ? "The next retry resumes it." : effect],
       actionButtons(context, [record]),
     ),
     warnings(record),
@@ -159,6 +159,7 @@ function details(context, record, audit) {
 
 /** @param {AdminRecord} record */
 const warnings = (record) => [
+  record.journal && record.state === "indeterminate" && unfinishedJournal(record),
   mayBePending(record) &&
     notice(
       "bad",
@@ -183,6 +184,19 @@ const warnings = (record) => [
       ),
     ),
 ];
+
+/** @param {AdminRecord} record */
+function unfinishedJournal({ blocked_step: step }) {
+  const title = step
+    ? ["The request is blocked on the step ", code(step), "."]
+    : "The request is unfinished.";
+  const advice = step
+    ? "Find out whether that step took effect. In the application, close the journal, resolve " +
+      "the step and reopen the journal. Then release this key, and the next retry finishes."
+    : "Close its journal in the application before you complete this key, so that a handler " +
+      "that is still running starts no further step.";
+  return notice("warn", h("strong", {}, title), h("p", {}, advice));
+}
 
 /** @param {AdminRecord} record */
 function reconciler({ reconciler: it, state }) {
@@ -227,6 +241,7 @@ function request(record) {
     "Request ID": copyable(record.request_id),
     "Trace ID": copyable(record.trace_id),
     Gateway: record.gateway,
+    Journal: copyable(record.journal),
   });
 }
 
