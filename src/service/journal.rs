@@ -7,8 +7,7 @@ use cluster::features::ENVELOPES;
 use metrics::counter;
 use protocol::internal::Command;
 use protocol::internal::journal::{JournalClaim, Marker, Progress};
-use protocol::record::Retention;
-use protocol::{Millis, RecordName};
+use protocol::{Millis, RecordName, Timestamp};
 
 use super::backend::Store;
 use crate::config::{Policy, RouteMatch};
@@ -17,9 +16,6 @@ use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, RESENDS};
 
 /// `Retry-After` while a request waits for an operator. Only a retry can finish it afterwards.
 const BLOCKED_RETRY: Millis = Millis::from_secs(60);
-
-/// How long after a restore a new key may be a retry from before it, at most.
-const RESTORED_MAX: Millis = Millis::from_secs(7 * 86_400);
 
 /// The `marker` label of a success without one.
 const MISSING: &str = "missing";
@@ -53,10 +49,7 @@ pub(super) fn claim(
     claim.is_suspended = is_suspended(&operation.name);
     claim.spans_restore = policy.journaled_since_backup.contains(&operation.name);
     if let Some(restored_at) = store.client().and_then(|it| it.with_quarantine(|it, _| it.since)) {
-        claim.restored_until = restored_at.plus(match operation.retention {
-            Retention::For(span) => span.min(RESTORED_MAX),
-            Retention::Forever => RESTORED_MAX,
-        });
+        claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
     }
     Ok(Some(Box::new(claim)))
 }

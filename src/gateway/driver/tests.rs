@@ -95,6 +95,7 @@ impl Bench {
             name: name.clone(),
         };
         Job {
+            resumes: None,
             backend: Store::for_claims(self.backend.clone()),
             upstream: self.upstream.clone(),
             claim,
