@@ -81,6 +81,8 @@ async fn effects(caller: &Caller, settings: &str, reply: Reply) -> [Effect; 3] {
     }
     let policy = super::policy(&text("enforce"));
     let finished = Finished {
+        continues_journal: None,
+        progress: None,
         shape: Default::default(),
         route: policy.matching(&http::Method::POST, "/x"),
         name: backend.name().unwrap(),
