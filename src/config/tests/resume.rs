@@ -30,7 +30,7 @@ fn resume_is_refused_in_defaults_and_with_responses_before_the_commit() {
 fn resume_warns_of_credentials_that_can_change() {
     for (credentials, warns) in [("stable", false), ("rotating", true), ("mixed", true)] {
         let auth = format!(
-            "[auth.passthrough]\ncredentials = '{credentials}'\n\
+            "[auth.passthrough]\ntenant = 'a'\ncredentials = '{credentials}'\n\
              from = ['header:Authorization', 'cookie:session']\n"
         );
         let (_, warnings) = Policy::parse(Path::new("p"), &(auth + &operation(RESUME))).unwrap();
