@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Extension, Request, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use http::HeaderMap;
 use tokio::sync::Semaphore;
 
@@ -57,6 +57,7 @@ use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
 use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
+use crate::service::policy::retry::Next;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
 
@@ -208,12 +209,13 @@ async fn serve(
     State(gateway): State<Gateway>,
     Extension(client): Extension<Client>,
     request: Request,
-) -> Response {
-    match HeaderProbe::reply(&request) {
-        Some(reply) => reply,
-        None => {
-            let audience = Audience::of(request.headers());
-            audience.adapt(gateway.handle_with_cors(request, &client).await)
-        }
+) -> Next {
+    if let Some(reply) = HeaderProbe::reply(&request) {
+        return Next::Respond(reply);
     }
+    let audience = Audience::of(request.headers());
+    let mut next = gateway.handle_with_cors(request, &client).await;
+    let response = next.response_mut();
+    *response = audience.adapt(std::mem::take(response));
+    next
 }

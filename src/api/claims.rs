@@ -74,7 +74,7 @@ where
                 Err(problem) => return problem.may_have_executed().into_response(),
             };
             let response = handler(api, call).await.map_err(Problem::may_have_executed);
-            buffered.attach_if_retryable(response.into_response())
+            buffered.retry_if_outdated(response.into_response()).into_response()
         })
     }
 }

@@ -1,18 +1,25 @@
-//! Decides which requests are protected.
+//! Decides which requests are protected, for both the gateway and middleware.
 //!
 //! Upstream responses are classified in `config::storage`.
 
+use http::request::Parts;
 use http::{HeaderMap, Method};
 
 use super::headers::KEY;
-use crate::config::{Policy, RouteMatch};
+use crate::config::{Mode, Policy, RouteMatch};
+use crate::problem::Problem;
+use crate::service::claim_input::HttpRequest;
+use crate::service::field_key::{UnreadKey, may_be_in_body};
 use crate::service::naming::key::brings_key;
+use crate::service::traffic::OperationTraffic;
 
 /// How the gateway handles a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteAction {
     /// Execute once per key.
     Protect,
+    /// Pass through, and evaluate in shadow mode.
+    Observe,
     /// Pass through without storing anything.
     Pass,
     /// Pass through because the optional key is absent.
@@ -21,48 +28,111 @@ pub(crate) enum RouteAction {
     PassIgnoringKey,
 }
 
-impl RouteAction {
-    /// Whether the method and route support idempotency keys.
-    pub(crate) fn uses_keys(self) -> bool {
-        matches!(self, Self::Protect | Self::PassKeyless)
+/// The part of a request that can hold its `key_from` fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyInput {
+    Head,
+    Body,
+}
+
+/// What the active policy does with a request. A former record overrides a decision to pass.
+pub(crate) struct Decision {
+    pub(super) action: RouteAction,
+    /// A key that the request may have, although none was found.
+    pub(super) unread: Option<UnreadKey>,
+}
+
+impl Decision {
+    /// Matches a request to the operation for `path`, and decides by its method and headers.
+    pub(super) fn of_head<'a>(
+        policy: &'a Policy,
+        head: &Parts,
+        path: &str,
+    ) -> (RouteMatch<'a>, Self) {
+        let matched = policy.matching_request(&head.method, path, &head.headers);
+        let action = action(policy, &matched, head, path);
+        (matched, Self { action, unread: None })
+    }
+
+    /// What [`Self::of_fields`] has to read, or `None` if this decision is final.
+    pub(super) fn key_input(&self, route: &RouteMatch<'_>, head: &Parts) -> Option<KeyInput> {
+        let fields = &route.settings.keys.client;
+        if self.action != RouteAction::PassKeyless || fields.is_empty() {
+            return None;
+        }
+        let in_body = fields.iter().any(|it| may_be_in_body(it, route.settings, &head.headers));
+        Some(if in_body { KeyInput::Body } else { KeyInput::Head })
+    }
+
+    /// Decides by the `key_from` fields. `omits_body` means that `request` lacks the body that the
+    /// client sent.
+    pub(super) fn of_fields(
+        policy: &Policy,
+        request: &HttpRequest,
+        omits_body: bool,
+    ) -> Result<Self, Problem> {
+        let settings = request.route(policy).settings;
+        if request.field_key(settings, settings.key_max)?.is_some() {
+            return Ok(Self { action: RouteAction::Protect, unread: None });
+        }
+        let unread = request.unread_key(settings, omits_body);
+        Ok(Self { action: RouteAction::PassKeyless, unread })
+    }
+
+    pub(super) fn protects(&self) -> bool {
+        self.action == RouteAction::Protect
+    }
+
+    /// Whether the request passes although it has a key header.
+    pub(super) fn ignores_header(&self, headers: &HeaderMap) -> bool {
+        // `Idempotency-Key` is ignored if the operation reads its key from elsewhere.
+        self.action == RouteAction::PassIgnoringKey
+            || (self.action == RouteAction::PassKeyless && headers.contains_key(KEY))
+    }
+
+    /// Counts a request that has no record, and returns whether to report its key as ignored.
+    ///
+    /// # Errors
+    ///
+    /// If its key field cannot be read and its operation must not run unprotected.
+    pub(super) fn pass(
+        &self,
+        headers: &HeaderMap,
+        traffic: &OperationTraffic,
+    ) -> Result<bool, Problem> {
+        self.unread.as_ref().map_or(Ok(()), UnreadKey::check)?;
+        let is_ignored = self.ignores_header(headers);
+        traffic.count_passed(is_ignored, self.unread.is_some());
+        Ok(is_ignored || self.unread.is_some())
     }
 }
 
-/// Matches a request to an operation and selects its action.
+/// Selects a request's action.
 ///
 /// Only `POST` and `PATCH` are protected. `GET`, `HEAD` and `OPTIONS` need no key; for any
 /// other method the client is told that its key was ignored. A listed operation protects a request
 /// if it has a key, requires one or uses a natural key. Unlisted routes do the same if the policy's
 /// `protect` setting covers them. An exempt operation protects nothing.
-pub(crate) fn action<'a>(
-    policy: &'a Policy,
-    method: &Method,
-    path: &str,
-    headers: &HeaderMap,
-) -> (RouteMatch<'a>, RouteAction) {
-    let matched = policy.matching_request(method, path, headers);
+fn action(policy: &Policy, matched: &RouteMatch<'_>, head: &Parts, path: &str) -> RouteAction {
+    let Parts { method, headers, .. } = head;
     let keyed = brings_key(headers, &matched.operation.headers);
     match *method {
         Method::POST | Method::PATCH => {}
-        Method::GET | Method::HEAD | Method::OPTIONS => {
-            return (matched, RouteAction::Pass);
-        }
-        _ if keyed || has_any_key(policy, path, headers) => {
-            return (matched, RouteAction::PassIgnoringKey);
-        }
-        _ => return (matched, RouteAction::Pass),
+        Method::GET | Method::HEAD | Method::OPTIONS => return RouteAction::Pass,
+        _ if keyed || has_any_key(policy, path, headers) => return RouteAction::PassIgnoringKey,
+        _ => return RouteAction::Pass,
     }
-    let honoured = policy.honours(&matched);
+    let honoured = policy.honours(matched);
     let natural = !matched.operation.natural_key.is_empty();
-    let action = match (keyed || natural, honoured) {
+    match (keyed || natural, honoured) {
+        (_, true) if matched.operation.mode == Mode::Shadow => RouteAction::Observe,
         (true, true) => RouteAction::Protect,
         (true, false) if keyed => RouteAction::PassIgnoringKey,
         (true, false) => RouteAction::Pass,
         (false, true) if matched.operation.required => RouteAction::Protect,
         (false, true) => RouteAction::PassKeyless,
         (false, false) => RouteAction::Pass,
-    };
-    (matched, action)
+    }
 }
 
 /// Whether the request has `Idempotency-Key`, or the key header of an operation on its path.

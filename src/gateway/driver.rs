@@ -37,7 +37,7 @@ use super::refresh::Refresh;
 use super::response::{self, ResponseOptions};
 use super::store_policy::StorePolicy;
 use super::upstream::{Connection, Upstream};
-use super::waiting;
+use super::waiting::{self, Reply};
 use crate::config::{ReplayMode, ResponseTiming};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
@@ -86,7 +86,7 @@ struct Driver {
     job: Job,
     execution: Execution,
     /// `None` once the response is dispatched.
-    client: Option<oneshot::Sender<Response>>,
+    client: Option<oneshot::Sender<Reply>>,
     /// In-flight submissions and reads. Each has a deadline, and there are only a few at a time.
     replies: FuturesUnordered<BoxFuture<ShardReply>>,
     /// A persistent claim error to report to the client.
@@ -122,11 +122,7 @@ impl Job {
     /// Runs the job to completion while holding `in_flight`. Sends one response to `client`.
     ///
     /// The future is boxed, because spawning would copy its kilobytes of state several times.
-    pub(crate) fn run(
-        self,
-        client: oneshot::Sender<Response>,
-        in_flight: InFlight,
-    ) -> BoxFuture<()> {
+    pub(crate) fn run(self, client: oneshot::Sender<Reply>, in_flight: InFlight) -> BoxFuture<()> {
         let begun = now(&self.backend);
         let claim = self.claim.clone();
         let within = if self.resumes.is_some() { NO_TIMEOUT } else { self.answer_within };
@@ -331,7 +327,7 @@ impl Driver {
                 self.job.terms.style.render(journal::blocked(self.job.terms.indeterminate_status))
             }
             (ClientResponse::InProgress { lease_left }, _) => {
-                waiting::conflict(&self.job, lease_left)
+                return drop(client.send(waiting::conflict(&self.job, lease_left)));
             }
             (reply, _) => {
                 response::render(reply, upstream_reply, &self.job.terms, self.job.backend.time())
@@ -343,24 +339,24 @@ impl Driver {
             return self.report_expiry(client, response);
         }
         // The outcome is unaffected if the client has disconnected.
-        let _ = client.send(response);
+        let _ = client.send(response.into());
     }
 
     /// Responds with `key-reused`, listing the fields that differ.
-    fn differ(&self, client: oneshot::Sender<Response>, stored: Box<RequestDigest>) {
+    fn differ(&self, client: oneshot::Sender<Reply>, stored: Box<RequestDigest>) {
         let (input, style) = (Arc::clone(&self.job.input), self.job.terms.style);
         let in_flight = Arc::clone(&self.in_flight);
         tokio::spawn(async move {
             let bytes = input.bytes();
             let problem = offload::run(bytes, move || input.reused(&stored)).await;
-            let _ = client.send(style.render(problem));
+            let _ = client.send(style.render(problem).into());
             drop(in_flight);
         });
     }
 
     /// Reads the record's expiry, then responds. Retention was fixed by the first attempt, possibly
     /// under a different policy or caller.
-    fn report_expiry(&self, client: oneshot::Sender<Response>, mut response: Response) {
+    fn report_expiry(&self, client: oneshot::Sender<Reply>, mut response: Response) {
         let (backend, name) = (self.job.backend.clone(), self.job.claim.name.clone());
         let in_flight = Arc::clone(&self.in_flight);
         tokio::spawn(async move {
@@ -368,7 +364,7 @@ impl Driver {
             let found = timeout(EXPIRY_LOOKUP_TIMEOUT, read).await.ok().and_then(Result::ok);
             let record = found.and_then(|found| found.record);
             response::report_expiry(response.headers_mut(), record.as_ref(), backend.time());
-            let _ = client.send(response);
+            let _ = client.send(response.into());
             drop(in_flight);
         });
     }
@@ -376,7 +372,7 @@ impl Driver {
     /// Refreshes the resource, then responds with the replay.
     fn refresh(
         &self,
-        client: oneshot::Sender<Response>,
+        client: oneshot::Sender<Reply>,
         refresh: Refresh,
         replay: Replay,
         reservation: Option<Reservation>,
@@ -386,7 +382,7 @@ impl Driver {
         tokio::spawn(async move {
             let reply = ClientResponse::Replay(Box::new(refresh.at(replay).await));
             let response = response::render(reply, None, &terms, backend.time());
-            let _ = client.send(held(response, reservation));
+            let _ = client.send(held(response, reservation).into());
             drop(in_flight);
         });
     }

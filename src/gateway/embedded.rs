@@ -20,13 +20,12 @@ use protocol::response::{BodySummary, StoredBody};
 use protocol::{Fence, RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 
-use super::classify::{self, RouteAction};
+use super::classify::{Decision, KeyInput};
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::pipeline::response_options;
 use super::request::{echoed_key, ignores_key, reject_duplicate_content_type};
 use super::response::render;
-use super::shadow;
 use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
 use crate::config::storage::RequestShape;
@@ -40,10 +39,9 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
-use crate::service::field_key::{UnreadKey, may_be_in_body};
 use crate::service::journal;
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
-use crate::service::traffic::Traffic;
+use crate::service::traffic::{OperationTraffic, Traffic};
 
 /// The request body limit, equal to the gateway's default.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -80,61 +78,60 @@ pub(crate) struct Forwarding {
 impl Incoming {
     /// The request's operation, and the headers to add to every response.
     pub(crate) fn matched<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, HeaderMap) {
-        let (route, action) = self.classify(policy);
+        let (route, decision) = self.classify(policy);
         let (sent, mut added) = (&self.head.headers, HeaderMap::new());
-        let is_ignored = match action {
-            RouteAction::Protect => {
+        let is_ignored = match decision.protects() {
+            true => {
                 added.extend(echoed_key(sent, route.operation).map(|key| (headers::KEY, key)));
                 ignores_key(sent, route.operation)
             }
-            RouteAction::Pass => false,
-            RouteAction::PassKeyless => sent.contains_key(headers::KEY),
-            RouteAction::PassIgnoringKey => true,
+            false => decision.ignores_header(sent),
         };
         added.extend(is_ignored.then_some((headers::STATUS, headers::IGNORED)));
         (route, added)
     }
 
-    fn classify<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, RouteAction) {
-        let head = &self.head;
-        let path = self.route_path.as_deref().unwrap_or(head.uri.path());
-        let (route, action) = classify::action(policy, &head.method, path, &head.headers);
-        let is_observed = shadow::is_on(route.operation) && action.uses_keys();
-        (route, if is_observed { RouteAction::Pass } else { action })
+    fn classify<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, Decision) {
+        let path = self.route_path.as_deref().unwrap_or(self.head.uri.path());
+        Decision::of_head(policy, &self.head, path)
     }
 
-    /// Finds the request's record, or returns `None` if the request is not protected.
+    /// Finds the request's record. If it has none, the decision goes to [`Self::pass`].
     pub(crate) async fn locate(
         self: &Arc<Self>,
         policy: &Arc<Policy>,
         store: &Store,
         deadline: Instant,
-    ) -> Result<Option<Located>, Problem> {
+    ) -> Result<(Decision, Option<Located>), Problem> {
         let (incoming, active) = (Arc::clone(self), Arc::clone(policy));
         let bytes = self.body.as_ref().map_or(0, Bytes::len);
-        let decoded = offload::run(bytes, move || incoming.subject(&active)).await?;
-        let Some((is_protected, subject)) = decoded else { return Ok(None) };
+        let (decision, subject) = offload::run(bytes, move || incoming.subject(&active)).await?;
+        let Some(subject) = subject else { return Ok((decision, None)) };
         let (caller, is_linearizable) = (self.caller(), self.is_retry);
         let search =
             Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
-        let located = search.locate_if(is_protected, subject).await?;
+        let located = search.locate_if(decision.protects(), subject).await?;
         if self.is_former && !located.as_ref().is_some_and(|it| it.is_former) {
             return Err(SubmitError::ConfigMismatch.into());
         }
-        Ok(located)
+        Ok((decision, located))
     }
 
-    /// Decodes a request that may have a record, and tells whether the active policy protects it.
-    fn subject(&self, policy: &Policy) -> Result<Option<(bool, Subject)>, Problem> {
-        let (head, (route, action)) = (&self.head, self.classify(policy));
+    /// Decides whether to protect the request, and decodes it if it may have a record.
+    fn subject(&self, policy: &Policy) -> Result<(Decision, Option<Subject>), Problem> {
+        let (head, (route, mut decision)) = (&self.head, self.classify(policy));
         policy.disabled.check_request(&head.method, head.uri.path())?;
-        let is_protected = action == RouteAction::Protect
-            || (action == RouteAction::PassKeyless && self.has_field_key(&route)?);
-        if !is_protected {
+        if let Some(input) = decision.key_input(&route, head) {
+            let empty = Bytes::new();
+            let read = if input == KeyInput::Body { self.body.as_ref() } else { Some(&empty) };
+            let omits_body = input == KeyInput::Head && self.body.as_ref() != Some(&empty);
+            decision = Decision::of_fields(policy, &self.decode(read)?, omits_body)?;
+        }
+        if !decision.protects() {
             let is_candidate = former_input(policy, &self.without_body()).is_some();
             return match is_candidate.then(|| self.decode(self.body.as_ref())).transpose() {
-                Err(problem) if problem.code() == Code::BodyTooLarge => Ok(None),
-                decoded => Ok(decoded?.map(|request| (false, Subject::Request(request)))),
+                Err(problem) if problem.code() == Code::BodyTooLarge => Ok((decision, None)),
+                decoded => Ok((decision, decoded?.map(Subject::Request))),
             };
         }
         validate::check_protected(head)?;
@@ -142,7 +139,7 @@ impl Incoming {
             self.caller().identify(&route)?;
         }
         reject_duplicate_content_type(&head.headers)?;
-        Ok(Some((true, Subject::Request(self.decode(self.body.as_ref())?))))
+        Ok((decision, Some(Subject::Request(self.decode(self.body.as_ref())?))))
     }
 
     fn caller(&self) -> Caller<'_> {
@@ -169,47 +166,13 @@ impl Incoming {
     /// # Errors
     ///
     /// If its key field cannot be read and its operation must not run unprotected.
-    pub(crate) async fn pass(
-        self: &Arc<Self>,
-        policy: &Arc<Policy>,
-        traffic: &Traffic,
+    pub(crate) fn pass(
+        &self,
+        decision: &Decision,
+        traffic: &OperationTraffic,
     ) -> Result<HeaderMap, Problem> {
-        let (route, mut added) = self.matched(policy);
-        let (incoming, active) = (Arc::clone(self), Arc::clone(policy));
-        let read = self.body.as_ref().filter(|_| !route.settings.keys.client.is_empty());
-        let search = move || incoming.unread_key(&active);
-        let unread = offload::run(read.map_or(0, Bytes::len), search).await?;
-        let is_ignored = added.contains_key(headers::STATUS);
-        if let Some(unread) = &unread {
-            unread.check()?;
-            added.insert(headers::STATUS, headers::IGNORED);
-        }
-        traffic.of(&route.operation.name).count_passed(is_ignored, unread.is_some());
-        Ok(added)
-    }
-
-    fn unread_key(&self, policy: &Policy) -> Result<Option<UnreadKey>, Problem> {
-        let (route, RouteAction::PassKeyless) = self.classify(policy) else { return Ok(None) };
-        let has_body = self.body.as_ref().is_none_or(|body| !body.is_empty());
-        let request = self.with_key_fields(&route)?;
-        Ok(request
-            .and_then(|it| it.unread_key(route.settings, has_body && it.content.body.is_empty())))
-    }
-
-    fn has_field_key(&self, route: &RouteMatch<'_>) -> Result<bool, Problem> {
-        let Some(request) = self.with_key_fields(route)? else { return Ok(false) };
-        Ok(request.field_key(route.settings, route.operation.key_max)?.is_some())
-    }
-
-    /// The parts of the request that can hold a `key_from` field, if the operation has any.
-    fn with_key_fields(&self, route: &RouteMatch<'_>) -> Result<Option<HttpRequest>, Problem> {
-        let (fields, empty) = (&route.settings.keys.client, Bytes::new());
-        if fields.is_empty() {
-            return Ok(None);
-        }
-        let needs_body =
-            fields.iter().any(|field| may_be_in_body(field, route.settings, &self.head.headers));
-        self.decode(if needs_body { self.body.as_ref() } else { Some(&empty) }).map(Some)
+        let is_ignored = decision.pass(&self.head.headers, traffic)?;
+        Ok(HeaderMap::from_iter(is_ignored.then_some((headers::STATUS, headers::IGNORED))))
     }
 
     fn decode(&self, body: Option<&Bytes>) -> Result<HttpRequest, Problem> {

@@ -7,18 +7,17 @@ use bytes::Bytes;
 use http::request::Parts;
 use http_body::Body as _;
 
-use super::classify::RouteAction;
+use super::classify::{Decision, KeyInput, RouteAction};
 use super::{Gateway, upload};
 use crate::config::{Field, OperationSettings, Policy, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::Problem;
-use crate::service::field_key::{UnreadKey, may_be_in_body};
+use crate::service::field_key::UnreadKey;
 use crate::service::graphql;
 
 impl Gateway {
-    /// Refines `action`, which was chosen from the headers, and returns the unchanged body. Also
-    /// reports a key that the request may have although none was found.
+    /// Refines a decision that was made from the headers, and returns the unchanged body.
     ///
     /// # Errors
     ///
@@ -29,26 +28,25 @@ impl Gateway {
         head: &Parts,
         mut body: Body,
         route: &RouteMatch<'_>,
-        action: RouteAction,
-    ) -> Result<(RouteAction, Option<UnreadKey>, Body), Problem> {
-        let fields = &route.settings.keys.client;
-        if action != RouteAction::PassKeyless || fields.is_empty() {
-            let is_unlisted = !route.listed && action != RouteAction::Protect;
-            let unread = is_unlisted.then(|| misspelled_route(&self.shared.policy, head, route));
-            return Ok((action, unread.flatten(), body));
-        }
+        decision: &mut Decision,
+    ) -> Result<Body, Problem> {
+        let Some(input) = decision.key_input(route, head) else {
+            if !route.listed && !decision.protects() && decision.action != RouteAction::Observe {
+                decision.unread = misspelled_route(&self.shared.policy, head, route);
+            }
+            return Ok(body);
+        };
         let memory = match self.verified_tenant(head).await {
             Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
             None => self.shared.resources.memory.for_unidentified(),
         };
         let limit = self.shared.settings.max_request_body.as_u64();
-        let in_body = |field: &Field| may_be_in_body(field, route.settings, &head.headers);
-        let mut content = (!fields.iter().any(in_body)).then(Bytes::new);
+        let mut content = (input == KeyInput::Head).then(Bytes::new);
         let omits_body = content.is_some() && !body.is_end_stream();
         if route.settings.graphql
             && content.is_none()
             && graphql::is_upload(&head.headers)
-            && !fields.iter().any(|field| matches!(field, Field::Form(_)))
+            && !route.settings.keys.client.iter().any(|field| matches!(field, Field::Form(_)))
             && body.size_hint().upper().is_none_or(|length| length > limit)
         {
             let reservation = memory.for_new_work();
@@ -63,14 +61,10 @@ impl Gateway {
         };
         let request = self.decode(head, &content, &memory).await?;
         let policy = Arc::clone(&self.shared.policy);
-        let search = offload::run(request.content.body.len(), move || {
-            let settings = request.route(&policy).settings;
-            request.field_key(settings, settings.key_max).map(|key| match key {
-                Some(_) => (RouteAction::Protect, None),
-                None => (action, request.unread_key(settings, omits_body)),
-            })
-        });
-        search.await.map(|(action, unread)| (action, unread, body))
+        let bytes = request.content.body.len();
+        *decision =
+            offload::run(bytes, move || Decision::of_fields(&policy, &request, omits_body)).await?;
+        Ok(body)
     }
 }
 

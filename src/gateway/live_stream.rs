@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::driver::Job;
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::response::{self, ResponseOptions};
+use super::waiting::Reply;
 use crate::net::body::budget::{MemoryFull, Reservation};
 
 /// Tells nginx whether to buffer a response.
@@ -105,12 +106,12 @@ impl StreamWriter {
 /// `None` if the execution ends without either.
 pub(crate) async fn response(
     stream: Option<StreamReader>,
-    ordinary: oneshot::Receiver<Response>,
-) -> Option<Response> {
+    ordinary: oneshot::Receiver<Reply>,
+) -> Option<Reply> {
     let Some(stream) = stream else { return ordinary.await.ok() };
     tokio::select! {
-        Some(response) = stream.into_response() => Some(response),
-        Ok(response) = ordinary => Some(response),
+        Some(response) = stream.into_response() => Some(response.into()),
+        Ok(reply) = ordinary => Some(reply),
         else => None,
     }
 }

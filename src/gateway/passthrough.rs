@@ -40,7 +40,8 @@ pub(crate) async fn pass(
     head: Parts,
     body: Body,
     caller: &Caller<'_>,
-    (style, key_ignored): (Style, bool),
+    style: Style,
+    key_ignored: bool,
     mut watch: Option<OutcomeReporter>,
 ) -> Response {
     metrics::passed();

@@ -16,18 +16,18 @@
 //!
 //! Stages 8 to 11 run in their own task, so a client that disconnects does not cancel them.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
 use cluster::SubmitError;
 use futures_util::FutureExt;
 use http::request::Parts;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use super::classify::{self, RouteAction};
+use super::classify::{Decision, RouteAction};
 use super::compression::AcceptedEncodings;
 use super::driver::Job;
 use super::exchange::{ClientPresence, UpstreamRequest};
@@ -35,7 +35,7 @@ use super::headers::{self, Caller};
 use super::metrics::InFlight;
 use super::response::ResponseOptions;
 use super::store_policy::StorePolicy;
-use super::waiting::{self, Resumed};
+use super::waiting::{Duplicate, Reply, Resumed};
 use super::{Gateway, grant_proof, live_stream, passthrough, request, rpc, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, Operation, RouteMatch};
@@ -44,29 +44,55 @@ use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
-use crate::service::field_key::UnreadKey;
 use crate::service::naming::Subject;
 use crate::service::naming::key::header_key;
-use crate::service::policy::retry::{self, BufferedRequest};
+use crate::service::policy::retry::{self, BufferedRequest, Next};
 use crate::service::request_log;
 use crate::service::traffic::Traffic;
 use crate::telemetry::trace;
 
+/// The route and client of a request that a record decides.
+#[derive(Clone, Copy)]
+pub(super) struct Protected<'a> {
+    pub(super) matched: &'a RouteMatch<'a>,
+    client: &'a Client,
+    /// Whether the active policy would pass the request, so that only a former record applies.
+    is_former: bool,
+}
+
+/// How one run of stages 4 to 11 ends.
+pub(super) enum Step {
+    Done(Next),
+    Wait(Box<Duplicate>),
+}
+
+impl Step {
+    fn after(reply: Reply, request: BufferedRequest, identity: Identity) -> Self {
+        match reply {
+            Reply::Respond(response) => Self::Done(request.retry_if_outdated(response)),
+            Reply::Wait(conflict) => {
+                Self::Wait(Box::new(Duplicate { conflict: *conflict, request, identity }))
+            }
+        }
+    }
+}
+
 impl Gateway {
     /// Stage 3: matches a request to its operation.
-    pub(super) async fn handle(&self, request: Request, client: &Client) -> Response {
+    pub(super) async fn handle(&self, request: Request, client: &Client) -> Next {
         let (head, body) = request.into_parts();
         let policy = &self.shared.policy;
         let terms = &self.shared.terms;
         if let Some(terms) = terms.answer(policy, &head.method, head.uri.path(), &head.headers) {
-            return terms;
+            return Next::Respond(terms);
         }
-        let (matched, action) =
-            classify::action(policy, &head.method, head.uri.path(), &head.headers);
+        let (matched, decision) = Decision::of_head(policy, &head, head.uri.path());
         request_log::note_route(&matched, &head.headers);
-        let response = self.route(head, body, (&matched, action), client).await;
-        self.shared.traffic.count_if_failed(&matched.operation.name, &response);
-        response
+        let routed = self.route(head, body, &matched, decision, client).await;
+        let mut next =
+            routed.unwrap_or_else(|it| Next::Respond(matched.operation.style.render(it)));
+        self.shared.traffic.count_if_failed(&matched.operation.name, next.response_mut());
+        next
     }
 
     /// Protects, observes or passes a request. Large branches are boxed, because this future is
@@ -75,92 +101,54 @@ impl Gateway {
         &self,
         head: Parts,
         body: Body,
-        (matched, action): (&RouteMatch<'_>, RouteAction),
-        client: &Client,
-    ) -> Response {
-        let (policy, style) = (&self.shared.policy, matched.operation.style);
-        if let Err(problem) = policy.disabled.check_request(&head.method, head.uri.path()) {
-            return style.render(problem);
-        }
-        if let Err(refused) = request::refuse_hidden(&head.headers, matched.operation) {
-            return style.render(refused);
-        }
-        let is_observed = shadow::is_on(matched.operation) && action.uses_keys();
-        let searched = async {
-            let (action, unread, body) = match is_observed {
-                true => (RouteAction::Pass, None, body),
-                false => self.search_key(&head, body, matched, action).await?,
-            };
-            if action == RouteAction::Protect || policy.former.is_empty() {
-                return Ok((action, unread, false, body));
-            }
-            let (is_former, body) = Box::pin(self.has_former_record(&head, body, matched)).await?;
-            Ok::<_, Problem>((action, unread, is_former, body))
-        };
-        let (action, unread, is_former, body) = match searched.await {
-            Ok(found) => found,
-            Err(problem) => return style.render(problem),
-        };
-        if action == RouteAction::Protect || is_former {
-            return Box::pin(self.protected(head, body, (matched, !is_former), client)).await;
-        }
-        if is_observed {
-            return Box::pin(self.observe(head, body, matched, client)).await;
-        }
-        if let Err(refused) = self.admit_unprotected(&head).await {
-            return style.render(refused);
-        }
-        let caller = self.caller(client, None, matched.operation);
-        // `Idempotency-Key` is ignored if the operation reads its key from other headers.
-        let ignored = action == RouteAction::PassIgnoringKey
-            || (action == RouteAction::PassKeyless && head.headers.contains_key(headers::KEY));
-        if let Some(Err(refused)) = unread.as_ref().map(UnreadKey::check) {
-            return style.render(refused);
-        }
-        self.shared.traffic.of(&matched.operation.name).count_passed(ignored, unread.is_some());
-        let (upstream, ignored) = (self.upstream(matched), ignored || unread.is_some());
-        passthrough::pass(upstream, head, body, &caller, (style, ignored), None).await
-    }
-
-    /// Passes a request through and evaluates it in shadow mode.
-    async fn observe(
-        &self,
-        head: Parts,
-        body: Body,
         matched: &RouteMatch<'_>,
+        mut decision: Decision,
         client: &Client,
-    ) -> Response {
-        let style = matched.operation.style;
-        if let Err(refused) = self.admit_unprotected(&head).await {
-            return style.render(refused);
+    ) -> Result<Next, Problem> {
+        let (policy, operation) = (&self.shared.policy, matched.operation);
+        policy.disabled.check_request(&head.method, head.uri.path())?;
+        request::refuse_hidden(&head.headers, operation)?;
+        let body = self.search_key(&head, body, matched, &mut decision).await?;
+        let (is_former, body) = match decision.protects() || policy.former.is_empty() {
+            true => (false, body),
+            false => Box::pin(self.has_former_record(&head, body, matched)).await?,
+        };
+        if decision.protects() || is_former {
+            let route = Protected { matched, client, is_former };
+            return Ok(Box::pin(self.protected(head, body, route)).await);
         }
-        let (body, watch) = shadow::observe(self, &head, body, matched);
-        let caller = self.caller(client, None, matched.operation);
-        let upstream = self.upstream(matched);
-        self.shared.traffic.of(&matched.operation.name).passed.increment(1);
-        passthrough::pass(upstream, head, body, &caller, (style, false), watch).await
+        self.admit_unprotected(&head).await?;
+        let ignored = decision.pass(&head.headers, self.shared.traffic.of(&operation.name))?;
+        let (body, watch) = match decision.action {
+            RouteAction::Observe => shadow::observe(self, &head, body, matched),
+            _ => (body, None),
+        };
+        let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));
+        let response =
+            passthrough::pass(upstream, head, body, &caller, operation.style, ignored, watch).await;
+        Ok(Next::Respond(response))
     }
 
-    /// Stages 4 to 11, and the headers of every response. Unless `is_protected`, only a former
-    /// record applies to the request.
-    async fn protected(
-        &self,
-        head: Parts,
-        body: Body,
-        (matched, is_protected): (&RouteMatch<'_>, bool),
-        client: &Client,
-    ) -> Response {
+    /// Stages 4 to 11, and the headers of every response.
+    async fn protected(&self, head: Parts, body: Body, route: Protected<'_>) -> Next {
+        let matched = route.matched;
         let ignored = request::ignores_key(&head.headers, matched.operation);
         let echoed = request::echoed_key(&head.headers, matched.operation);
         let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
         let (call, version) = (RpcProtocol::of_body(&head.headers), head.version);
-        let response = self.protect_or_wait(head, body, (matched, is_protected), client).await;
-        let mut response = response.unwrap_or_else(|it| matched.operation.style.render(it));
+        let served = match self.protect(head, body, route, None).await {
+            Ok(Step::Done(next)) => Ok(next),
+            Ok(Step::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
+            Err(problem) => Err(problem),
+        };
+        let mut next =
+            served.unwrap_or_else(|it| Next::Respond(matched.operation.style.render(it)));
+        let response = next.response_mut();
         if let Some(protocol) = call {
-            response = rpc::deliver(protocol, version, response);
+            *response = rpc::deliver(protocol, version, take(response));
         }
         if let Some(encodings) = encodings {
-            response = Box::pin(encodings.compress(response)).await;
+            *response = Box::pin(encodings.compress(take(response))).await;
         }
         if let Some(key) = echoed {
             response.headers_mut().insert(headers::KEY, key);
@@ -168,17 +156,16 @@ impl Gateway {
         if ignored {
             response.headers_mut().insert(headers::STATUS, headers::IGNORED);
         }
-        response
+        next
     }
 
     pub(super) async fn protect(
         &self,
         head: Parts,
         body: Body,
-        (matched, is_protected): (&RouteMatch<'_>, bool),
-        client: &Client,
+        Protected { matched, client, is_former }: Protected<'_>,
         resumed: Option<Resumed>,
-    ) -> Result<Response, Problem> {
+    ) -> Result<Step, Problem> {
         let (operation, origin) = (matched.operation, Origin::of(&head.headers));
         request_log::note_request_id(&origin.request_id.0);
         let (identity, answer_within) = match resumed {
@@ -190,13 +177,15 @@ impl Gateway {
         let (body, slot, reservation) = rpc::buffer_unless_open(&head, body, reserve).await?;
         let subject = Subject::Request(self.decode(&head, &body, &memory).await?);
         let search = self.search(&head, Ok(&identity), Mode::Enforce);
-        let located = search.locate_if(is_protected, subject).await;
+        let located = search.locate_if(!is_former, subject).await;
         // Without a record, the former one has just ended, and the request is served again.
         let located = match located.and_then(|it| it.ok_or(SubmitError::ConfigMismatch.into())) {
             Ok(located) => located,
             Err(problem) => {
                 let response = operation.style.render(problem);
-                return Ok(BufferedRequest::new(head, body).attach_if_retryable(response));
+                return Ok(Step::Done(
+                    BufferedRequest::new(head, body).retry_if_outdated(response),
+                ));
             }
         };
         let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
@@ -229,8 +218,7 @@ impl Gateway {
             waiting,
             reservation: Some(reservation),
         };
-        let response = execute(job, matched, slot)?.await?;
-        Ok(waiting::keep_request(response, buffered, identity))
+        Ok(Step::after(execute(job, matched, slot)?.await?, buffered, identity))
     }
 
     /// Stages 4 and 5: everything that can reject a request before its body is read.
@@ -274,7 +262,7 @@ fn execute(
     mut job: Job,
     matched: &RouteMatch<'_>,
     in_flight: InFlight,
-) -> Result<impl Future<Output = Result<Response, Problem>> + use<>, Problem> {
+) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
     let stream = matched.settings.stream.then(|| live_stream::attach(&mut job)).transpose()?;
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();

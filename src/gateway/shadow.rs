@@ -113,11 +113,6 @@ impl Default for Shadow {
     }
 }
 
-/// Whether the operation is in shadow mode.
-pub(crate) fn is_on(operation: &Operation) -> bool {
-    operation.mode == Mode::Shadow
-}
-
 /// Starts observing a request. Returns the body to forward and the outcome reporter, which is
 /// `None` if the concurrency limit is reached.
 pub(crate) fn observe(

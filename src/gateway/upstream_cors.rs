@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
+use axum::response::IntoResponse;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS,
     ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
@@ -21,6 +21,7 @@ use super::cors::MARKERS;
 use super::headers::{STATUS, append, elements};
 use crate::net::listener::Client;
 use crate::problem::PROBLEM;
+use crate::service::policy::retry::Next;
 use crate::service::replay::{EXPIRES, REPLAYED};
 
 /// After this, the response is sent without CORS headers.
@@ -28,14 +29,15 @@ const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Handles a request, and adds the CORS headers that the upstream would have sent.
-    pub(super) async fn handle_with_cors(&self, request: Request, client: &Client) -> Response {
+    pub(super) async fn handle_with_cors(&self, request: Request, client: &Client) -> Next {
         let preflight = self.preflight_for(&request);
-        let mut response = self.handle(request, client).await;
+        let mut next = self.handle(request, client).await;
         if let Some(preflight) = preflight {
             // Boxed to keep the future of other requests small.
-            Box::pin(self.complete_cors(response.headers_mut(), *preflight, client)).await;
+            Box::pin(self.complete_cors(next.response_mut().headers_mut(), *preflight, client))
+                .await;
         }
-        response
+        next
     }
 
     /// Builds the preflight for a cross-origin write, unless the policy handles CORS.
@@ -66,8 +68,9 @@ impl Gateway {
         let is_generated = headers.contains_key(REPLAYED) || headers.contains_key(PROBLEM);
         if is_generated && !allows(headers, &origin) {
             let decision = timeout(PREFLIGHT_TIMEOUT, self.handle(preflight, client)).await.ok();
-            let allowed =
-                decision.filter(|it| it.status().is_success() && allows(it.headers(), &origin));
+            let allowed = decision
+                .map(Next::into_response)
+                .filter(|it| it.status().is_success() && allows(it.headers(), &origin));
             for name in [ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_ALLOW_CREDENTIALS] {
                 match allowed.as_ref().and_then(|it| it.headers().get(&name)) {
                     Some(value) => headers.insert(name, value.clone()),

@@ -7,9 +7,7 @@ mod waiters;
 
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::response::Response;
-use http::request::Parts;
 use protocol::internal::Record;
 use protocol::internal::reconcile::Reconciliation;
 use protocol::internal::record::{Generation, State};
@@ -18,14 +16,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
 use super::driver::Job;
+use super::pipeline::{Protected, Step};
 use super::{Gateway, metrics};
 use crate::auth::tenant::Identity;
-use crate::config::RouteMatch;
-use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::latency;
-use crate::service::policy::retry::BufferedRequest;
+use crate::service::policy::retry::{BufferedRequest, Next};
 
 /// Bounds on the interval between reads of a record, which is a quarter of the time waited so far.
 const POLL_MIN: Duration = Duration::from_millis(20);
@@ -43,70 +40,54 @@ pub(super) struct Resumed {
     pub(super) answer_within: Millis,
 }
 
-/// Response extension for a `key-in-progress` that has not been rendered or counted yet.
-#[derive(Clone)]
-struct Conflict {
+/// What a job sends to the task that serves its client.
+pub(crate) enum Reply {
+    Respond(Response),
+    Wait(Box<Conflict>),
+}
+
+impl From<Response> for Reply {
+    fn from(response: Response) -> Self {
+        Self::Respond(response)
+    }
+}
+
+/// A `key-in-progress` that has not been rendered or counted yet, and the record to watch.
+pub(crate) struct Conflict {
     problem: Problem,
     backend: Store,
     name: RecordName,
 }
 
-/// Response extension that accompanies a [`Conflict`].
-#[derive(Clone)]
-struct Duplicate(BufferedRequest, Identity);
-
-/// The response of a job whose key is in progress. If the operation waits, it is a placeholder.
-pub(super) fn conflict(job: &Job, lease_left: Millis) -> Response {
-    let problem = latency::in_progress(job.store_policy.latency.as_deref(), lease_left);
-    if job.timing.wait == Millis::ZERO {
-        return job.terms.style.render(problem);
-    }
-    let (backend, name) = (job.backend.clone(), job.claim.name.clone());
-    let mut placeholder = Response::default();
-    placeholder.extensions_mut().insert(Conflict { problem, backend, name });
-    placeholder
+/// A request whose key is in progress.
+pub(super) struct Duplicate {
+    pub(super) conflict: Conflict,
+    pub(super) request: BufferedRequest,
+    pub(super) identity: Identity,
 }
 
-/// Attaches the request to a response after which it may be served again.
-pub(super) fn keep_request(
-    mut response: Response,
-    request: BufferedRequest,
-    identity: Identity,
-) -> Response {
-    if response.extensions().get::<Conflict>().is_none() {
-        return request.attach_if_retryable(response);
+/// The reply of a job whose key is in progress.
+pub(super) fn conflict(job: &Job, lease_left: Millis) -> Reply {
+    let problem = latency::in_progress(job.store_policy.latency.as_deref(), lease_left);
+    if job.timing.wait == Millis::ZERO {
+        return job.terms.style.render(problem).into();
     }
-    response.extensions_mut().insert(Duplicate(request, identity));
-    response
+    let (backend, name) = (job.backend.clone(), job.claim.name.clone());
+    Reply::Wait(Box::new(Conflict { problem, backend, name }))
 }
 
 impl Gateway {
-    /// Serves a protected request, again if it has waited for another one with its key.
-    pub(super) async fn protect_or_wait(
+    /// Serves a duplicate again each time that the holder of its key finishes.
+    pub(super) async fn wait(
         &self,
-        head: Parts,
-        body: Body,
-        route: (&RouteMatch<'_>, bool),
-        client: &Client,
-    ) -> Result<Response, Problem> {
-        let response = self.protect(head, body, route, client, None).await?;
-        match response.extensions().get::<Duplicate>() {
-            None => Ok(response),
-            Some(_) => Box::pin(self.wait(response, route, client)).await,
-        }
-    }
-
-    async fn wait(
-        &self,
-        mut response: Response,
-        route: (&RouteMatch<'_>, bool),
-        client: &Client,
-    ) -> Result<Response, Problem> {
-        let (settings, started) = (route.0.settings, Instant::now());
+        mut duplicate: Box<Duplicate>,
+        route: Protected<'_>,
+    ) -> Result<Next, Problem> {
+        let (settings, started) = (route.matched.settings, Instant::now());
         let deadline = started + settings.timing.wait.to_std();
-        while let Some(Duplicate(request, identity)) = response.extensions_mut().remove()
-            && let Some(Conflict { problem, backend, name }) = response.extensions_mut().remove()
-        {
+        loop {
+            let Duplicate { conflict, request, identity } = *duplicate;
+            let Conflict { problem, backend, name } = conflict;
             let lookup = settings.reconcile.as_ref().filter(|_| backend.stores_lineage());
             let finished = until_finished(backend, name.clone(), lookup.map(|it| it.max_age));
             let Some(waiter) = self.shared.resources.waiters.join(&identity.tenant, name, finished)
@@ -124,12 +105,17 @@ impl Gateway {
             let (head, body) = request.into_parts();
             let resumed = Some(Resumed { identity, answer_within });
             // A failure must not report that nothing was executed: the first request may have been.
-            response = match self.protect(head, body, route, client, resumed).await {
-                Ok(next) if next.extensions().get() != Some(&Code::ShardUnavailable) => next,
-                Ok(_) | Err(_) => return Err(problem),
-            };
+            match self.protect(head, body, route, resumed).await {
+                Ok(Step::Wait(again)) => duplicate = again,
+                Ok(Step::Done(Next::Respond(response)))
+                    if response.extensions().get() == Some(&Code::ShardUnavailable) =>
+                {
+                    return Err(problem);
+                }
+                Ok(Step::Done(next)) => return Ok(next),
+                Err(_) => return Err(problem),
+            }
         }
-        Ok(response)
     }
 }
 

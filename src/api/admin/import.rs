@@ -36,7 +36,7 @@ use crate::service::backend::Store;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
 use crate::service::naming::{Located, Subject};
-use crate::service::policy::retry::BufferedRequest;
+use crate::service::policy::retry::{BufferedRequest, Next};
 use crate::service::submit;
 
 /// The body of `import`: the key's scope, the request as in a claim, and the response.
@@ -86,13 +86,13 @@ struct ImportBody<'a> {
 pub(in crate::api) async fn import(
     State(api): State<Arc<Api>>,
     request: Request,
-) -> Result<Response, Problem> {
+) -> Result<Next, Problem> {
     let (head, body) = request.into_parts();
     let call =
         Call::receive_for_tenants(&api, Request::from_parts(head.clone(), body), Role::Operator)
             .await?;
     let response = store(&api, &call).await.into_response();
-    Ok(BufferedRequest::new(head, call.body).attach_if_retryable(response))
+    Ok(BufferedRequest::new(head, call.body).retry_if_outdated(response))
 }
 
 async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {

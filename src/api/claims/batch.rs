@@ -34,7 +34,7 @@ use crate::net::body::budget::Reservation;
 use crate::net::json::short_list;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::policy::retry::Outdated;
+use crate::service::policy::retry::{Next, Outdated};
 
 const ITEMS_MAX: usize = 256;
 
@@ -85,10 +85,7 @@ fn body_schema() -> Schema {
     request_body = Batch<ClaimBody>,
     responses((status = 200, description = "A result per item", body = BatchResponse))
 )]
-pub(super) async fn claim(
-    State(api): State<Arc<Api>>,
-    request: Request,
-) -> Result<Response, Problem> {
+pub(super) async fn claim(State(api): State<Arc<Api>>, request: Request) -> Result<Next, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     let memory = api.memory.for_tenant(&call.identity.tenant);
     let (started, deadline, api) = (Instant::now(), call.deadline, &*api);
@@ -123,7 +120,7 @@ pub(super) async fn claim(
     });
     let response =
         replays.reservation.hold_response(BatchResponse { results: results.collect() }.render());
-    Ok(buffered.attach_if_retryable(response))
+    Ok(buffered.retry_if_outdated(response))
 }
 
 /// A duplicate item with the same attempt receives the same grant. It is reported as in progress,

@@ -25,6 +25,7 @@ use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::naming::{self, Located};
+use crate::service::policy::retry::Next;
 
 /// The maximum attempt ID length in bytes, enough for two UUIDs and a host name.
 const ATTEMPT_MAX: usize = 128;
@@ -63,9 +64,9 @@ pub(super) enum Claimed {
 pub(in crate::api) async fn claim(
     State(api): State<Arc<Api>>,
     request: Request,
-) -> Result<Response, Problem> {
+) -> Result<Next, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
-    Ok(buffered.attach_if_retryable(respond(&api, call).await.into_response()))
+    Ok(buffered.retry_if_outdated(respond(&api, call).await.into_response()))
 }
 
 async fn respond(api: &Arc<Api>, call: Call) -> Result<Response, Problem> {

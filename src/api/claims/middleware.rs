@@ -27,6 +27,7 @@ use crate::problem::{Audience, Code, Problem};
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
 use crate::service::journal::blocked;
+use crate::service::policy::retry::Next;
 use messages::{
     Handle, HandleJournal, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant,
     HttpReleaseBody, HttpRenewBody, HttpResponse, decode_body,
@@ -50,14 +51,11 @@ const CALLER_BYTES_MAX: usize = 255;
         (status = 200, description = "Unprotected, replayed or rejected", body = HttpDecision),
     )
 )]
-pub(super) async fn claim(
-    State(api): State<Arc<Api>>,
-    request: Request,
-) -> Result<Response, Problem> {
+pub(super) async fn claim(State(api): State<Arc<Api>>, request: Request) -> Result<Next, Problem> {
     let uri = request.uri().clone();
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     let response = serve_claim(api, call, extract::query(&uri)?).await;
-    Ok(buffered.attach_if_retryable(response.into_response()))
+    Ok(buffered.retry_if_outdated(response.into_response()))
 }
 
 async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Response, Problem> {
@@ -111,8 +109,9 @@ async fn decide(
     added: &HeaderMap,
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.operation);
-    let Some(located) = incoming.locate(&api.policy, &api.backend, call.deadline).await? else {
-        let added = incoming.pass(&api.policy, &api.traffic).await?;
+    let (decision, located) = incoming.locate(&api.policy, &api.backend, call.deadline).await?;
+    let Some(located) = located else {
+        let added = incoming.pass(&decision, api.traffic.of(&operation.name))?;
         return Ok(pass(&added, None));
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));

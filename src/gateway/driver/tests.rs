@@ -128,7 +128,7 @@ impl Bench {
         StorageRules::new(&settings, CallerKind::Verified, ResponseSource::Application)
     }
 
-    fn start(&self, body: &'static str) -> oneshot::Receiver<Response> {
+    fn start(&self, body: &'static str) -> oneshot::Receiver<Reply> {
         run(self.job(body))
     }
 
@@ -162,15 +162,16 @@ fn memory() -> BodyMemory {
     BodyMemory::new(BodyMemory::DEFAULT)
 }
 
-fn run(job: Job) -> oneshot::Receiver<Response> {
+fn run(job: Job) -> oneshot::Receiver<Reply> {
     let (client, response) = oneshot::channel();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
     tokio::spawn(job.run(client, InFlight::new(permit)));
     response
 }
 
-async fn receive(client: oneshot::Receiver<Response>) -> Seen {
-    let response = timeout(TIMEOUT, client).await.expect("an answer in time").unwrap();
+async fn receive(client: oneshot::Receiver<Reply>) -> Seen {
+    let reply = timeout(TIMEOUT, client).await.expect("an answer in time").unwrap();
+    let Reply::Respond(response) = reply else { panic!("the operation does not wait") };
     let (head, body) = response.into_parts();
     let body = timeout(TIMEOUT, body.collect()).await.expect("a body in time").unwrap();
     Seen { status: head.status, headers: head.headers, body: body.to_bytes() }

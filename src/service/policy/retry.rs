@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Request;
-use axum::response::Response;
+use axum::extract::{Extension, Request};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::Extensions;
 use http::request::Parts;
@@ -56,18 +56,53 @@ impl BufferedRequest {
         (self.head, Body::from(self.body))
     }
 
-    /// Returns the request to [`serve_again`] along with a `config-mismatch` response, which is
-    /// only given if nothing was executed. Other responses are unchanged.
-    pub(crate) fn attach_if_retryable(self, mut response: Response) -> Response {
-        let marks = response.extensions_mut();
-        if marks.get() == Some(&Code::ConfigMismatch) || marks.get::<Outdated>().is_some() {
-            marks.insert(self);
+    /// Retries after `config-mismatch`, which is only given if nothing was executed.
+    pub(crate) fn retry_if_outdated(self, response: Response) -> Next {
+        let marks = response.extensions();
+        match marks.get() == Some(&Code::ConfigMismatch) || marks.get::<Outdated>().is_some() {
+            true => Next::Retry { request: Box::new(self), fallback: response },
+            false => Next::Respond(response),
         }
-        response
     }
 }
 
-/// While the response carries its request, serves that with the newest router, until a timeout.
+/// What follows an attempt to serve a request under one policy.
+pub(crate) enum Next {
+    Respond(Response),
+    /// Serve `request` under the newest policy. The client gets `fallback` if time runs out.
+    Retry {
+        request: Box<BufferedRequest>,
+        fallback: Response,
+    },
+}
+
+impl Next {
+    /// The response that the client gets unless a retry replaces it.
+    pub(crate) fn response_mut(&mut self) -> &mut Response {
+        let (Self::Respond(response) | Self::Retry { fallback: response, .. }) = self;
+        response
+    }
+
+    /// Reverses [`IntoResponse`].
+    fn from_router(mut response: Response) -> Self {
+        match response.extensions_mut().remove() {
+            Some(request) => Self::Retry { request, fallback: response },
+            None => Self::Respond(response),
+        }
+    }
+}
+
+/// A [`Router`] can only return a response, so a retry crosses it as an extension.
+impl IntoResponse for Next {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Respond(response) => response,
+            Self::Retry { request, fallback } => (Extension(request), fallback).into_response(),
+        }
+    }
+}
+
+/// Follows each [`Next::Retry`] with the newest router, until a timeout.
 /// `is_changing` tells whether a policy change is in progress, which is then waited for.
 pub(crate) async fn serve_again(
     mut current: watch::Receiver<Router>,
@@ -76,18 +111,19 @@ pub(crate) async fn serve_again(
 ) -> Response {
     let mut deadlines: Option<(Instant, Instant)> = None;
     loop {
-        let Some(BufferedRequest { head, body }) = response.extensions_mut().remove() else {
-            return response;
+        let (request, fallback) = match Next::from_router(response) {
+            Next::Respond(response) => return response,
+            Next::Retry { request, fallback } => (request, fallback),
         };
         let now = Instant::now();
         match &mut deadlines {
             // The first retry is immediate, because a former record that ended needs no reload.
             None => deadlines = Some((now + RELOAD_TIMEOUT, now + CHANGE_TIMEOUT)),
-            Some((deadline, _)) if now >= *deadline => return response,
+            Some((deadline, _)) if now >= *deadline => return fallback,
             Some((deadline, latest)) => loop {
                 match timeout(POLL_INTERVAL, current.changed()).await {
                     // The reload task has ended: the process is shutting down.
-                    Ok(Err(_)) => return response,
+                    Ok(Err(_)) => return fallback,
                     Err(_) if is_changing() && Instant::now() < *latest => {
                         *deadline = (Instant::now() + RELOAD_TIMEOUT).min(*latest);
                     }
@@ -95,7 +131,7 @@ pub(crate) async fn serve_again(
                 }
             },
         }
-        let mut request = Request::from_parts(head, Body::from(body));
+        let mut request = Request::from_parts(request.head, Body::from(request.body));
         request.extensions_mut().insert(Retry);
         let router = current.borrow_and_update().clone();
         let Ok(next) = router.oneshot(request).await;
@@ -105,7 +141,7 @@ pub(crate) async fn serve_again(
 
 #[cfg(test)]
 mod tests {
-    use axum::response::IntoResponse;
+
     use http::StatusCode;
     use http_body_util::BodyExt;
 
@@ -118,7 +154,7 @@ mod tests {
             let (head, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
             let problem = Problem::new(Code::ConfigMismatch, "behind");
-            BufferedRequest::new(head, body).attach_if_retryable(problem.into_response())
+            BufferedRequest::new(head, body).retry_if_outdated(problem.into_response())
         })
     }
 

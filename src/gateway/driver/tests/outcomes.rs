@@ -220,6 +220,7 @@ async fn c55_an_endless_response_flows_once_its_marker_is_durable() {
     let mut job = bench.job("x");
     job.store_policy.buffer_wait = Duration::from_millis(50);
     let response = timeout(TIMEOUT, run(job)).await.unwrap().unwrap();
+    let Reply::Respond(response) = response else { panic!("the operation does not wait") };
     let mut body = response.into_body();
     let first = timeout(TIMEOUT, body.frame()).await.unwrap().unwrap().unwrap();
     assert_eq!(first.into_data().unwrap(), "one");
