@@ -377,7 +377,7 @@ async fn expired_leases_are_processed_without_a_request() {
 
 /// Do not read while the records expire: any command would advance the log.
 #[tokio::test]
-async fn c61_expired_records_are_removed_without_a_request() {
+async fn expired_records_are_removed_without_a_request() {
     const KEYS: usize = 300;
     let cluster = Cluster::started(1, 1).await;
     let node = cluster.node(0);

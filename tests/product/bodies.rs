@@ -39,7 +39,7 @@ async fn same(cluster: &Cluster, upstream: &Upstream, first: &str, second: &str)
 /// Comparing numbers as doubles merges large integers, and comparing their text separates equal
 /// numbers.
 #[test]
-fn c37_c38_c40_numbers_and_documents_compare_as_a_reader_would() {
+fn numbers_and_documents_compare_by_value() {
     run(async {
         let (cluster, upstream) = start().await;
         let digits = "1234567890123456789012345678901234567890";
@@ -79,7 +79,7 @@ fn c37_c38_c40_numbers_and_documents_compare_as_a_reader_would() {
 }
 
 #[test]
-fn c38_c40_hostile_documents_cost_neither_time_nor_a_crash() {
+fn hostile_documents_cost_neither_time_nor_a_crash() {
     run(async {
         let (cluster, upstream) = start().await;
         let nested = "[".repeat(10_000) + &"]".repeat(10_000);
@@ -102,7 +102,7 @@ fn c38_c40_hostile_documents_cost_neither_time_nor_a_crash() {
 
 /// The fast path for replays must not skip the fingerprint.
 #[test]
-fn c44_every_node_compares_before_it_replays() {
+fn every_node_compares_before_it_replays() {
     run(async {
         let upstream = Upstream::start().await;
         let setup = Setup::new(policy(&["a"], SHORT_LEASES), upstream.address);
@@ -123,7 +123,7 @@ fn c44_every_node_compares_before_it_replays() {
 }
 
 #[test]
-fn c46_edited_request_is_rejected_without_revealing_stored_values() {
+fn edited_request_is_rejected_without_revealing_stored_values() {
     run(async {
         let (cluster, upstream) = start().await;
         let order = Order::new(&fresh_key()).body(r#"{"card":"4242424242424242","amount":10}"#);
@@ -148,7 +148,7 @@ async fn post_raw(cluster: &Cluster, key: &str, lines: &str, body: &[u8]) -> Htt
 }
 
 #[test]
-fn c47_the_framing_of_a_body_does_not_matter_and_its_limit_does() {
+fn framing_of_a_body_does_not_matter_and_its_limit_does() {
     run(async {
         let (cluster, upstream) = start().await;
         let key = fresh_key();

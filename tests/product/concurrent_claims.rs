@@ -20,7 +20,7 @@ async fn start() -> (Cluster, Upstream) {
 
 /// A separate lookup and insert would let several concurrent requests execute.
 #[test]
-fn c01_one_of_fifty_concurrent_requests_executes() {
+fn one_of_fifty_concurrent_requests_executes() {
     run(async {
         let (cluster, upstream) = start().await;
         let key = fresh_key();
@@ -50,7 +50,7 @@ fn c01_one_of_fifty_concurrent_requests_executes() {
 
 /// A stale read must not report "in progress" once the first request has completed.
 #[test]
-fn c02_no_in_progress_after_the_winners_completion() {
+fn no_in_progress_after_the_winners_completion() {
     run(async {
         let (cluster, upstream) = start().await;
         let mut lanes = JoinSet::new();
@@ -93,7 +93,7 @@ async fn race(order: &Order, gateways: [SocketAddr; 3]) {
 }
 
 #[test]
-fn c04_another_body_is_a_mismatch_even_while_the_first_runs() {
+fn another_body_is_a_mismatch_even_while_the_first_runs() {
     run(async {
         let (cluster, upstream) = start().await;
         let order = Order::new(&fresh_key()).path("/orders?hold=3000");
@@ -114,7 +114,7 @@ fn c04_another_body_is_a_mismatch_even_while_the_first_runs() {
 }
 
 #[test]
-fn c07_every_node_gives_the_same_verdict() {
+fn every_node_gives_the_same_verdict() {
     run(async {
         let (mut cluster, upstream) = start().await;
         let order = Order::new(&fresh_key());
@@ -145,7 +145,7 @@ async fn post_until_available(order: &Order, gateway: SocketAddr) -> HttpRespons
 }
 
 #[test]
-fn c08_one_key_many_times_in_one_batch_is_granted_once() {
+fn one_key_many_times_in_one_batch_is_granted_once() {
     run(async {
         // Default leases: on a busy machine, the burst outlasts a short one.
         let upstream = Upstream::start().await;

@@ -173,7 +173,7 @@ fn kill_all_nodes_at_random_moments() {
 const LEADER_DEATHS: usize = 20;
 
 #[test]
-fn c23_the_leader_dies_between_the_decision_and_the_reply() {
+fn claim_survives_a_leader_crash_before_the_reply() {
     run(async {
         let upstream = Upstream::start().await;
         let setup = Setup::new(policy(&["a"], SHORT_LEASES), upstream.address);

@@ -46,7 +46,7 @@ async fn send_request(cluster: &Cluster, lines: &str, length: usize, patient: bo
 }
 
 #[test]
-fn c67_the_head_decides_whether_the_body_is_wanted() {
+fn head_decides_whether_the_body_is_wanted() {
     run(async {
         let upstream = Upstream::start().await;
         let cluster = Setup::single(policy(&["a"], SHORT_LEASES), upstream.address).start().await;

@@ -48,7 +48,7 @@ fn assert_refused(response: &HttpResponse, code: &str, what: &str) {
 }
 
 #[test]
-fn c31_a_header_sent_twice_is_never_a_new_key() {
+fn header_sent_twice_is_never_a_new_key() {
     run(async {
         let (cluster, upstream) = start().await;
         let key = fresh_key();
@@ -69,7 +69,7 @@ fn c31_a_header_sent_twice_is_never_a_new_key() {
 }
 
 #[test]
-fn c32_keys_are_limited_in_bytes_and_quotes_do_not_count() {
+fn keys_are_limited_in_bytes_and_quotes_do_not_count() {
     run(async {
         let (cluster, upstream) = start().await;
         for (path, limit) in [("/orders", 255), ("/short", 64)] {
@@ -93,7 +93,7 @@ fn c32_keys_are_limited_in_bytes_and_quotes_do_not_count() {
 
 /// Treating an empty key as absent would execute the request unprotected.
 #[test]
-fn c34_an_empty_key_is_malformed_and_outer_space_does_not_count() {
+fn empty_key_is_malformed_and_outer_space_does_not_count() {
     run(async {
         let (cluster, upstream) = start().await;
         for path in ["/orders", "/payments"] {
@@ -119,7 +119,7 @@ fn c34_an_empty_key_is_malformed_and_outer_space_does_not_count() {
 
 /// Ignoring a malformed key would execute the request unprotected.
 #[test]
-fn c35_an_invalid_key_is_an_error_where_keys_are_optional_too() {
+fn invalid_key_is_an_error_where_keys_are_optional_too() {
     run(async {
         let (cluster, upstream) = start().await;
         let invalid: [&[u8]; 11] = [
@@ -145,7 +145,7 @@ fn c35_an_invalid_key_is_an_error_where_keys_are_optional_too() {
 }
 
 #[test]
-fn c35_a_route_that_does_not_honour_keys_says_so() {
+fn unprotected_route_reports_the_key_as_ignored() {
     run(async {
         let upstream = Upstream::start().await;
         let rest = format!("protect = \"listed\"\n{}", policy(&["a"], OPERATIONS));
@@ -161,7 +161,7 @@ fn c35_a_route_that_does_not_honour_keys_says_so() {
 }
 
 #[test]
-fn c68_other_methods_pass_untouched_and_post_is_not_patch() {
+fn other_methods_pass_untouched_and_post_is_not_patch() {
     run(async {
         let (cluster, upstream) = start().await;
         let authorization = format!("Bearer {}", api_key("a"));
@@ -203,7 +203,7 @@ fn c68_other_methods_pass_untouched_and_post_is_not_patch() {
 }
 
 #[test]
-fn c70_the_case_of_a_header_name_does_not_matter() {
+fn case_of_a_header_name_does_not_matter() {
     run(async {
         let (cluster, upstream) = start().await;
         let key = fresh_key();
@@ -229,7 +229,7 @@ fn c70_the_case_of_a_header_name_does_not_matter() {
 
 /// One endpoint must never replay another's response.
 #[test]
-fn c26_one_key_on_two_routes_is_two_keys() {
+fn one_key_on_two_routes_is_two_keys() {
     run(async {
         let (cluster, upstream) = start().await;
         let order = Order::new(&fresh_key());

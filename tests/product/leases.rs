@@ -50,7 +50,7 @@ async fn kill_the_front(cluster: &mut Cluster, upstream: &Upstream, order: &Orde
 /// The lease is separate from retention, so a dead executor does not leave its key in progress for
 /// the whole retention. Lease expiry alone must not execute the request again.
 #[test]
-fn c10_c11_c13_key_fails_closed_soon_after_the_gateway_dies() {
+fn key_fails_closed_soon_after_the_gateway_dies() {
     run(async {
         let (mut cluster, upstream) = start(SHORT_LEASES).await;
         let order = Order::new(&fresh_key()).path("/orders?hold=60000");
@@ -68,7 +68,7 @@ fn c10_c11_c13_key_fails_closed_soon_after_the_gateway_dies() {
 }
 
 #[test]
-fn c10_with_an_idempotent_downstream_it_runs_again() {
+fn request_runs_again_with_an_idempotent_downstream() {
     run(async {
         let rest = format!(
             "{SHORT_LEASES}\non_unknown = \"takeover\"\n\
@@ -91,7 +91,7 @@ fn c10_with_an_idempotent_downstream_it_runs_again() {
 
 /// A retention shorter than the execution must not end a running claim.
 #[test]
-fn c14_retention_counts_from_completion() {
+fn retention_counts_from_completion() {
     run(async {
         let rest = "
             [defaults]
@@ -120,7 +120,7 @@ fn c14_retention_counts_from_completion() {
 
 /// Releasing the key after a storage failure would execute the request again.
 #[test]
-fn c16_the_outcome_is_kept_when_it_cannot_be_stored_at_once() {
+fn outcome_is_kept_when_it_cannot_be_stored_at_once() {
     run(async {
         let (mut cluster, upstream) = start(SHORT_LEASES).await;
         let order = Order::new(&fresh_key()).path("/orders?hold=1500");
@@ -151,7 +151,7 @@ fn c16_the_outcome_is_kept_when_it_cannot_be_stored_at_once() {
 }
 
 #[test]
-fn c17_a_client_that_hangs_up_changes_nothing() {
+fn client_disconnect_does_not_cancel_the_execution() {
     run(async {
         let (cluster, upstream) = start(SHORT_LEASES).await;
         let order = Order::new(&fresh_key()).path("/orders?delay=2000");
@@ -163,7 +163,7 @@ fn c17_a_client_that_hangs_up_changes_nothing() {
 }
 
 #[test]
-fn c19_a_reset_after_the_work_is_not_a_free_key() {
+fn upstream_reset_after_the_work_does_not_free_the_key() {
     run(async {
         let (cluster, upstream) = start(SHORT_LEASES).await;
         let order = Order::new(&fresh_key()).path("/orders?drop=after");
@@ -177,7 +177,7 @@ fn c19_a_reset_after_the_work_is_not_a_free_key() {
 
 /// A timeout does not show that the request was not executed.
 #[test]
-fn c20_a_time_out_is_neither_replayed_nor_run_again() {
+fn time_out_is_neither_replayed_nor_run_again() {
     run(async {
         let rest = "
             [defaults]
@@ -196,7 +196,7 @@ fn c20_a_time_out_is_neither_replayed_nor_run_again() {
 }
 
 #[test]
-fn c20_response_after_the_client_timeout_is_stored() {
+fn response_after_the_client_timeout_is_stored() {
     run(async {
         let rest = "
             [defaults]
@@ -215,7 +215,7 @@ fn c20_response_after_the_client_timeout_is_stored() {
 }
 
 #[test]
-fn c22_no_resend_on_dead_keepalive() {
+fn no_resend_on_dead_keepalive() {
     run(async {
         let (cluster, upstream) = start(SHORT_LEASES).await;
         for _ in 0..10 {

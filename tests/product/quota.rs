@@ -57,7 +57,7 @@ async fn shown(api: SocketAddr, metric: &str, state: &str) -> f64 {
 
 /// Evicting live keys from a full store would let their retries execute again.
 #[test]
-fn c65_at_the_quota_new_keys_are_refused_and_known_ones_replay() {
+fn at_the_quota_new_keys_are_refused_and_known_ones_replay() {
     run(async {
         let upstream = Upstream::start().await;
         let mut cluster = Setup::new(limited(""), upstream.address).start().await;
@@ -101,7 +101,7 @@ fn c65_at_the_quota_new_keys_are_refused_and_known_ones_replay() {
 }
 
 #[test]
-fn c61_expired_records_are_removed_and_free_quota() {
+fn expired_records_are_removed_and_free_quota() {
     run(async {
         let upstream = Upstream::start().await;
         let rest = "[defaults]\nlease = \"2s\"\nretention = \"6s\"\nshort_retention = true\n\

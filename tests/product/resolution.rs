@@ -141,7 +141,7 @@ fn a_released_key_runs_once_more_and_a_forgotten_one_begins_anew() {
 }
 
 #[test]
-fn c29_forget_reaches_one_record_of_one_tenant_and_none_in_flight() {
+fn forget_reaches_one_record_of_one_tenant_and_none_in_flight() {
     run(async {
         let (cluster, upstream) = start().await;
         let order = Order::new(&fresh_key());

@@ -45,7 +45,7 @@ async fn replays(cluster: &Cluster, upstream: &Upstream, order: &Order) -> HttpR
 
 /// Splitting or joining header values at commas would change them.
 #[test]
-fn c49_lines_with_commas_and_repeated_lines_replay_as_they_were() {
+fn lines_with_commas_and_repeated_lines_replay_as_they_were() {
     run(async {
         let rest = "[[operation]]\nmatch = \"POST /export\"\n\
                     store_headers = [\"Content-Disposition\", \"X-Note\"]\n";
@@ -85,7 +85,7 @@ fn c49_lines_with_commas_and_repeated_lines_replay_as_they_were() {
 }
 
 #[test]
-fn c50_c53_statuses_places_and_empty_bodies_replay_exactly() {
+fn statuses_locations_and_empty_bodies_replay_exactly() {
     run(async {
         let (cluster, upstream) = start_under("").await;
         let statuses = [200, 201, 202, 204, 205, 300, 301, 303, 400, 402, 404, 409, 410, 422, 500];
@@ -119,7 +119,7 @@ fn c50_c53_statuses_places_and_empty_bodies_replay_exactly() {
 
 /// Decoding a stored body as text would corrupt binary responses.
 #[test]
-fn c52_every_byte_survives_and_a_restart_too() {
+fn body_replays_byte_for_byte_after_a_restart() {
     run(async {
         let (mut cluster, upstream) = start_under("").await;
         let all: Vec<u8> = (0..=255).collect();
@@ -149,7 +149,7 @@ fn c52_every_byte_survives_and_a_restart_too() {
 }
 
 #[test]
-fn c55_a_response_too_large_to_keep_never_runs_again() {
+fn response_too_large_to_keep_never_runs_again() {
     run(async {
         let (cluster, upstream) = start_under("").await;
         upstream.on("/large", |_, _| {
@@ -213,7 +213,7 @@ fn upstream_errors_are_distinguished_from_gateway_errors_by_type() {
 }
 
 #[test]
-fn c55_an_endless_response_flows_and_never_runs_again() {
+fn endless_response_flows_and_never_runs_again() {
     run(async {
         let (cluster, upstream) = start_under("").await;
         upstream.on("/events", |_, _| {
@@ -248,7 +248,7 @@ fn c55_an_endless_response_flows_and_never_runs_again() {
 }
 
 #[test]
-fn c56_an_encoded_response_replays_with_its_encoding_once() {
+fn encoded_response_replays_with_its_encoding_once() {
     run(async {
         let (cluster, upstream) = start_under("").await;
         upstream.on("/encoded", |_, execution| {
@@ -281,7 +281,7 @@ fn c56_an_encoded_response_replays_with_its_encoding_once() {
 }
 
 #[test]
-fn c58_a_500_after_the_work_never_frees_the_key() {
+fn status_500_after_the_work_never_frees_the_key() {
     run(async {
         let upstream = Upstream::start().await;
         for proxy in [false, true] {
@@ -309,7 +309,7 @@ fn c58_a_500_after_the_work_never_frees_the_key() {
 }
 
 #[test]
-fn c59_response_declared_not_executed_passes_and_runs_again() {
+fn response_declared_not_executed_passes_and_runs_again() {
     run(async {
         let (cluster, upstream) = start_under("").await;
         for status in [401, 407, 421, 425, 429, 503, 307, 308] {

@@ -27,7 +27,7 @@ async fn start(seconds: u64) -> (Cluster, Upstream) {
 
 /// A request that arrives just as its key expires must not execute without a claim.
 #[test]
-fn c05_across_the_end_of_retention_nothing_runs_unclaimed() {
+fn across_the_end_of_retention_nothing_runs_unclaimed() {
     run(async {
         let (cluster, upstream) = start(1).await;
         let order = Order::new(&fresh_key());
@@ -60,7 +60,7 @@ fn c05_across_the_end_of_retention_nothing_runs_unclaimed() {
 
 /// Expiry must not depend on when the record is deleted, and clients must be able to see it.
 #[test]
-fn c62_c64_the_end_of_retention_is_exact_on_every_node() {
+fn end_of_retention_is_exact_on_every_node() {
     run(async {
         let (cluster, upstream) = start(4).await;
         let order = Order::new(&fresh_key());
@@ -92,7 +92,7 @@ fn c62_c64_the_end_of_retention_is_exact_on_every_node() {
 }
 
 #[test]
-fn c71_two_regions_never_run_one_key_apart() {
+fn key_executes_once_across_regions() {
     run(async {
         let (cluster, upstream) = start(60).await;
         let done = Order::new(&fresh_key());

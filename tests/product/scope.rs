@@ -10,7 +10,7 @@ use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run};
 
 #[test]
-fn c28_no_two_names_are_confused_by_their_separators() {
+fn no_two_names_are_confused_by_their_separators() {
     run(async {
         let upstream = Upstream::start().await;
         let tenants = ["a", "a:b", "a/b", "a%3Ab"];
@@ -41,7 +41,7 @@ fn c28_no_two_names_are_confused_by_their_separators() {
 
 /// Unidentified callers would otherwise share keys, and so each other's responses.
 #[test]
-fn c25_without_a_tenant_nothing_protected_runs() {
+fn protected_request_without_a_tenant_is_rejected() {
     run(async {
         let upstream = Upstream::start().await;
         let cluster = Setup::new(policy(&["a"], ""), upstream.address).start().await;
@@ -65,7 +65,7 @@ fn c25_without_a_tenant_nothing_protected_runs() {
 /// The key's owner is enforced on every node, by the gateway and the claims API, and after a
 /// restart.
 #[test]
-fn c26_a_key_that_operations_share_belongs_to_the_first_of_them() {
+fn key_that_operations_share_belongs_to_the_first_of_them() {
     run(async {
         let upstream = Upstream::start().await;
         let rest = policy(&["a", "b"], &format!("{SHORT_LEASES}scope = \"account\"\n"));

@@ -129,7 +129,7 @@ fn the_fields_of_a_form_count_and_not_how_they_are_spelled() {
 }
 
 #[test]
-fn c37_amounts_beyond_doubles_differ() {
+fn amounts_beyond_doubles_differ() {
     let pairs = [
         ["9007199254740992", "9007199254740993"],
         ["18446744073709551616", "18446744073709551617"],
@@ -172,7 +172,7 @@ fn canonical_and_raw_bytes_never_collide() {
 }
 
 #[test]
-fn c47_no_body_and_an_empty_body_are_the_same() {
+fn no_body_and_an_empty_body_are_the_same() {
     let none = of(RequestParts { content_type: None, body: b"", ..BASE });
     let form = b"application/x-www-form-urlencoded";
     for content_type in [&b""[..], b"application/json", b"text/plain", form, b"multipart/form-data"]

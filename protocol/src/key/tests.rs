@@ -43,7 +43,7 @@ fn quoted_and_bare_spellings_are_one_key() {
 }
 
 #[test]
-fn c34_nothing_but_blanks_is_malformed_and_never_absent() {
+fn blank_key_is_malformed() {
     for value in [&b""[..], b" ", b"\t \t", b"\"\"", b"\" \"", b"\"     \"", b" \"\" ", b"\"\";a=1"]
     {
         assert_eq!(header(value), Err(Malformed::Empty.into()), "{value:?}");
@@ -51,7 +51,7 @@ fn c34_nothing_but_blanks_is_malformed_and_never_absent() {
 }
 
 #[test]
-fn c34_outer_white_space_is_trimmed() {
+fn outer_white_space_is_trimmed() {
     assert_eq!(text_of(b"  k  "), "k");
     assert_eq!(text_of(b"\t k\t"), "k");
 }
@@ -117,14 +117,14 @@ fn bad_quoting_is_malformed() {
 }
 
 #[test]
-fn c31_joined_lines_in_one_value_are_malformed() {
+fn joined_lines_in_one_value_are_malformed() {
     for value in [&b"K, K"[..], b"K,K", b"\"K\", \"K\"", b"K,", b",K"] {
         assert!(matches!(header(value), Err(KeyError::Malformed(_))), "{value:?}");
     }
 }
 
 #[test]
-fn c32_the_limit_counts_bytes_without_quotes() {
+fn limit_counts_bytes_without_quotes() {
     for length in [254, 255, 256] {
         let bare = "k".repeat(length);
         let quoted = format!("\"{bare}\"");
@@ -153,7 +153,7 @@ fn text_key_is_taken_verbatim() {
 }
 
 #[test]
-fn c31_a_header_in_two_lines_is_malformed_even_if_they_agree() {
+fn header_in_two_lines_is_malformed_even_if_they_agree() {
     let lines = |lines: &[&'static [u8]]| IdempotencyKey::from_lines(lines.iter().copied(), LIMIT);
     assert_eq!(lines(&[]), Ok(None));
     assert_eq!(lines(&[b"K"]), header(b"K").map(Some));

@@ -7,7 +7,7 @@ use crate::fields::{JsonDocument, JsonPointer};
 use crate::key::{NATURAL_MEMBERS_MAX, NATURAL_VALUE_BYTES_MAX};
 
 #[test]
-fn c28_parts_of_a_name_cannot_be_confused_by_joining_them() {
+fn parts_of_a_name_cannot_be_confused_by_joining_them() {
     let tenants = ["a", "a:b", "b:c", "c", "a/b", "b", "a%3Ab", "a\nb", "", "a\0b", "\0"];
     let keys = ["a", "a:b", "b:c", "c", "a/b", "b", "a%3Ab", "bc"];
     let mut names = BTreeSet::new();

@@ -18,7 +18,7 @@ fn operations(scope: &str) -> String {
 }
 
 #[tokio::test]
-async fn c26_a_key_for_another_operation_is_another_key_or_refused() {
+async fn key_for_another_operation_is_another_key_or_refused() {
     let (orders, cancel, unlisted) = ("POST /orders", "POST /orders/1/cancel", "POST /other");
     for (scope, others) in [("route", (201, 3)), ("account", (422, 1))] {
         let stub = Stub::responding(CREATED).await;

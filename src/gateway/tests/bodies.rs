@@ -41,7 +41,7 @@ fn file(boundary: &str, content: &str) -> String {
 }
 
 #[tokio::test]
-async fn c41_a_form_sent_again_with_another_boundary_is_the_same() {
+async fn form_sent_again_with_another_boundary_is_the_same() {
     let (stub, served) = served().await;
     let send = async |boundary: &str, content: &str| {
         let lines = format!("content-type: multipart/form-data; boundary={boundary}");
@@ -55,7 +55,7 @@ async fn c41_a_form_sent_again_with_another_boundary_is_the_same() {
 }
 
 #[tokio::test]
-async fn c43_gzip_and_identity_of_one_document_replay_each_other() {
+async fn gzip_and_identity_of_one_document_replay_each_other() {
     let (stub, served) = served().await;
     let (json, lines) = (br#"{"a":1,"b":2}"#, "content-type: application/json");
     let packed = gzip(br#"{ "b": 2, "a": 1.0 }"#);
@@ -83,7 +83,7 @@ async fn c43_gzip_and_identity_of_one_document_replay_each_other() {
 }
 
 #[tokio::test]
-async fn c43_a_bomb_is_refused_before_anything_is_claimed() {
+async fn decompression_bomb_is_rejected_before_the_claim() {
     let (stub, served) = served().await;
     let bomb = gzip(&vec![b' '; 1 << 20]);
     let got = post(&served, "k", "content-encoding: gzip", &bomb).await;

@@ -17,7 +17,7 @@ fn expecting(line: &str, key: &str, length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn c67_a_head_that_is_refused_is_refused_without_its_body() {
+async fn invalid_head_is_rejected_before_the_body_is_read() {
     let stub = Stub::responding(CREATED).await;
     let served = Served::new(&stub, "rate_limit = { per_second = 1, burst = 3 }\n").await;
     let line = "POST /orders";
@@ -43,7 +43,7 @@ async fn c67_a_head_that_is_refused_is_refused_without_its_body() {
 }
 
 #[tokio::test]
-async fn c67_accepted_head_gets_100_continue() {
+async fn accepted_head_gets_100_continue() {
     let go = Arc::new(Notify::new());
     let waiting = vec![Step::Wait(go.clone()), Step::Write(CREATED.into())];
     let stub = Stub::scripted([vec![Step::Write(CREATED.into())], waiting]).await;
@@ -72,7 +72,7 @@ async fn c67_accepted_head_gets_100_continue() {
 
 /// The body of a rejected request, sent without waiting, must not be parsed as the next request.
 #[tokio::test]
-async fn c67_a_client_that_does_not_wait_is_understood() {
+async fn body_sent_before_100_continue_is_accepted() {
     let stub = Stub::responding(CREATED).await;
     let served = Served::new(&stub, "").await;
     let body = "POST /smuggled HTTP/1.1\r\nhost: shop\r\n\r\n";

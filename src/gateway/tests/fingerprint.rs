@@ -90,7 +90,7 @@ async fn rule_change_does_not_turn_a_retry_into_a_mismatch() {
 }
 
 #[tokio::test]
-async fn c46_mismatch_names_the_field_but_not_its_value() {
+async fn mismatch_names_the_field_but_not_its_value() {
     let (stub, served) = served("").await;
     let body = "{\"amount\":125,\"card\":{\"last4\":\"4242\",\"name\":\"Ada\"},\"note\":null}";
     assert_eq!(post(&served, "", "", body).await.status(), 201);

@@ -39,7 +39,7 @@ fn is_done(record: &Record) -> bool {
 
 /// The record name and fingerprint do not depend on the HTTP version.
 #[tokio::test]
-async fn c70_a_key_is_one_key_in_every_version_of_http() {
+async fn key_is_shared_across_http_versions() {
     let stub = Stub::responding(CREATED).await;
     let served = Served::new(&stub, "").await;
     let mut client = client(&served).await;
@@ -72,7 +72,7 @@ async fn a_get_without_a_body_has_none_upstream() {
 }
 
 #[tokio::test]
-async fn c17_a_client_that_resets_its_request_changes_nothing() {
+async fn stream_reset_does_not_cancel_the_execution() {
     let go = Arc::new(Notify::new());
     let script = vec![Step::Wait(go.clone()), Step::Write(CREATED.into())];
     let stub = Stub::always(script).await;

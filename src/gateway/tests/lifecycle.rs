@@ -89,7 +89,7 @@ async fn downstream_gets_the_same_key_for_every_spelling() {
 }
 
 #[tokio::test]
-async fn c25_without_a_tenant_nothing_protected_runs() {
+async fn protected_request_without_a_tenant_is_rejected() {
     let (stub, served) = served().await;
     for credential in [
         "",
@@ -108,7 +108,7 @@ async fn c25_without_a_tenant_nothing_protected_runs() {
 }
 
 #[tokio::test]
-async fn c34_c35_a_key_that_cannot_be_read_is_an_error_also_where_keys_are_optional() {
+async fn key_that_cannot_be_read_is_an_error_also_where_keys_are_optional() {
     let (stub, served) = served().await;
     let lines =
         ["POST /payments", "POST /payments/7/refunds", "POST /unlisted", "PATCH /payments/7"];
@@ -136,7 +136,7 @@ async fn c34_c35_a_key_that_cannot_be_read_is_an_error_also_where_keys_are_optio
 }
 
 #[tokio::test]
-async fn c34_space_around_a_key_is_not_part_of_it() {
+async fn space_around_a_key_is_not_part_of_it() {
     let (stub, served) = served().await;
     served.keyed("POST /payments", "  k  ", "{}").await;
     assert!(served.keyed("POST /payments", "k", "{}").await.is_replay());
@@ -159,7 +159,7 @@ async fn a_key_is_missing_only_where_one_is_required() {
 }
 
 #[tokio::test]
-async fn c31_two_key_headers_must_agree() {
+async fn two_key_headers_must_agree() {
     let (stub, served) = served().await;
     let both =
         |other: &str| format!("{}\r\nx-request-key: {other}", keyed("PATCH /payments/1", "k"));
@@ -175,7 +175,7 @@ async fn c31_two_key_headers_must_agree() {
 }
 
 #[tokio::test]
-async fn c26_the_same_key_on_another_operation_or_method_is_another_key() {
+async fn same_key_on_another_operation_or_method_is_another_key() {
     let (stub, served) = served().await;
     for line in ["POST /payments", "POST /payments/1/refunds", "PATCH /payments/1", "POST /other"] {
         let got = served.keyed(line, "k", "{}").await;
@@ -188,7 +188,7 @@ async fn c26_the_same_key_on_another_operation_or_method_is_another_key() {
 }
 
 #[tokio::test]
-async fn c28_an_escaped_slash_is_no_slash() {
+async fn escaped_slash_is_not_a_path_separator() {
     let (stub, served) = served().await;
     for line in ["POST /a/b", "POST /a%2Fb", "POST /a%2fb", "POST /a//b", "POST /a/b/"] {
         let got = served.keyed(line, "k", "{}").await;
@@ -198,7 +198,7 @@ async fn c28_an_escaped_slash_is_no_slash() {
 }
 
 #[tokio::test]
-async fn c47_no_body_and_empty_bodies_are_the_same() {
+async fn no_body_and_empty_bodies_are_the_same() {
     let (stub, served) = served().await;
     let line = "POST /payments";
     assert_eq!(served.keyed(line, "k", "").await.status(), 201);
@@ -213,7 +213,7 @@ async fn c47_no_body_and_empty_bodies_are_the_same() {
 }
 
 #[tokio::test]
-async fn c47_a_chunked_body_is_its_bytes() {
+async fn chunked_body_is_compared_by_content() {
     let (stub, served) = served().await;
     let line = "POST /payments";
     let mut client = served.client().await;
@@ -226,7 +226,7 @@ async fn c47_a_chunked_body_is_its_bytes() {
 }
 
 #[tokio::test]
-async fn c47_a_body_over_the_limit_claims_nothing() {
+async fn body_over_the_limit_claims_nothing() {
     let (stub, served) = served().await;
     let line = "POST /payments";
     let long = "x".repeat((64 << 10) + 1);
@@ -242,7 +242,7 @@ async fn c47_a_body_over_the_limit_claims_nothing() {
 }
 
 #[tokio::test]
-async fn c67_expect_is_decided_by_the_head() {
+async fn expect_is_decided_by_the_head() {
     let (stub, served) = served().await;
     let line = "POST /payments";
     let expecting = |key: &str, length: usize| {
@@ -275,7 +275,7 @@ async fn c67_expect_is_decided_by_the_head() {
 }
 
 #[tokio::test]
-async fn c17_disconnected_client_gets_its_response_on_retry() {
+async fn disconnected_client_gets_its_response_on_retry() {
     let go = std::sync::Arc::new(tokio::sync::Notify::new());
     let script = vec![Step::Wait(go.clone()), Step::Write(CREATED.into())];
     let stub = Stub::always(script).await;
@@ -313,7 +313,7 @@ async fn head_that_hides_validated_headers_is_rejected() {
 }
 
 #[tokio::test]
-async fn c53_a_response_without_a_body_replays_without_a_length() {
+async fn response_without_a_body_replays_without_a_length() {
     let stub = Stub::responding("HTTP/1.1 204 No Content\r\n\r\n").await;
     let served = Served::new(&stub, OPERATIONS).await;
     let mut client = served.client().await;

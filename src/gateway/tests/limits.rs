@@ -19,7 +19,7 @@ const MANY: usize = 50;
 
 /// A rate limit error is not stored, so the same key can execute later.
 #[tokio::test]
-async fn c59_a_tenant_over_its_rate_is_refused_before_anything_is_claimed() {
+async fn tenant_over_its_rate_is_refused_before_anything_is_claimed() {
     let stub = Stub::responding(OK).await;
     let served = Served::new(&stub, RATE).await;
     for number in 0..MANY {

@@ -13,7 +13,7 @@ const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 const LISTED: &str = "protect = \"listed\"\n[[operation]]\nmatch = \"POST /orders\"\n";
 
 #[tokio::test]
-async fn c68_methods_without_an_effect_of_keys_pass_untouched() {
+async fn unprotected_methods_pass_through() {
     let stub = Stub::responding("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
     let served = Served::new(&stub, "").await;
     for method in ["GET", "HEAD", "DELETE", "PUT", "OPTIONS"] {
@@ -48,7 +48,7 @@ async fn a_post_without_a_key_passes_every_time() {
 }
 
 #[tokio::test]
-async fn c35_a_route_that_does_not_honour_keys_says_so() {
+async fn unprotected_route_reports_the_key_as_ignored() {
     let stub = Stub::responding(OK).await;
     let served = Served::new(&stub, LISTED).await;
     for key in ["k", ""] {
@@ -64,7 +64,7 @@ async fn c35_a_route_that_does_not_honour_keys_says_so() {
 }
 
 #[tokio::test]
-async fn c35_key_in_an_unread_header_is_reported_as_ignored() {
+async fn key_in_an_unread_header_is_reported_as_ignored() {
     let stub = Stub::responding(OK).await;
     let policy = "[[operation]]\nmatch = \"POST /orders\"\nheaders = [\"PayPal-Request-Id\"]\n";
     let served = Served::new(&stub, policy).await;
@@ -214,7 +214,7 @@ async fn a_body_that_cannot_be_read_is_its_clients_fault() {
 
 /// HTTP libraries often retry by themselves, which would execute the request twice.
 #[tokio::test]
-async fn c22_request_is_not_resent_after_an_upstream_reset() {
+async fn request_is_not_resent_after_an_upstream_reset() {
     let ok = vec![Step::Write(OK.into())];
     let stub = Stub::scripted([ok.clone(), vec![Step::Close], ok]).await;
     let served = Served::new(&stub, "").await;

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn c67_an_announced_body_over_the_limit_is_refused_unread() {
+    fn announced_body_over_the_limit_is_refused_unread() {
         let refused = whole_body(Body::from("x".repeat(10)), 9).now_or_never().unwrap();
         assert_eq!(refused.unwrap_err().code(), Code::BodyTooLarge);
     }

@@ -79,7 +79,7 @@ fn unicode_is_not_normalised() {
 }
 
 #[test]
-fn c40_null_is_not_missing() {
+fn null_is_not_missing() {
     assert_ne!(canonical(r#"{"a":null}"#), canonical("{}"));
 }
 
@@ -220,7 +220,7 @@ fn cut_documents_are_refused_without_a_panic() {
 }
 
 #[test]
-fn c40_documents_may_nest_128_deep() {
+fn documents_may_nest_128_deep() {
     for (open, close) in [("[", "]"), ("{\"b\":0,\"a\":[", "]}")] {
         let containers = if open == "[" { 1 } else { 2 };
         let deepest = nested(open, close, 128 / containers);
@@ -233,7 +233,7 @@ fn c40_documents_may_nest_128_deep() {
 }
 
 #[test]
-fn c40_ten_thousand_nested_arrays_are_harmless() {
+fn deeply_nested_arrays_do_not_overflow_the_stack() {
     for document in [
         nested("[", "]", 10_000),
         "[".repeat(1 << 20),

@@ -20,7 +20,7 @@ fn read<'a>(content_type: &str, body: &'a str) -> Option<Vec<Part<'a>>> {
 }
 
 #[test]
-fn c41_the_boundary_does_not_count() {
+fn multipart_boundary_is_ignored() {
     let parts =
         [("name=\"a\"", "1"), ("name=f; filename=\"x.png\"\r\nContent-Type: image/png", "P")];
     let one = form("X", &parts);

@@ -50,7 +50,7 @@ fn assert_different(literals: &[&str]) {
 }
 
 #[test]
-fn c37_integers_compare_exactly_at_any_size() {
+fn integers_compare_exactly_at_any_size() {
     assert_different(&["9007199254740992", "9007199254740993", "-9007199254740992"]);
     assert_different(&["18446744073709551616", "18446744073709551617"]);
     let forty = "1234567890123456789012345678901234567890";
@@ -60,7 +60,7 @@ fn c37_integers_compare_exactly_at_any_size() {
 }
 
 #[test]
-fn c38_spellings_of_one_double_are_equal() {
+fn spellings_of_one_double_are_equal() {
     assert_equal(&["1", "1.0", "1e0", "10e-1", "0.1e1", "1E+0", "1.000e00", "100e-2"]);
     assert_equal(&["0", "-0", "0.0", "-0.0", "0e5", "-0e-5", "0.000e999999999", "0e-999999999"]);
     assert_equal(&["1000", "1e3", "1E3", "1.0e+3", "1000.0", "10000e-1", "0.001e6"]);
@@ -74,7 +74,7 @@ fn c38_spellings_of_one_double_are_equal() {
 }
 
 #[test]
-fn c38_beyond_doubles_the_decimal_counts() {
+fn numbers_beyond_double_range_compare_as_decimals() {
     assert_different(&["1e400", "1e500", "1e999999999", "2e999999999", "-1e400"]);
     assert_different(&["1e-400", "1e-500", "1e-999999999", "0", "-1e-400"]);
     assert_equal(&["1e400", "10e399", "0.1e401", "1.0e400", "100e+398"]);

@@ -11,7 +11,7 @@ use super::*;
 
 /// The upstream commits, then resets the connection. The request must not run again.
 #[tokio::test]
-async fn c19_a_reset_after_the_request_is_an_unknown_outcome() {
+async fn reset_after_the_request_is_an_unknown_outcome() {
     let stub = Stub::always(vec![Step::Reset]).await;
     let bench = Bench::new(stub.address);
     let first = bench.send_request("x").await;
@@ -84,7 +84,7 @@ async fn a_dead_pooled_connection_is_replaced_once() {
 }
 
 #[tokio::test]
-async fn c17_a_client_that_leaves_changes_nothing() {
+async fn client_disconnect_does_not_cancel_the_execution() {
     let (stub, go) = waiting_stub().await;
     let bench = Bench::new(stub.address);
     let client = bench.start("x");
@@ -113,7 +113,7 @@ async fn client_timeout_reports_that_the_execution_continues() {
 
 /// The response misses the client's deadline but arrives within the lease.
 #[tokio::test]
-async fn c20_late_response_within_the_lease_is_stored() {
+async fn late_response_within_the_lease_is_stored() {
     let (stub, go) = waiting_stub().await;
     let max_execution = Millis::new(100);
     let bench = Bench::new(stub.address).with(|operation| operation.max_execution = max_execution);
@@ -141,7 +141,7 @@ async fn a_lease_is_renewed_while_the_upstream_works() {
 
 /// The claim's reply is lost. The same attempt retries and gets the same grant.
 #[tokio::test]
-async fn c23_a_lost_reply_to_a_claim_costs_no_key() {
+async fn request_executes_after_a_lost_claim_reply() {
     let stub = Stub::responding(CREATED).await;
     let bench = Bench::new(stub.address);
     bench.backend.fail(Kind::Claim, Fault::ResponseLost);
@@ -154,7 +154,7 @@ async fn c23_a_lost_reply_to_a_claim_costs_no_key() {
 
 /// The claim is granted but no reply arrives. A read discovers the grant, which is released.
 #[tokio::test]
-async fn c05_abandoned_claim_leaves_no_grant() {
+async fn abandoned_claim_leaves_no_grant() {
     let stub = Stub::responding(CREATED).await;
     let answer_within = Millis::new(200);
     let bench = Bench::new(stub.address).with(|operation| operation.answer_within = answer_within);
@@ -184,7 +184,7 @@ async fn a_send_that_was_held_up_past_its_lease_does_not_happen() {
 
 /// An outcome that is not yet durable is withheld from the client, but not lost.
 #[tokio::test]
-async fn c16_an_outcome_that_cannot_be_stored_is_kept_and_stored_later() {
+async fn outcome_that_cannot_be_stored_is_kept_and_stored_later() {
     let stub = Stub::responding(CREATED).await;
     let answer_within = Millis::new(300);
     let bench = Bench::new(stub.address).with(|operation| operation.answer_within = answer_within);

@@ -61,7 +61,7 @@ async fn upstream_receives_key_fence_and_attempt() {
 
 /// The loser of a race fails immediately, and a mismatch takes precedence over "in progress".
 #[tokio::test]
-async fn c01_c04_one_request_runs_and_the_others_are_rejected_at_once() {
+async fn one_request_runs_and_the_others_are_rejected_at_once() {
     let (stub, go) = waiting_stub().await;
     let bench = Bench::new(stub.address);
     let first = bench.start("x");
@@ -80,7 +80,7 @@ async fn c01_c04_one_request_runs_and_the_others_are_rejected_at_once() {
 }
 
 #[tokio::test]
-async fn c50_statuses_and_kept_headers_replay_as_they_were() {
+async fn statuses_and_kept_headers_replay_as_they_were() {
     for (head, status, kept) in [
         ("201 Created\r\nlocation: /o/1\r\netag: \"1\"", 201, &["location", "etag"][..]),
         ("202 Accepted\r\nlocation: /jobs/1", 202, &["location"]),
@@ -106,7 +106,7 @@ async fn c50_statuses_and_kept_headers_replay_as_they_were() {
 }
 
 #[tokio::test]
-async fn c49_repeated_header_lines_stay_apart_and_in_order() {
+async fn repeated_header_lines_stay_apart_and_in_order() {
     let stub = Stub::responding(
         "HTTP/1.1 200 OK\r\nlink: <a>; rel=\"x, y\"\r\nx: 1\r\nlink: <b>\r\nlink: <c>\r\n\
          content-length: 0\r\n\r\n",
@@ -135,7 +135,7 @@ async fn a_field_that_an_operation_lists_is_kept_unless_it_is_about_the_connecti
 }
 
 #[tokio::test]
-async fn c52_bodies_are_kept_byte_for_byte() {
+async fn bodies_are_kept_byte_for_byte() {
     let all: Vec<u8> = (0..=255).collect();
     for body in [all.clone(), all.repeat(200), Vec::new()] {
         let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -150,7 +150,7 @@ async fn c52_bodies_are_kept_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn c53_responses_without_a_body_are_stored() {
+async fn responses_without_a_body_are_stored() {
     for head in [
         "204 No Content",
         "304 Not Modified\r\ncontent-length: 5",
@@ -169,7 +169,7 @@ async fn c53_responses_without_a_body_are_stored() {
 }
 
 #[tokio::test]
-async fn c55_oversized_response_is_delivered_and_never_runs_again() {
+async fn oversized_response_is_delivered_and_never_runs_again() {
     let body = "a".repeat(1 << 20);
     let text = format!(
         "HTTP/1.1 201 Created\r\nlocation: /orders/9\r\ncontent-length: {}\r\n\r\n{body}",
@@ -206,7 +206,7 @@ async fn c55_oversized_response_is_delivered_and_never_runs_again() {
 }
 
 #[tokio::test]
-async fn c55_an_endless_response_flows_once_its_marker_is_durable() {
+async fn endless_response_flows_once_its_marker_is_durable() {
     let go = Arc::new(Notify::new());
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\
         transfer-encoding: chunked\r\n\r\n3\r\none\r\n";
@@ -232,7 +232,7 @@ async fn c55_an_endless_response_flows_once_its_marker_is_durable() {
 
 /// With no client to stream to, a slow but small response is buffered and stored.
 #[tokio::test]
-async fn c17_a_slow_response_is_kept_when_its_client_has_left() {
+async fn slow_response_is_kept_when_its_client_has_left() {
     let go = Arc::new(Notify::new());
     let head = "HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\none";
     let script =
@@ -254,7 +254,7 @@ async fn c17_a_slow_response_is_kept_when_its_client_has_left() {
 
 /// After a client disconnect, the head is stored even if the body times out or is truncated.
 #[tokio::test]
-async fn c17_a_response_too_slow_to_be_kept_leaves_its_marker_without_a_client() {
+async fn response_too_slow_to_be_kept_leaves_its_marker_without_a_client() {
     for breaks_off in [false, true] {
         let go = Arc::new(Notify::new());
         let head = "HTTP/1.1 201 Created\r\nlocation: /orders/9\r\ncontent-length: 6\r\n\r\none";
@@ -297,7 +297,7 @@ async fn a_response_in_a_foreign_transfer_coding_is_unknown() {
 
 /// A client disconnect during streaming does not interrupt the upstream.
 #[tokio::test]
-async fn c17_an_oversize_response_is_read_to_its_end_without_its_client() {
+async fn oversize_response_is_read_to_its_end_without_its_client() {
     let go = Arc::new(Notify::new());
     let half = "a".repeat(1 << 20);
     let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", 2 << 20);
@@ -346,7 +346,7 @@ async fn an_api_that_contradicts_itself_or_calls_a_503_final_closes_the_key() {
 }
 
 #[tokio::test]
-async fn c59_response_declared_not_executed_passes_and_runs_again() {
+async fn response_declared_not_executed_passes_and_runs_again() {
     for (head, status) in [
         ("429 Too Many Requests\r\nretry-after: 7", 429),
         ("401 Unauthorized\r\nwww-authenticate: Bearer", 401),
@@ -381,7 +381,7 @@ async fn oversized_unstored_response_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn c58_a_500_is_an_outcome_and_a_502_is_none() {
+async fn status_500_is_stored_and_502_is_not() {
     let text = "HTTP/1.1 500 Internal Server Error\r\ncontent-length: 2\r\n\r\nno";
     let stub = Stub::responding(text).await;
     let bench = Bench::new(stub.address);

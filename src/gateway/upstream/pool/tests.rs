@@ -70,7 +70,7 @@ async fn an_unknown_name_is_unreachable() {
 
 /// The upstream closes after reading the request, which must not be resent.
 #[tokio::test]
-async fn c22_no_resend_on_dead_keepalive() {
+async fn no_resend_on_dead_keepalive() {
     let responded = vec![Step::Write(OK.into())];
     let stub = Stub::scripted([responded.clone(), vec![Step::Close], responded]).await;
     let upstream = upstream(&stub);

@@ -78,7 +78,7 @@ fn gzip_zeros(mebibytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn c43_every_known_encoding_is_undone() {
+fn every_known_encoding_is_decoded() {
     for (name, body) in encoded() {
         assert_eq!(content(&[name], &body), plain(JSON), "{name}");
     }
@@ -131,7 +131,7 @@ fn wrongly_encoded_body_is_compared_verbatim() {
 }
 
 #[test]
-fn c43_a_bomb_is_too_large_whatever_packs_it() {
+fn decompression_bomb_is_rejected_in_every_encoding() {
     let bombs = [
         ("gzip", gzip_zeros(64)),
         ("br", bytes(BROTLI_BOMB)),
