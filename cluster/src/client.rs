@@ -61,7 +61,8 @@ impl Client {
     pub(crate) fn new(
         router: Arc<Router>,
         clock: Arc<dyn Clock>,
-        (secret, cluster): (&Secret, &str),
+        secret: &Secret,
+        cluster: &str,
         obstacle: ReadinessCheck,
     ) -> Self {
         let outline_secret = secret.outlines(cluster);

@@ -194,8 +194,7 @@ impl Node {
         let quotas = starter.begin(&router, bootstrapper.is_first_member(config.id)).await?;
         let failure = watch::Sender::new(None);
         let obstacle = obstacle(config.id, &service, router.clone(), failure.subscribe());
-        let client =
-            Client::new(router.clone(), clock, (&config.secret, &config.cluster), obstacle);
+        let client = Client::new(router.clone(), clock, &config.secret, &config.cluster, obstacle);
         service.client.get_or_init(|| client.clone());
         let inner = Inner {
             config,
@@ -368,7 +367,8 @@ impl NodeService {
         client: &Client,
         from: Caller,
         opcode: Opcode,
-        (shard, body): (ShardId, bytes::Bytes),
+        shard: ShardId,
+        body: bytes::Bytes,
         reply: Reply,
     ) {
         let (router, control) = (client.router().clone(), client.control());
@@ -458,7 +458,7 @@ impl Service for NodeService {
             return reply.refuse();
         }
         client.health().monitor.record_request(from.node, opcode, shard);
-        self.dispatch(client, from, opcode, (shard, body), reply);
+        self.dispatch(client, from, opcode, shard, body, reply);
     }
 
     fn closed(&self, from: Caller) {

@@ -167,7 +167,8 @@ async fn locate(
     api: &Api,
     identity: &Identity,
     call: naming::Call,
-    (is_linearizable, deadline): (bool, Instant),
+    is_linearizable: bool,
+    deadline: Instant,
 ) -> Result<Located, Problem> {
     let (policy, store, caller) = (&api.policy, &api.backend, Caller::Worker(identity));
     let search = Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };

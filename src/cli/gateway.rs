@@ -59,7 +59,8 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     http_runtime(options.resources.http_threads(0))?.block_on(serve(
         config,
         api,
-        (gateway, settings),
+        gateway,
+        settings,
         folder,
         memory,
         options.into(),
@@ -69,7 +70,8 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
 async fn serve(
     config: RemoteConfig,
     api: BoundPort,
-    (gateway, settings): (TcpListener, GatewaySettings),
+    gateway: TcpListener,
+    settings: GatewaySettings,
     folder: PathBuf,
     memory: BodyMemory,
     options: Arc<ProcessOptions>,

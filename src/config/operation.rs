@@ -151,7 +151,7 @@ fn view(section: &Section<'_>, name: String, route: Option<Route>) -> Option<Ope
     let natural_key = natural::members(section);
     let derived_key = forward.as_ref().is_some_and(|forward| forward.derived_key);
     let natural = natural_key.as_ref().is_some_and(|members| !members.is_empty());
-    let draft = draft(section, preset, &money, (natural, derived_key));
+    let draft = draft(section, preset, &money, natural, derived_key);
     if let Some(draft) = &draft {
         lint::check(section, draft);
     }
@@ -237,7 +237,8 @@ fn draft(
     section: &Section<'_>,
     preset: Preset,
     money: &Located<bool>,
-    (natural, derived_key): (bool, bool),
+    natural: bool,
+    derived_key: bool,
 ) -> Option<Draft> {
     let short = section.effective("short_retention", section.flag("short_retention"), false);
     let on_unknown = unknown_text(section, money);

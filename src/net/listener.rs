@@ -176,7 +176,7 @@ pub(crate) async fn serve_routes(
             Ok((stream, addr, slot)) => {
                 let tls = tls.as_ref().map(ServerTls::config);
                 let (router, stop) = (router.clone(), stop.clone());
-                connections.spawn(connection((stream, addr), tls, router, stop, slot, rules));
+                connections.spawn(connection(stream, addr, tls, router, stop, slot, rules));
             }
             // The client went away while it waited in the backlog.
             Err(error) if is_client_error(&error) => {}
@@ -189,14 +189,7 @@ pub(crate) async fn serve_routes(
     for (stream, addr) in backlog(listener) {
         let Some(slot) = slots.take() else { break };
         let tls = tls.as_ref().map(ServerTls::config);
-        connections.spawn(connection(
-            (stream, addr),
-            tls,
-            router.clone(),
-            stop.clone(),
-            slot,
-            rules,
-        ));
+        connections.spawn(connection(stream, addr, tls, router.clone(), stop.clone(), slot, rules));
     }
     let finish = async { while connections.join_next().await.is_some() {} };
     time::timeout(drain, finish).await.is_ok()
@@ -247,7 +240,8 @@ fn is_client_error(error: &io::Error) -> bool {
 
 /// Negotiates the protocol and serves one connection.
 async fn connection(
-    (stream, address): (TcpStream, SocketAddr),
+    stream: TcpStream,
+    address: SocketAddr,
     tls: Option<Arc<ServerConfig>>,
     router: Routes,
     mut stop: Stop,

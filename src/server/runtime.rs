@@ -139,7 +139,7 @@ impl StartingNode {
         let (ended_sender, ended) = oneshot::channel();
         let name = format!("node-{}", plan.config.id);
         let cluster = plan.config.cluster.clone();
-        let api = (port(plan.api, shared.limits.api)?, Handle::current());
+        let (api, http) = (port(plan.api, shared.limits.api)?, Handle::current());
         let mut options = node_options(&shared.options);
         options.confined_homes = plan.confined_homes;
         let life = async move {
@@ -155,7 +155,7 @@ impl StartingNode {
                     if let Some(settings) = shared.options.webhook.clone() {
                         tokio::spawn(super::webhook::run(node.client().clone(), cluster, settings));
                     }
-                    run_node(node, api, shared, stop, ended_sender).await;
+                    run_node(node, api, http, shared, stop, ended_sender).await;
                 }
                 Err(failure) => {
                     let _ = started_sender.send(Err(failure.into()));
@@ -363,7 +363,8 @@ pub(crate) fn stop_nodes(nodes: Vec<HostedNode>) {
 /// Serves a node's API until the node stops or fails.
 async fn run_node(
     node: Node,
-    (api, http): (Port, Handle),
+    api: Port,
+    http: Handle,
     shared: ProcessContext,
     mut stop: Stop,
     ended: oneshot::Sender<NodeExit>,

@@ -42,7 +42,7 @@ async fn lookup_api(upstream: Upstream) -> SocketAddr {
 }
 
 /// `orders` looks up `placeholder`, `derived` a derived key, and `plain` has no reconciler.
-fn rules(api: SocketAddr, (orders, placeholder): (&str, &str), more: &str) -> String {
+fn rules(api: SocketAddr, orders: &str, placeholder: &str, more: &str) -> String {
     let operation = |name: &str, settings: &str, placeholder: &str| {
         format!(
             "[[operation]]\nmatch = 'POST /{name}'\nname = '{name}'\nreferences = ['/item']\n\
@@ -116,7 +116,7 @@ fn the_reconciler_decides_unknown_keys_only_if_its_lookup_spans_the_restore() {
     run(async {
         let upstream = Upstream::start().await;
         let digests = format!("[encryption]\ndigest_key = '{KEY_ID}'\n");
-        let rules = rules(lookup_api(upstream.clone()).await, ("", "{key}"), &digests);
+        let rules = rules(lookup_api(upstream.clone()).await, "", "{key}", &digests);
         let (paid, derived) = (Order::new("paid"), Order::new("derived").path("/derived"));
         let cluster = restored([rules.clone(), rules], &upstream, &[&paid, &derived]).await;
         let gateway = cluster.gateway(0);
@@ -161,7 +161,7 @@ fn a_miss_proves_nothing_if_the_lost_cluster_forwarded_another_key() {
     run(async {
         let upstream = Upstream::start().await;
         let api = lookup_api(upstream.clone()).await;
-        let policies = [rules(api, (DERIVED, "{upstream_key}"), ""), rules(api, ("", "{key}"), "")];
+        let policies = [rules(api, DERIVED, "{upstream_key}", ""), rules(api, "", "{key}", "")];
         let paid = Order::new("paid");
         let cluster = restored(policies, &upstream, &[&paid]).await;
         assert_eq!(settled(&cluster, &paid).await.code(), "outcome-indeterminate");
@@ -175,7 +175,7 @@ fn a_miss_proves_nothing_if_the_lost_cluster_forwarded_another_key() {
 fn the_quarantine_ends_per_tenant_and_operation_and_new_shards_follow() {
     run(async {
         let upstream = Upstream::start().await;
-        let rules = rules(lookup_api(upstream.clone()).await, ("", "{key}"), "");
+        let rules = rules(lookup_api(upstream.clone()).await, "", "{key}", "");
         let cluster = restored([rules.clone(), rules], &upstream, &[]).await;
         let cli =
             async |words: &str| cluster.cli(&format!("{words} --api {}", cluster.api(0))).await;

@@ -47,7 +47,7 @@ async fn roll(cluster: &mut Cluster, from: &str, to: &str) {
 }
 
 /// Restarts node 1 with an edit, and waits until node 2 logs `reason` for refusing it.
-async fn assert_refused(cluster: &mut Cluster, (from, to): (&str, &str), reason: &str) {
+async fn assert_refused(cluster: &mut Cluster, from: &str, to: &str, reason: &str) {
     cluster.kill(0);
     let logged = cluster.log(1).len();
     edit(cluster, 0, from, to);
@@ -72,7 +72,7 @@ fn the_cluster_secret_rotates_by_rolling_restart() {
         let changed = Order::new(&order.key).body("{\"other\":1}").post(cluster.gateway(2)).await;
         assert_eq!(changed.code(), "key-reused");
         assert_eq!(upstream.executions(&order.key), 1);
-        assert_refused(&mut cluster, (new, SECRET), "proof of another secret").await;
+        assert_refused(&mut cluster, new, SECRET, "proof of another secret").await;
     });
 }
 
@@ -90,7 +90,7 @@ fn peer_tls_is_enabled_by_rolling_restart() {
         roll(&mut cluster, "[api]", &format!("{tls}{ALLOW_PLAINTEXT}[api]")).await;
         assert!(cluster.cli("config check 1.toml").await.unwrap().contains("peers-without-tls"));
         roll(&mut cluster, ALLOW_PLAINTEXT, "").await;
-        assert_refused(&mut cluster, (tls, ""), "no TLS").await;
+        assert_refused(&mut cluster, tls, "", "no TLS").await;
     });
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn take(
 ) -> Result<Option<ShardEntry>, BackupError> {
     let (mut file, mut after) = (None, None);
     while client.feature_version() >= METADATA_ANNEX {
-        let read = |until| client.records_after(ShardId::META, (after.clone(), 0), 1 << 20, until);
+        let read = |until| client.records_after(ShardId::META, after.clone(), 0, 1 << 20, until);
         let page = persist(soon(), read).await.map_err(of(ShardId::META))?;
         let Some((last, _)) = page.entries.last() else { break };
         after = Some(last.clone());

@@ -44,8 +44,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<Vec<(AuditId, Bytes)>, SubmitError> {
         let after = before.map(|id| id.name().into());
-        let page =
-            self.records_after(ShardId::META, (after, 0), AUDIT_PAGE_BYTES, deadline).await?;
+        let page = self.records_after(ShardId::META, after, 0, AUDIT_PAGE_BYTES, deadline).await?;
         let entry = |(name, stored): &(Bytes, Bytes)| {
             AuditId::from_name(name).zip(codec::decode(codec::AUDIT_ENTRY, stored).ok())
         };
@@ -56,7 +55,8 @@ impl Client {
     pub(crate) async fn records_after(
         &self,
         shard: ShardId,
-        (after, applied): (Option<Bytes>, u64),
+        after: Option<Bytes>,
+        applied: u64,
         bytes_max: usize,
         deadline: Instant,
     ) -> Result<RecordPage, SubmitError> {

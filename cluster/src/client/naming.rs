@@ -39,7 +39,7 @@ impl Client {
         namings: FormerNamings,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        self.inner.control.metadata.change_namings(base, (change, None), namings, deadline).await
+        self.inner.control.metadata.change_namings(base, change, None, namings, deadline).await
     }
 
     /// Looks up `name` on a replica that has reached the naming version `naming`: the local one if

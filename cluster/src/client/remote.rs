@@ -65,9 +65,9 @@ impl Remote {
             guard,
         }));
         let mut tasks = JoinSet::new();
-        let (secret, listening) = ((&config.secret, &*config.cluster), router.clone());
+        let listening = router.clone();
         tasks.spawn(async move { listening.listen().await });
-        let client = Client::new(router, clock, secret, Box::new(|| None));
+        let client = Client::new(router, clock, &config.secret, &config.cluster, Box::new(|| None));
         tasks.spawn(gauges::run(client.clone()));
         let polling = client.clone();
         tasks.spawn(async move { polling.health().poll().await });

@@ -187,8 +187,12 @@ impl Client {
         started: &StartedSets,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let changes = (Some(change), Some(LayoutChange::Use(started.used.clone())));
-        self.inner.control.metadata.change_namings(base, changes, namings, deadline).await
+        let layout = Some(LayoutChange::Use(started.used.clone()));
+        self.inner
+            .control
+            .metadata
+            .change_namings(base, Some(change), layout, namings, deadline)
+            .await
     }
 
     /// Changes the layout alone.

@@ -125,7 +125,8 @@ impl Timeline {
     pub(super) fn resume(
         &mut self,
         saved: TimeReport,
-        (downtime, unsaved): (Option<Millis>, Millis),
+        downtime: Option<Millis>,
+        unsaved: Millis,
         now: ClockSample,
     ) {
         let time = saved.time.plus(downtime.unwrap_or(unsaved));

@@ -39,7 +39,8 @@ impl MetadataService {
     pub(crate) async fn change_namings(
         &self,
         base: u64,
-        (change, layout): (Option<Change>, Option<LayoutChange>),
+        change: Option<Change>,
+        layout: Option<LayoutChange>,
         FormerNamings { document, progress }: FormerNamings,
         until: Instant,
     ) -> ChangeResult {

@@ -104,7 +104,7 @@ async fn propose(
         None => service.change(base, change, until).await,
         Some(_) => {
             service
-                .change_namings(base, (Some(change), layout), FormerNamings::default(), until)
+                .change_namings(base, Some(change), layout, FormerNamings::default(), until)
                 .await
         }
     };

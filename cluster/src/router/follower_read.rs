@@ -44,7 +44,7 @@ impl Router {
         if age + clock::now().saturating_duration_since(started) > AGE_MAX {
             return None;
         }
-        Some((self.replay(&shard, (claim, qualifier), &record, position)?, age))
+        Some((self.replay(&shard, claim, qualifier, &record, position)?, age))
     }
 
     /// Like [`Router::replay_local`], but may read the disk on the calling thread.
@@ -55,13 +55,14 @@ impl Router {
     ) -> Option<CommandOutput> {
         let (shard, position, _) = self.readable_replica(claim)?;
         let record = shard.replica().peek_blocking(&claim.name).ok()??;
-        self.replay(&shard, (claim, qualifier), &record, position)
+        self.replay(&shard, claim, qualifier, &record, position)
     }
 
     fn replay(
         &self,
         shard: &ShardHandle,
-        (claim, qualifier): (&Claim, Option<Qualifier>),
+        claim: &Claim,
+        qualifier: Option<Qualifier>,
         record: &Record,
         position: ShardPosition,
     ) -> Option<CommandOutput> {

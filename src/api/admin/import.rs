@@ -149,13 +149,8 @@ async fn build_import(
     let (policy, tenant) = (&*api.policy, body.tenant.as_str());
     let matched = operation(policy, &body.operation, body.unrouted)?;
     let credential = credential(policy, &matched, &body)?;
-    if body.any_request
-        && (shares_with_unverified(policy, &matched, tenant, &credential)
-            || requires_match(policy, &matched, tenant, &credential))
-    {
-        return Err(Problem::invalid(
-            "\"any_request\" would replay this response to unverified callers; remove it",
-        ));
+    if body.any_request {
+        check_any_request(policy, &matched, tenant, &credential)?;
     }
     let identity = Identity { tenant: tenant.into(), credential: credential.into() };
     let known = body.request.is_some() || body.payload.is_some() || body.fingerprint.is_some();
@@ -204,6 +199,23 @@ async fn build_import(
     // After a change of naming, no request would look for a new record under this name.
     let current = Qualifier::Naming(policy.naming_version());
     Ok((import, store.qualified(current).filter(|_| !is_former).unwrap_or(store)))
+}
+
+/// Refuses `any_request` where a caller must send the same request to get the response.
+fn check_any_request(
+    policy: &Policy,
+    matched: &RouteMatch<'_>,
+    tenant: &str,
+    credential: &str,
+) -> Result<(), Problem> {
+    if shares_with_unverified(policy, matched, tenant, credential)
+        || requires_match(policy, matched, tenant, credential)
+    {
+        return Err(Problem::invalid(
+            "\"any_request\" would replay this response to unverified callers; remove it",
+        ));
+    }
+    Ok(())
 }
 
 /// Finds the operation, which must have a route unless `unrouted` is set.

@@ -110,7 +110,7 @@ pub(in crate::api) async fn reshard(
     let entry = call.entry("cluster.reshard", reason.as_deref())?;
     call.audit(entry.detail("shards", shards).detail("home", home.clone())).await?;
     let admin = &call.admin.name;
-    let resharded = policy::reshard(&api.backend, (home.clone(), shards), admin.clone()).await;
+    let resharded = policy::reshard(&api.backend, home.clone(), shards, admin.clone()).await;
     tracing::info!(admin, home, shards, applied = resharded.is_ok(), "resharding requested");
     let policy_version = resharded.map_err(apply_problem)?;
     let shard_sets = ShardSetView::all(&api.backend);

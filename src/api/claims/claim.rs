@@ -140,7 +140,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
     let reservation = api.memory.for_tenant(&identity.tenant).for_new_work();
     let (named, wanted) = offload::run(body.len(), move || parse(&body, reservation)).await?;
     let traffic = api.traffic.of(&named.operation);
-    let located = locate(api, &identity, named, (is_retry, deadline)).await;
+    let located = locate(api, &identity, named, is_retry, deadline).await;
     let Located { record, store, subject, .. } = located.map_err(|it| traffic.failed(it))?;
     let policy = Arc::clone(&api.policy);
     offload::run(subject.bytes(), move || {

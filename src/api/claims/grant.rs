@@ -44,7 +44,7 @@ pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem
 pub(super) async fn extend_lease(api: &Api, call: Call) -> Result<RenewResponse, Problem> {
     let started = Instant::now();
     let body: RenewBody<'_> = extract::body(&call.body)?;
-    let target = Target::find(api, &call, (&body.operation, &body.key, body.sub_account)).await?;
+    let target = Target::find(api, &call, &body.operation, &body.key, body.sub_account).await?;
     let lease = lease(target.matched.operation, &body.lease)?;
     let grant = grant(body.fence, &body.token)?;
     let command = Command::Renew { name: target.name, grant, lease };
@@ -148,7 +148,7 @@ fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
 )]
 pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let body: GrantBody<'_> = extract::body(&call.body)?;
-    let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
+    let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
     if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
@@ -175,7 +175,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
 )]
 pub(super) async fn unknown(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let body: GrantBody<'_> = extract::body(&call.body)?;
-    let target = Target::find(&api, &call, (&body.operation, &body.key, body.sub_account)).await?;
+    let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
     Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, marker).await?))
@@ -259,7 +259,9 @@ impl<'a> Target<'a> {
     async fn find(
         api: &'a Api,
         call: &Call,
-        (operation, key, sub_account): (&str, &str, Option<Vec<String>>),
+        operation: &str,
+        key: &str,
+        sub_account: Option<Vec<String>>,
     ) -> Result<Self, Problem> {
         Self::of(api, call, naming::Call::reference(operation, key, sub_account)).await
     }
@@ -267,7 +269,7 @@ impl<'a> Target<'a> {
     async fn of(api: &'a Api, call: &Call, named: naming::Call) -> Result<Self, Problem> {
         let matched = named.settings(&api.policy)?;
         let Located { record, store, .. } =
-            locate(api, &call.identity, named, (true, call.deadline)).await?;
+            locate(api, &call.identity, named, true, call.deadline).await?;
         Ok(Self { name: record.name, operation: record.operation, store, matched })
     }
 }

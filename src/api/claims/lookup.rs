@@ -55,7 +55,7 @@ pub(in crate::api) async fn read(
     let sub_account = sub_account::listed(fields, wanted.sub_account.as_deref())?;
     let call = Call::reference(&wanted.operation, &wanted.key, sub_account);
     let (matched, deadline) = (call.settings(&api.policy)?, Instant::now() + SUBMIT_TIMEOUT);
-    let located = locate(&api, &identity, call, (true, deadline)).await?;
+    let located = locate(&api, &identity, call, true, deadline).await?;
     let found = located.store.read(&located.record.name, deadline).await?;
     let shown = found.record.as_ref().and_then(|record| view(found.basis.time, record));
     let Some(shown) = shown else {

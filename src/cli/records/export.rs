@@ -54,7 +54,7 @@ enum Format {
 pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     let mut needs_header = args.format == Format::Csv;
     let queue_only = [("state", args.filters.is_search().then_some("indeterminate"))];
-    args.filters.fetch((&args.api, &queue_only), None, usize::MAX, |records| {
+    args.filters.fetch(&args.api, &queue_only, None, usize::MAX, |records| {
         if std::mem::take(&mut needs_header) {
             println!("{}", COLUMNS.join(","));
         }

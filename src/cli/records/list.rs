@@ -82,7 +82,8 @@ impl Filters {
     /// cursor after them.
     pub(super) fn fetch(
         &self,
-        (api, more): (&ApiArgs, &[(&'static str, Option<&str>)]),
+        api: &ApiArgs,
+        more: &[(&'static str, Option<&str>)],
         mut after: Option<String>,
         mut limit: usize,
         mut page: impl FnMut(Vec<Value>) -> Result<(), CliError>,
@@ -140,7 +141,7 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         Ok(())
     };
     let (after, limit) = (args.after.clone(), args.limit as usize);
-    let next = args.filters.fetch((&args.api, &more), after, limit, collect)?;
+    let next = args.filters.fetch(&args.api, &more, after, limit, collect)?;
     if args.api.json {
         println!("{}", json!({ "records": records, "next": next }));
         return Ok(());

@@ -159,7 +159,7 @@ impl Pool {
         let (socket, permit) = replica.connect(self, version, deadline).await?;
         let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
         let socket = Arc::new(permit);
-        let sender = Sender::handshake(wire, (version, replica.scheme()), Arc::clone(&socket));
+        let sender = Sender::handshake(wire, version, replica.scheme(), Arc::clone(&socket));
         // A connection that closes in silence shows nothing: the server may be starting.
         let sender = sender.await.map_err(|error| match watch.server_version() {
             Some(found) if found != version => ConnectError::WrongVersion(version),

@@ -47,7 +47,8 @@ impl Sender {
     /// `permit` is held until the socket closes.
     pub(super) async fn handshake(
         socket: GuardedSocket,
-        (version, scheme): (Version, Scheme),
+        version: Version,
+        scheme: Scheme,
         permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<Self, axum::Error> {
         if version == Version::HTTP_2 {

@@ -53,9 +53,11 @@ pub(crate) async fn run(client: Client, policy: watch::Receiver<Loaded>) {
 /// cutoff moves on from `previous` at no more than twice the `elapsed` monotonic time. Applying a
 /// policy lets it catch up, so that a shorter retention takes effect at once.
 fn cutoff(
-    (now, applied_at): (Timestamp, Timestamp),
+    now: Timestamp,
+    applied_at: Timestamp,
     retention: Millis,
-    (previous, elapsed): (Timestamp, Millis),
+    previous: Timestamp,
+    elapsed: Millis,
 ) -> Timestamp {
     let expired = |at: Timestamp| at.minus(retention).unwrap_or_default();
     expired(now).min(previous.max(expired(applied_at)).plus(elapsed.times(2)))
@@ -80,7 +82,7 @@ impl Round<'_> {
             }
         };
         let elapsed = Millis::new(since.elapsed().as_millis() as u64);
-        let cutoff = cutoff((now, self.applied_at), self.retention, (start, elapsed));
+        let cutoff = cutoff(now, self.applied_at, self.retention, start, elapsed);
         *previous = Some((cutoff, Instant::now()));
         let mut page = self.page(AuditId::new(cutoff, 0)).await?;
         while let Some(&last) = page.last().filter(|_| self.may_run()) {
@@ -128,8 +130,8 @@ mod tests {
             (1010, 1005, 100, 600, 10, 910),
             (1010, 1005, 900, 600, 10, 110),
         ] {
-            let previous = (at(previous), Millis::new(elapsed));
-            let cutoff = cutoff((at(now), at(applied_at)), Millis::new(retention), previous);
+            let (previous, elapsed) = (at(previous), Millis::new(elapsed));
+            let cutoff = cutoff(at(now), at(applied_at), Millis::new(retention), previous, elapsed);
             assert_eq!(cutoff, at(expected), "at {now} with {retention}");
         }
     }

@@ -96,8 +96,7 @@ impl Caller<'_> {
             let is_current = owner.as_ref() == own;
             let caller = match (*self, owner) {
                 (Self::Client { .. }, owner) => {
-                    self.former_client((index, route), active_route, (owner, is_current), store)
-                        .await?
+                    self.former_client(index, route, active_route, owner, is_current, store).await?
                 }
                 (_, owner) => owner.and_then(|owner| self.through(&owner, route).ok()),
             };
@@ -109,9 +108,11 @@ impl Caller<'_> {
     /// Runs a policy's authentication methods, as if the request's API key belonged to `owner`.
     async fn former_client(
         &self,
-        (index, route): (Option<usize>, &RouteMatch<'_>),
+        index: Option<usize>,
+        route: &RouteMatch<'_>,
         active_route: Option<&RouteMatch<'_>>,
-        (owner, is_current): (Option<Identity>, bool),
+        owner: Option<Identity>,
+        is_current: bool,
         store: &Store,
     ) -> Result<Option<Identified>, Problem> {
         let Self::Client { head, tenants, identity } = *self else { return Ok(None) };

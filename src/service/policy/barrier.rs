@@ -91,7 +91,7 @@ pub(super) async fn commit(
         match result {
             Ok(Ok(version)) => return Ok(version),
             Ok(Err(Refusal::Stale(version)))
-                if lost && was_made(backend, (base, version), &change, until).await =>
+                if lost && was_made(backend, base, version, &change, until).await =>
             {
                 return Ok(version);
             }
@@ -108,7 +108,8 @@ pub(super) async fn commit(
 /// Whether `change`, proposed against `base`, is what produced `version`.
 async fn was_made(
     backend: &Store,
-    (base, version): (u64, u64),
+    base: u64,
+    version: u64,
     change: &Change,
     until: Instant,
 ) -> bool {

@@ -84,8 +84,8 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
     if let Some(error) = &policy.former.unreadable {
         return Err(DrainError::Unreadable(error.clone()));
     }
-    let scope = (metadata.naming(), Raise::All);
-    let census = Census::take(client, (&policy, &history), scope, |_| {}).await?;
+    let naming = metadata.naming();
+    let census = Census::take(client, (&policy, &history), (naming, Raise::All), |_| {}).await?;
     let mut remaining = census.remaining();
     remaining.0.iter_mut().for_each(|naming| naming.raised.clear());
     if remaining != history {

@@ -73,7 +73,8 @@ fn active_specs(sets: &[ShardSet]) -> Vec<SetSpec> {
 /// See [`ApplyError`].
 pub(crate) async fn reshard(
     backend: &Store,
-    (home, shards): (Option<String>, u16),
+    home: Option<String>,
+    shards: u16,
     author: String,
 ) -> Result<u64, ApplyError> {
     let client = backend.client().ok_or(ApplyError::SetsPending)?;

@@ -119,7 +119,7 @@ impl Part {
     }
 
     pub(super) async fn entries(self, store: &dyn ObjectStore) -> Result<Entries, BackupError> {
-        decode(store, &self.name(), (PART_MAGIC, codec::BACKUP_PART), &self.get(store).await?)
+        decode(store, &self.name(), PART_MAGIC, codec::BACKUP_PART, &self.get(store).await?)
     }
 
     pub(super) async fn manifest(self, store: &dyn ObjectStore) -> Result<Manifest, BackupError> {
@@ -161,7 +161,7 @@ impl Index {
     async fn read(store: &dyn ObjectStore, number: u64) -> Result<(Self, Manifest), BackupError> {
         let name = Self::name(number);
         let bytes = store.get(name.clone()).await.map_err(store_failed("read", store))?;
-        let index: Self = decode(store, &name, (INDEX_MAGIC, codec::BACKUP_INDEX), &bytes)?;
+        let index: Self = decode(store, &name, INDEX_MAGIC, codec::BACKUP_INDEX, &bytes)?;
         let metadata = index.metadata.manifest(store).await?;
         Ok((index, metadata))
     }
@@ -210,7 +210,8 @@ pub(super) fn is_io(error: &BackupError, kind: ErrorKind) -> bool {
 fn decode<T: DeserializeOwned>(
     store: &dyn ObjectStore,
     name: &str,
-    (magic, version): (&[u8; 8], u8),
+    magic: &[u8; 8],
+    version: u8,
     bytes: &[u8],
 ) -> Result<T, BackupError> {
     unseal(magic, version, bytes).map_err(|error| undecodable(store, name, &error))

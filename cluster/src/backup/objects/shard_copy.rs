@@ -177,9 +177,9 @@ impl<'a> ShardCopy<'a> {
         };
         let (end, applied) = (clock::now() + PHASE_MAX, self.log.cursor.map_or(0, |it| it.index));
         loop {
-            let (client, from) = (self.round.client, (sweep.after.take(), applied));
+            let (client, after) = (self.round.client, sweep.after.take());
             let bytes_max = usize::try_from(budget).unwrap_or(usize::MAX);
-            let page = client.records_after(self.shard, from, bytes_max, soon()).await;
+            let page = client.records_after(self.shard, after, applied, bytes_max, soon()).await;
             let page = page.map_err(of(self.shard))?;
             sweep.after = page.entries.last().map(|(name, _)| name.clone());
             let entries = page.entries.into_iter().map(|(name, record)| (name, Some(record)));

@@ -94,7 +94,7 @@ impl ClockGuard {
     /// Resumes from the report that the node's last process saved. `downtime` is the time since
     /// then, if it is known. `unsaved` bounds how much longer that process ran.
     pub(crate) fn resume(&self, saved: TimeReport, downtime: Option<Millis>, unsaved: Millis) {
-        self.lock().timeline.resume(saved, (downtime, unsaved), self.read());
+        self.lock().timeline.resume(saved, downtime, unsaved, self.read());
     }
 
     /// Records a node's report, which was requested at boot time `sent_at`.

@@ -299,7 +299,8 @@ async fn incompatible_peers_both_learn_the_reason() {
     let own = SPOKEN;
     let remedy = "upgrade all nodes one release at a time";
     expect_refusals(
-        (&Process::new(1), &future),
+        &Process::new(1),
+        &future,
         (
             true,
             &format!("node 1 supports wire versions {own} but node 2 supports 97 to 99; {remedy}"),
@@ -312,14 +313,16 @@ async fn incompatible_peers_both_learn_the_reason() {
     .await;
     let remedy = "[cluster] shards must be the same everywhere";
     expect_refusals(
-        (&Process::with(1, |config| config.shards = 32), &Process::new(2)),
+        &Process::with(1, |config| config.shards = 32),
+        &Process::new(2),
         (true, &format!("node 1 has 32 shards but node 2 has 16; {remedy}")),
         (true, &format!("node 2 has 16 shards but node 1 has 32; {remedy}")),
     )
     .await;
     let remedy = "correct the addresses in [cluster] peers";
     expect_refusals(
-        (&Process::new(1), &Process::new(3)),
+        &Process::new(1),
+        &Process::new(3),
         (true, &format!("node 1 dialed node 2 and node 3 answered; {remedy}")),
         (true, &format!("node 1 dialed node 2 and node 3 answered; {remedy}")),
     )
@@ -331,16 +334,17 @@ async fn refusal_reason_reaches_the_peer() {
     let reason = "another data directory; use the old one";
     let choosy = Process::new(2);
     choosy.mock.refuse([1; 16]);
-    expect_refusals((&Process::new(1), &choosy), (false, reason), (true, reason)).await;
+    expect_refusals(&Process::new(1), &choosy, (false, reason), (true, reason)).await;
 
     let choosy = Process::new(1);
     choosy.mock.refuse([2; 16]);
-    expect_refusals((&choosy, &Process::new(2)), (true, reason), (false, reason)).await;
+    expect_refusals(&choosy, &Process::new(2), (true, reason), (false, reason)).await;
 }
 
 /// Dials node 2 and asserts each side's rejection: whether it is local, and its reason.
 async fn expect_refusals(
-    (dialer, acceptor): (&Process, &Process),
+    dialer: &Process,
+    acceptor: &Process,
     at_dialer: (bool, &str),
     at_acceptor: (bool, &str),
 ) {
