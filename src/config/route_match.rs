@@ -28,7 +28,7 @@ pub(crate) fn sub_account_of(scope: &Scope) -> &[String] {
 pub struct RouteMatch<'a> {
     /// Its settings.
     pub operation: &'a Operation,
-    /// All its settings, of which `operation` is a view.
+    /// All its settings, of which `operation` is the released view. Handlers use these.
     pub(crate) settings: &'a Arc<OperationSettings>,
     /// The name used in record names: method and path for an unlisted route.
     pub name: Cow<'a, str>,

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::Gateway;
 use super::metrics::InFlight;
 use crate::auth::tenant::{Identity, Use};
-use crate::config::{Operation, RouteMatch};
+use crate::config::{OperationSettings, RouteMatch};
 use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
@@ -61,7 +61,7 @@ impl Gateway {
         tenant: &Arc<str>,
         memory: &BodyMemory,
         body: Body,
-        operation: &Operation,
+        operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let reserve = async {
             let limit = self.shared.settings.max_request_body.as_u64();

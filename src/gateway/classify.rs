@@ -115,7 +115,7 @@ impl Decision {
 /// `protect` setting covers them. An exempt operation protects nothing.
 fn action(policy: &Policy, matched: &RouteMatch<'_>, head: &Parts, path: &str) -> RouteAction {
     let Parts { method, headers, .. } = head;
-    let keyed = brings_key(headers, &matched.operation.headers);
+    let keyed = brings_key(headers, &matched.settings.headers);
     match *method {
         Method::POST | Method::PATCH => {}
         Method::GET | Method::HEAD | Method::OPTIONS => return RouteAction::Pass,
@@ -123,13 +123,13 @@ fn action(policy: &Policy, matched: &RouteMatch<'_>, head: &Parts, path: &str) -
         _ => return RouteAction::Pass,
     }
     let honoured = policy.honours(matched);
-    let natural = !matched.operation.natural_key.is_empty();
+    let natural = !matched.settings.natural_key.is_empty();
     match (keyed || natural, honoured) {
-        (_, true) if matched.operation.mode == Mode::Shadow => RouteAction::Observe,
+        (_, true) if matched.settings.mode == Mode::Shadow => RouteAction::Observe,
         (true, true) => RouteAction::Protect,
         (true, false) if keyed => RouteAction::PassIgnoringKey,
         (true, false) => RouteAction::Pass,
-        (false, true) if matched.operation.required => RouteAction::Protect,
+        (false, true) if matched.settings.required => RouteAction::Protect,
         (false, true) => RouteAction::PassKeyless,
         (false, false) => RouteAction::Pass,
     }

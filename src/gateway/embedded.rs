@@ -29,7 +29,7 @@ use super::response::render;
 use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
 use crate::config::storage::RequestShape;
-use crate::config::{CallerKind, Mode, Operation, Policy, RouteMatch};
+use crate::config::{CallerKind, Mode, OperationSettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::body::decompress::Content;
 use crate::net::listener::validate;
@@ -82,8 +82,8 @@ impl Incoming {
         let (sent, mut added) = (&self.head.headers, HeaderMap::new());
         let is_ignored = match decision.protects() {
             true => {
-                added.extend(echoed_key(sent, route.operation).map(|key| (headers::KEY, key)));
-                ignores_key(sent, route.operation)
+                added.extend(echoed_key(sent, route.settings).map(|key| (headers::KEY, key)));
+                ignores_key(sent, route.settings)
             }
             false => decision.ignores_header(sent),
         };
@@ -210,7 +210,7 @@ impl Forwarding {
 
 /// The client's response for a completed key.
 pub(crate) fn replay(
-    operation: &Operation,
+    operation: &OperationSettings,
     replay: Replay,
     now: Timestamp,
     traffic: &Traffic,
@@ -252,7 +252,7 @@ impl Finished<'_> {
             None => self.continues_journal.and(reported).map(Progress::Marked),
         };
         if let (Some(_), Some(progress)) = (self.route.settings.resume, &self.progress) {
-            journal::observe(&self.route.operation.name, progress);
+            journal::observe(&self.route.settings.name, progress);
         }
     }
 
@@ -285,7 +285,7 @@ impl Finished<'_> {
         // Middleware callers are named or anonymous, and both kinds have the same rules.
         let rules = self.route.storage_rules(CallerKind::Named, ResponseSource::Application);
         let mut policy =
-            StorePolicy::new(self.route.operation, rules.for_request(self.shape), memory);
+            StorePolicy::new(self.route.settings, rules.for_request(self.shape), memory);
         policy.continues_journal = self.continues_journal;
         policy
     }
@@ -314,7 +314,7 @@ impl Finished<'_> {
 
     /// Selects the client's response from the shard's decision about [`Self::command`].
     pub(crate) fn delivery(self, decided: CommandOutput, traffic: &Traffic) -> Delivery {
-        let (now, operation) = (decided.basis.time, self.route.operation);
+        let (now, operation) = (decided.basis.time, self.route.settings);
         let options = response_options(operation, traffic);
         if let Some(stored) = self.other_outcome(&decided) {
             return Delivery::Replaced(replay(operation, stored, now, traffic));

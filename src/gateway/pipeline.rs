@@ -38,7 +38,7 @@ use super::store_policy::StorePolicy;
 use super::waiting::{Duplicate, Reply, Resumed};
 use super::{Gateway, grant_proof, live_stream, passthrough, request, rpc, shadow};
 use crate::auth::tenant::Identity;
-use crate::config::{Mode, Operation, RouteMatch};
+use crate::config::{Mode, OperationSettings, RouteMatch};
 use crate::net::listener::{Client, validate};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
@@ -89,9 +89,8 @@ impl Gateway {
         let (matched, decision) = Decision::of_head(policy, &head, head.uri.path());
         request_log::note_route(&matched, &head.headers);
         let routed = self.route(head, body, &matched, decision, client).await;
-        let mut next =
-            routed.unwrap_or_else(|it| Next::Respond(matched.operation.style.render(it)));
-        self.shared.traffic.count_if_failed(&matched.operation.name, next.response_mut());
+        let mut next = routed.unwrap_or_else(|it| Next::Respond(matched.settings.style.render(it)));
+        self.shared.traffic.count_if_failed(&matched.settings.name, next.response_mut());
         next
     }
 
@@ -105,7 +104,7 @@ impl Gateway {
         mut decision: Decision,
         client: &Client,
     ) -> Result<Next, Problem> {
-        let (policy, operation) = (&self.shared.policy, matched.operation);
+        let (policy, operation) = (&self.shared.policy, matched.settings);
         policy.disabled.check_request(&head.method, head.uri.path())?;
         request::refuse_hidden(&head.headers, operation)?;
         let body = self.search_key(&head, body, matched, &mut decision).await?;
@@ -132,8 +131,8 @@ impl Gateway {
     /// Stages 4 to 11, and the headers of every response.
     async fn protected(&self, head: Parts, body: Body, route: Protected<'_>) -> Next {
         let matched = route.matched;
-        let ignored = request::ignores_key(&head.headers, matched.operation);
-        let echoed = request::echoed_key(&head.headers, matched.operation);
+        let ignored = request::ignores_key(&head.headers, matched.settings);
+        let echoed = request::echoed_key(&head.headers, matched.settings);
         let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
         let (call, version) = (RpcProtocol::of_body(&head.headers), head.version);
         let served = match self.protect(head, body, route, None).await {
@@ -141,8 +140,7 @@ impl Gateway {
             Ok(Step::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
             Err(problem) => Err(problem),
         };
-        let mut next =
-            served.unwrap_or_else(|it| Next::Respond(matched.operation.style.render(it)));
+        let mut next = served.unwrap_or_else(|it| Next::Respond(matched.settings.style.render(it)));
         let response = next.response_mut();
         if let Some(protocol) = call {
             *response = rpc::deliver(protocol, version, take(response));
@@ -166,7 +164,7 @@ impl Gateway {
         Protected { matched, client, is_former }: Protected<'_>,
         resumed: Option<Resumed>,
     ) -> Result<Step, Problem> {
-        let (operation, origin) = (matched.operation, Origin::of(&head.headers));
+        let (operation, origin) = (matched.settings, Origin::of(&head.headers));
         request_log::note_request_id(&origin.request_id.0);
         let (identity, answer_within) = match resumed {
             Some(Resumed { identity, answer_within }) => (identity, answer_within),
@@ -240,7 +238,7 @@ impl Gateway {
         &'a self,
         client: &'a Client,
         tenant: Option<&'a str>,
-        operation: &'a Operation,
+        operation: &'a OperationSettings,
     ) -> Caller<'a> {
         Caller {
             address: client.address.ip(),
@@ -276,7 +274,10 @@ fn execute(
     Ok(live_stream::response(stream, response).map(move |it| it.ok_or_else(failed)))
 }
 
-pub(super) fn response_options(operation: &Operation, traffic: &Traffic) -> ResponseOptions {
+pub(super) fn response_options(
+    operation: &OperationSettings,
+    traffic: &Traffic,
+) -> ResponseOptions {
     ResponseOptions {
         retention: operation.retention,
         indeterminate_status: operation.indeterminate_status,

@@ -5,7 +5,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
 use super::headers::connection_options;
-use crate::config::{Field, Operation};
+use crate::config::OperationSettings;
 use crate::problem::Problem;
 use crate::service::naming::key::{brings_key, sent_key};
 
@@ -15,20 +15,26 @@ const ESSENTIAL: [HeaderName; 6] =
     [AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST];
 
 /// The key to echo in the response, for clients that expect this as confirmation.
-pub(crate) fn echoed_key(headers: &HeaderMap, operation: &Operation) -> Option<HeaderValue> {
+pub(crate) fn echoed_key(
+    headers: &HeaderMap,
+    operation: &OperationSettings,
+) -> Option<HeaderValue> {
     let heeded = operation.echo_key && operation.natural_key.is_empty();
     let key = heeded.then(|| sent_key(headers, operation))?;
     key.ok().map(|key| key.raw)
 }
 
 /// Whether a key header is present but overridden by a natural key.
-pub(crate) fn ignores_key(headers: &HeaderMap, operation: &Operation) -> bool {
+pub(crate) fn ignores_key(headers: &HeaderMap, operation: &OperationSettings) -> bool {
     !operation.natural_key.is_empty() && brings_key(headers, &operation.headers)
 }
 
 /// Rejects a request whose `Connection` lists a header that the claim or the upstream depends on.
-pub(crate) fn refuse_hidden(headers: &HeaderMap, operation: &Operation) -> Result<(), Problem> {
-    let scopes = |name: &HeaderName| operation.scope_by.contains(&Field::Header(name.clone()));
+pub(crate) fn refuse_hidden(
+    headers: &HeaderMap,
+    operation: &OperationSettings,
+) -> Result<(), Problem> {
+    let scopes = |name: &HeaderName| operation.scope_by.iter().any(|it| it.header() == Some(name));
     let essential = |name: &HeaderName| {
         let mut compared = operation.fingerprint.headers();
         ESSENTIAL.contains(name)

@@ -33,7 +33,7 @@ use super::exchange::UNSTORED_BYTES_MAX;
 use super::{Gateway, request};
 use crate::auth::tenant::Identity;
 use crate::config::storage::{ResponseParts, StorageRules};
-use crate::config::{Mode, Operation, ReplayMode, RouteMatch};
+use crate::config::{Mode, OperationSettings, ReplayMode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener::validate;
 use crate::net::offload;
@@ -273,7 +273,7 @@ impl Observer {
 
     fn is_keyed(&self, request: &HttpRequest) -> bool {
         let matched = self.matched();
-        let operation = matched.operation;
+        let operation = matched.settings;
         !operation.natural_key.is_empty()
             || operation.required
             || brings_key(&request.headers, &operation.headers)
@@ -299,10 +299,10 @@ impl Observer {
         };
         let keyed = scope.is_none();
         // Keyless records are never completed; they expire with their lease.
-        let lease = if keyed { matched.operation.max_execution } else { TWIN_WINDOW };
+        let lease = if keyed { matched.settings.max_execution } else { TWIN_WINDOW };
         let prepared = ClaimBuilder::new(&shared.policy, &matched, &record)
             .lease(lease)
-            .terms(terms(matched.operation))
+            .terms(terms(matched.settings))
             .build_shadow(&store, subject.into_content(), scope.as_ref())?;
         Ok(ShadowRequest { prepared, store, keyed })
     }
@@ -318,7 +318,7 @@ async fn decide(
 }
 
 /// The policy for shadow records: capped retention, and unknown outcomes are forgotten.
-fn terms(operation: &Operation) -> RecordPolicy {
+fn terms(operation: &OperationSettings) -> RecordPolicy {
     let retention = match operation.retention {
         Retention::For(span) => span.min(KNOWN_MAX),
         Retention::Forever => KNOWN_MAX,

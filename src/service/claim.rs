@@ -43,7 +43,7 @@ impl<'a> ClaimBuilder<'a> {
         route: &'a RouteMatch<'a>,
         record: &'a NamedRecord,
     ) -> Self {
-        let (lease, terms) = (route.operation.lease, route.operation.record_policy());
+        let (lease, terms) = (route.settings.lease, route.settings.record_policy());
         Self { policy, route, record, attempt: None, lease, terms, origin: None, may_resume: true }
     }
 

@@ -35,7 +35,7 @@ pub(super) fn claim(
     route: &RouteMatch<'_>,
     name: &RecordName,
 ) -> Result<Option<Box<JournalClaim>>, Problem> {
-    let (Some(resume), operation) = (route.settings.resume, route.operation) else {
+    let (Some(resume), operation) = (route.settings.resume, route.settings) else {
         return Ok(None);
     };
     if !store.supports(ENVELOPES) {

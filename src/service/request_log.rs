@@ -92,7 +92,7 @@ pub(crate) fn wrap(router: Routes, listener: Listener, backend: Store) -> Routes
 /// Notes the operation that a gateway request matched.
 pub(crate) fn note_route(matched: &RouteMatch<'_>, headers: &HeaderMap) {
     note(|notes| {
-        let operation = matched.operation;
+        let operation = matched.settings;
         // An internal CORS preflight matches no operation, and must not erase the request's.
         if matched.listed {
             notes.operation = Some(operation.name.clone());

@@ -185,7 +185,7 @@ async fn build_import(
     }
     let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
     let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
-    let terms = matched.operation.record_policy();
+    let terms = matched.settings.record_policy();
     let import = Import {
         print: input.request_digest(matched.settings),
         search_terms: Vec::new(),
@@ -262,8 +262,8 @@ fn credential(
     if !may_belong(policy, matched, tenant) {
         return Err(Problem::invalid("\"tenant\" is not a tenant of the policy"));
     }
-    let is_isolated = matched.operation.isolate == Isolate::Credential
-        || !shares_records(policy, matched, tenant);
+    let is_isolated =
+        matched.settings.isolate == Isolate::Credential || !shares_records(policy, matched, tenant);
     // Some of the tenant's callers share its keys, and others do not.
     let is_ambiguous = matched.has_route()
         && (separates_callers(policy, matched, tenant)

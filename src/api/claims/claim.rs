@@ -18,7 +18,7 @@ use super::pending::{ClaimOptions, PendingClaim, Recipient};
 use super::{Call, input, locate, outcome};
 use crate::api::extract;
 use crate::api::{Api, json, metrics};
-use crate::config::{Operation, ReplayMode, duration_text};
+use crate::config::{OperationSettings, ReplayMode, duration_text};
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
@@ -145,7 +145,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
     let policy = Arc::clone(&api.policy);
     offload::run(subject.bytes(), move || {
         let route = subject.settings(&policy)?;
-        let operation = route.operation;
+        let operation = route.settings;
         check_attempt(&wanted.attempt)?;
         let requested = wanted.lease.as_ref().map(|text| lease(operation, text)).transpose()?;
         let prepared = ClaimBuilder::new(&policy, &route, &record)
@@ -200,7 +200,7 @@ pub(super) fn remaining_lease(until: Timestamp, now: Timestamp, started: Instant
 /// # Errors
 ///
 /// Fails unless it is between `LEASE_MIN` and the operation's `max_execution`.
-pub(super) fn lease(operation: &Operation, text: &str) -> Result<Millis, Problem> {
+pub(super) fn lease(operation: &OperationSettings, text: &str) -> Result<Millis, Problem> {
     let lease = duration("lease", text)?;
     if lease < LEASE_MIN || lease > operation.max_execution {
         return Err(Problem::invalid(format!(
@@ -214,7 +214,7 @@ pub(super) fn lease(operation: &Operation, text: &str) -> Result<Millis, Problem
 
 /// Applies the caller's overrides, which may only be stricter than the operation's settings.
 /// Retention can be shortened down to the policy's minimum, but not extended.
-fn terms(operation: &Operation, body: &ClaimTerms) -> Result<RecordPolicy, Problem> {
+fn terms(operation: &OperationSettings, body: &ClaimTerms) -> Result<RecordPolicy, Problem> {
     let mut terms = operation.record_policy();
     if let Some(text) = &body.retention {
         let wanted = duration("retention", text)?;

@@ -21,7 +21,7 @@ use super::outcome::{RenewResponse, ReviseResponse, StateResponse};
 use super::{Call, journal, locate, outcome, response};
 use crate::api::Api;
 use crate::api::extract;
-use crate::config::{Operation, Policy, RouteMatch};
+use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
@@ -45,7 +45,7 @@ pub(super) async fn extend_lease(api: &Api, call: Call) -> Result<RenewResponse,
     let started = Instant::now();
     let body: RenewBody<'_> = extract::body(&call.body)?;
     let target = Target::find(api, &call, &body.operation, &body.key, body.sub_account).await?;
-    let lease = lease(target.matched.operation, &body.lease)?;
+    let lease = lease(target.matched.settings, &body.lease)?;
     let grant = grant(body.fence, &body.token)?;
     let command = Command::Renew { name: target.name, grant, lease };
     let decided = submit(api, &target.store, command, call.deadline).await?;
@@ -55,7 +55,7 @@ pub(super) async fn extend_lease(api: &Api, call: Call) -> Result<RenewResponse,
             let rest = remaining_lease(*lease_until, decided.basis.time, started);
             Ok(outcome::renewed(grant.fence, rest))
         }
-        _ => Err(refused(api, target.matched.operation, &decided)),
+        _ => Err(refused(api, target.matched.settings, &decided)),
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
                 journal::unmarked(&target.store, &target.name, grant, status, call.deadline).await?
             }
         };
-        progress.iter().for_each(|it| observe(&target.matched.operation.name, it));
+        progress.iter().for_each(|it| observe(&target.matched.settings.name, it));
         if progress.is_some_and(|it| !it.is_outcome()) {
             end_attempt(api, &call, target, grant, None).await?;
             return Err(journal::not_stored());
@@ -100,7 +100,7 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
             api.lease_stats.completed(&grant.token);
             Ok(StateResponse { state: "completed" })
         }
-        _ => Err(refused(api, target.matched.operation, &decided)),
+        _ => Err(refused(api, target.matched.settings, &decided)),
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
-        _ => Err(refused(&api, target.matched.operation, &decided)),
+        _ => Err(refused(&api, target.matched.settings, &decided)),
     }
 }
 
@@ -197,7 +197,7 @@ async fn end_attempt(
     match &decided.outcome {
         Outcome::Unknown { takeover: true } => Ok(StateResponse { state: "claimable" }),
         Outcome::Unknown { takeover: false } => Ok(StateResponse { state: "indeterminate" }),
-        _ => Err(refused(api, target.matched.operation, &decided)),
+        _ => Err(refused(api, target.matched.settings, &decided)),
     }
 }
 
@@ -224,7 +224,7 @@ pub(super) async fn revise(api: Arc<Api>, call: Call) -> Result<Response, Proble
             );
             Err(Problem::new(Code::StateConflict, detail))
         }
-        _ => Err(refused(&api, matched.operation, &decided)),
+        _ => Err(refused(&api, matched.settings, &decided)),
     }
 }
 
@@ -253,7 +253,7 @@ impl<'a> Target<'a> {
     /// Counts a marker, which has no effect unless the operation resumes.
     fn observed(&self, marker: Option<Marker>) -> Option<Progress> {
         let progress = self.matched.settings.resume.and(marker).map(Progress::Marked);
-        progress.inspect(|it| observe(&self.matched.operation.name, it))
+        progress.inspect(|it| observe(&self.matched.settings.name, it))
     }
 
     async fn find(
@@ -275,7 +275,11 @@ impl<'a> Target<'a> {
 }
 
 /// The error for a command that the shard refused. It is counted against the operation.
-pub(super) fn refused(api: &Api, operation: &Operation, decided: &CommandOutput) -> Problem {
+pub(super) fn refused(
+    api: &Api,
+    operation: &OperationSettings,
+    decided: &CommandOutput,
+) -> Problem {
     let problem = outcome::refused(decided, operation.indeterminate_status);
     api.traffic.of(&operation.name).failed(problem)
 }

@@ -85,10 +85,10 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
     let decided = async { routed.map(|()| decide(&api, &call, &incoming, &route, &added))?.await };
     let problem = match decided.await {
         Ok(response) => return Ok(response),
-        Err(problem) => api.traffic.of(&route.operation.name).failed(problem),
+        Err(problem) => api.traffic.of(&route.settings.name).failed(problem),
     };
     let audience = Audience::of(&incoming.head.headers);
-    let response = audience.adapt(route.operation.style.render(problem.clone()));
+    let response = audience.adapt(route.settings.style.render(problem.clone()));
     if matches!(problem.code(), Code::ShardUnavailable | Code::ConfigMismatch) {
         // The middleware tries other processes, and sends this response if they all fail.
         let response = HttpResponse::of(response, added).await?;
@@ -108,7 +108,7 @@ async fn decide(
     route: &RouteMatch<'_>,
     added: &HeaderMap,
 ) -> Result<Response, Problem> {
-    let (started, operation) = (Instant::now(), route.operation);
+    let (started, operation) = (Instant::now(), route.settings);
     let (decision, located) = incoming.locate(&api.policy, &api.backend, call.deadline).await?;
     let Some(located) = located else {
         let added = incoming.pass(&decision, api.traffic.of(&operation.name))?;
@@ -165,7 +165,7 @@ async fn refused(
     input: Arc<ClaimInput>,
     decided: CommandOutput,
 ) -> Problem {
-    let status = route.operation.indeterminate_status;
+    let status = route.settings.indeterminate_status;
     match decided.outcome {
         Outcome::Reused { stored } => {
             offload::run(input.bytes(), move || input.reused(&stored)).await

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::body::{ResponseBody, base64_bytes};
-use crate::config::{Operation, RouteMatch};
+use crate::config::{OperationSettings, RouteMatch};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::replay::digest_text;
 
@@ -36,7 +36,7 @@ pub(in crate::api) fn stored(
     route: &RouteMatch<'_>,
     body: &ResponseBody<'_>,
 ) -> Result<StoredResponse, Problem> {
-    let operation = route.operation;
+    let operation = route.settings;
     if !route.can_store(body.status) {
         return Err(not_storable(body.status));
     }
@@ -121,7 +121,11 @@ fn not_storable(status: u16) -> Problem {
     )
 }
 
-fn stored_header(operation: &Operation, name: &str, value: &str) -> Result<StoredHeader, Problem> {
+fn stored_header(
+    operation: &OperationSettings,
+    name: &str,
+    value: &str,
+) -> Result<StoredHeader, Problem> {
     let parsed: HeaderName = name
         .parse()
         .map_err(|_| Problem::invalid(format!("{name:?} is not a valid header name")))?;

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
 use super::*;
+use crate::config::OperationSettings;
 use crate::config::storage::StorageRules;
 use crate::config::{CallerKind, Operation};
 use crate::gateway::headers::ForwardedKey;
@@ -116,16 +117,21 @@ impl Bench {
                 body: Bytes::from_static(body.as_bytes()),
             },
             store_policy: StorePolicy::new(&self.operation, self.storage_rules(), memory()),
-            terms: crate::gateway::pipeline::response_options(&self.operation, &Default::default()),
+            terms: crate::gateway::pipeline::response_options(
+                &self.settings(),
+                &Default::default(),
+            ),
             waiting: self.waiting.clone(),
             reservation: None,
         }
     }
 
+    fn settings(&self) -> OperationSettings {
+        OperationSettings { view: self.operation.clone(), ..crate::gateway::tests::settings() }
+    }
+
     fn storage_rules(&self) -> StorageRules {
-        let mut settings = crate::gateway::tests::settings();
-        settings.view = self.operation.clone();
-        StorageRules::new(&settings, CallerKind::Verified, ResponseSource::Application)
+        StorageRules::new(&self.settings(), CallerKind::Verified, ResponseSource::Application)
     }
 
     fn start(&self, body: &'static str) -> oneshot::Receiver<Reply> {

@@ -1,6 +1,7 @@
 use http::Request;
 
 use super::*;
+use crate::config::Operation;
 use crate::gateway::tests::operation;
 use crate::problem::Code;
 

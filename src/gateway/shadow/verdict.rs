@@ -61,7 +61,7 @@ impl Verdict {
     }
 
     pub(super) fn count(self, matched: &RouteMatch<'_>) {
-        let operation = if matched.listed { matched.operation.name.clone() } else { String::new() };
+        let operation = if matched.listed { matched.settings.name.clone() } else { String::new() };
         if !matches!(self, Self::New | Self::Keyless | Self::Unobserved) {
             tracing::info!(%operation, verdict = self.label(), "shadow mode");
         }

@@ -96,7 +96,7 @@ impl Call {
 
     /// The explicit key or the one in the content. If both exist, they must match.
     pub(super) fn key(&self, route: &RouteMatch<'_>) -> Result<RecordKey, Problem> {
-        let (operation, keys) = (route.operation, &route.settings.keys);
+        let (operation, keys) = (route.settings, &route.settings.keys);
         let limit = self.key_max.unwrap_or(operation.key_max);
         let given = self.key.as_deref().map(|text| RecordKey::given(operation, text, limit));
         let (given, members) = (given.transpose()?, operation.natural_key.as_slice());
@@ -145,7 +145,7 @@ impl Call {
     fn require_headers(&self, route: &RouteMatch<'_>) -> Result<(), Problem> {
         let scopes = route.settings.scope_by.iter().filter(|_| self.sub_account.is_none());
         let scopes = scopes.filter_map(Source::header).map(|name| name.as_str());
-        match scopes.chain(route.operation.fingerprint.headers()).next() {
+        match scopes.chain(route.settings.fingerprint.headers()).next() {
             Some(name) if self.omits_headers => Err(Problem::invalid(format!(
                 "this operation uses the header {name}: set \"request.headers\", to an empty list \
                  if the request has no headers"

@@ -90,7 +90,7 @@ impl Call {
         }
         // Other stores often keep the header's value as it was sent.
         let lines = [[key.as_str().as_bytes()]];
-        let read = IdempotencyKey::from_headers(lines, route.operation.key_max).ok().flatten();
+        let read = IdempotencyKey::from_headers(lines, route.settings.key_max).ok().flatten();
         if read.is_some_and(|it| it != *key)
             && !self.request().is_some_and(|it| it.has_field_key(route))
         {

@@ -66,8 +66,8 @@ pub(crate) fn header_key(
     route: &RouteMatch<'_>,
 ) -> Result<Option<SentKey>, Problem> {
     let keys = &route.settings.keys;
-    let is_expected = keys.client.is_empty() || brings_key(headers, &route.operation.headers);
-    (keys.natural.is_empty() && is_expected).then(|| sent_key(headers, route.operation)).transpose()
+    let is_expected = keys.client.is_empty() || brings_key(headers, &route.settings.headers);
+    (keys.natural.is_empty() && is_expected).then(|| sent_key(headers, route.settings)).transpose()
 }
 
 /// Combines the key in the headers with the one in the `key_from` fields.
@@ -80,7 +80,7 @@ pub(crate) fn client_key(
     request: &HttpRequest,
     route: &RouteMatch<'_>,
 ) -> Result<SentKey, Problem> {
-    let (operation, fields) = (route.operation, &route.settings.keys.client);
+    let (operation, fields) = (route.settings, &route.settings.keys.client);
     match (header, request.field_key(route.settings, operation.key_max)?) {
         (Some(header), Some(key)) if header.key != key => {
             let detail = "the key header and the key field differ; send only one key";

@@ -51,7 +51,7 @@ impl Precedents {
         {
             let by_route = request.as_ref().map(|(method, path)| policy.matching(method, path));
             for route in by_route.into_iter().chain([policy.of_stored(&target.operation)]) {
-                let operation = route.operation;
+                let operation = route.settings;
                 if target.settings.sends_key() && KeyKind::of(operation) != KeyKind::Client {
                     return None;
                 }
