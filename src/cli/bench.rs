@@ -5,14 +5,17 @@ mod failover;
 mod gateway;
 mod link;
 mod sweep;
-mod upstream;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use axum::Router;
+use axum::http::StatusCode;
+use axum::routing::post;
 use clap::{Args, Subcommand};
 use hdrhistogram::Histogram;
+use tokio::net::TcpListener;
 
 use super::listen::parse_socket_addr;
 
@@ -183,7 +186,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), String> {
             What::Replays(args) => gateway::run_replays(args).await,
             What::Failover(args) => failover::run(args).await,
             What::Sweep(args) => sweep::run(args).await,
-            What::Upstream(args) => upstream::run(args).await,
+            What::Upstream(args) => serve_upstream(args).await,
             What::Link(args) => link::run(args).await,
         }
     })
@@ -230,4 +233,20 @@ fn print(json: bool, value: &serde_json::Value) {
 /// A key that no other run has used.
 pub(super) fn fresh_key() -> String {
     format!("{:032x}", rand::random::<u128>())
+}
+
+async fn serve_upstream(args: &UpstreamArgs) -> Result<(), String> {
+    let app = Router::new().fallback(post(|| async { (StatusCode::CREATED, r#"{"id":1}"#) }));
+    let listener = TcpListener::bind(args.listen).await;
+    let listener = listener.map_err(|error| format!("{}: {error}", args.listen))?;
+    let stop = async {
+        // Without a signal handler the process simply runs until it is killed.
+        if tokio::signal::ctrl_c().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    };
+    axum::serve(listener, app)
+        .with_graceful_shutdown(stop)
+        .await
+        .map_err(|error| format!("{}: {error}", args.listen))
 }

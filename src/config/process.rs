@@ -1,7 +1,6 @@
 //! Reads `oncegate.toml`.
 
 pub(super) mod address;
-mod backup;
 pub(super) mod environment;
 pub(super) mod network;
 pub(super) mod options;

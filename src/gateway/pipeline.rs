@@ -193,12 +193,11 @@ impl Gateway {
         let store_policy = StorePolicy::new(operation, rules, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
-        let (target, mut headers) =
-            (request::target(&head), headers::request_headers(&head.headers, &caller));
+        let mut headers = headers::request_headers(&head.headers, &caller);
         origin.request_id.add_to(&mut headers);
         headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
         rpc::adapt_headers(&mut headers, operation.max_execution);
-        let method = head.method.clone();
+        let (method, target) = (head.method.clone(), request::target(&head));
         let buffered = BufferedRequest::new(head, body.clone());
         // Dropped with this future, on response or client disconnect.
         let (_waits, waiting) = ClientPresence::new();

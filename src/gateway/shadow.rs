@@ -199,7 +199,7 @@ impl Observer {
         verdict.count(&self.matched());
         let Some(Granted { name, grant, rules }) = granted else { return };
         // After this the lease expires and the key is free.
-        let longest = self.matched().operation.max_execution.to_std();
+        let longest = self.matched().settings.max_execution.to_std();
         let kept = async {
             let Ok(outcome) = receiver.await else { return Some(UNKNOWN) };
             outcome.kept_status(&rules).await

@@ -2,8 +2,6 @@
 //!
 //! It reads the existing metrics once per interval, so it adds nothing to the request path.
 
-mod exposition;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Once;
 
@@ -12,7 +10,6 @@ use cluster::stats::{INTERVAL, Report, Values};
 use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
-use self::exposition::Line;
 use crate::telemetry::metrics::{api, gateway};
 
 // Names in a report. Processes of different releases exchange them, so they must not change.
@@ -192,6 +189,42 @@ fn operation_value(line: &Line<'_>) -> Option<(String, u64)> {
         api::HELD_P99 => Some((HELD_P99_MS.into(), millis)),
         api::LEASE => Some((LEASE_MS.into(), millis)),
         _ => None,
+    }
+}
+
+/// One sample line.
+struct Line<'a> {
+    name: &'a str,
+    labels: &'a str,
+    value: f64,
+}
+
+impl<'a> Line<'a> {
+    /// Returns `None` for comments and empty lines.
+    fn parse(line: &'a str) -> Option<Self> {
+        let (series, value) = line.rsplit_once(' ').filter(|_| !line.starts_with('#'))?;
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        Some(Self { name, labels, value: value.parse().ok()? })
+    }
+
+    /// The unescaped value of a label.
+    fn label(&self, wanted: &str) -> Option<String> {
+        let mut rest = self.labels;
+        loop {
+            let (name, quoted) = rest.trim_start_matches(',').split_once("=\"")?;
+            let (mut value, mut chars) = (String::new(), quoted.chars());
+            loop {
+                match chars.next()? {
+                    '"' => break,
+                    '\\' => value.push(chars.next().map(|c| if c == 'n' { '\n' } else { c })?),
+                    c => value.push(c),
+                }
+            }
+            if name == wanted {
+                return Some(value);
+            }
+            rest = chars.as_str();
+        }
     }
 }
 

@@ -273,12 +273,12 @@ mod tests {
     async fn stamps_stop_at_a_jump_and_return_when_peers_confirm_the_clock() {
         let clock = SimulatedClock::new(0);
         let guard = guard(&clock, 3);
-        assert!(!guard.trusted(), "nobody was heard yet");
+        assert!(!guard.trusted(), "nobody was sampled yet");
         guard.sample(NodeId(2), ping(&guard, &clock.beside(0)));
         assert_eq!(guard.stamp(), Ok(clock.wall()));
 
         clock.jump_to(2_000);
-        assert_eq!(guard.stamp(), Err(ClockFault::Unconfirmed { heard: 1, needed: 2 }));
+        assert_eq!(guard.stamp(), Err(ClockFault::Unconfirmed { responding: 1, needed: 2 }));
         guard.sample(NodeId(2), ping(&guard, &clock.beside(0)));
         guard.sample(NodeId(3), ping(&guard, &clock.beside(0)));
         assert_eq!(guard.stamp(), Err(ClockFault::Off { offset_ms: 2_000 }));
@@ -297,7 +297,7 @@ mod tests {
         clock.jump_to(-9_000);
         let peers = clock.beside(-9_000);
         guard.sample(NodeId(3), ping(&guard, &peers));
-        assert!(guard.trusted(), "node 3 was heard after the jump and agrees");
+        assert!(guard.trusted(), "node 3 was sampled after the jump and agrees");
     }
 
     #[tokio::test(start_paused = true)]
@@ -318,7 +318,7 @@ mod tests {
         let guard = guard(&clock, 3);
         guard.sample(NodeId(9), ping(&guard, &clock.beside(0)));
         guard.sample(OWN, ping(&guard, &clock.beside(0)));
-        assert_eq!(guard.stamp(), Err(ClockFault::Unconfirmed { heard: 1, needed: 2 }));
+        assert_eq!(guard.stamp(), Err(ClockFault::Unconfirmed { responding: 1, needed: 2 }));
     }
 
     #[tokio::test(start_paused = true)]

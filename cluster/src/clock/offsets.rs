@@ -66,10 +66,10 @@ pub(crate) struct PingRound {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum ClockFault {
     /// Fewer than a majority of clocks have recent samples.
-    #[error("only {heard} of the {needed} clocks required for a majority have recent samples")]
+    #[error("only {responding} of the {needed} clocks required for a majority have recent samples")]
     Unconfirmed {
         /// The number of sampled clocks, including the local one.
-        heard: usize,
+        responding: usize,
         /// The size of a majority.
         needed: usize,
     },
@@ -252,12 +252,12 @@ impl Offsets {
         let mut clocks = Vec::with_capacity(members);
         clocks.push((own_us, 0));
         clocks.extend(peers.map(|peer| (peer.best.base_us, peer.best.half_at(now.boot))));
-        let (heard, needed) = (clocks.len(), members / 2 + 1);
-        if heard < needed {
-            let trust = Err(ClockFault::Unconfirmed { heard, needed });
+        let (responding, needed) = (clocks.len(), members / 2 + 1);
+        if responding < needed {
+            let trust = Err(ClockFault::Unconfirmed { responding, needed });
             return ClockStatus { offset_us: None, trust };
         }
-        let mut samples = Vec::with_capacity(heard);
+        let mut samples = Vec::with_capacity(responding);
         let mut median = |bound: fn(i64, i64) -> i64| {
             samples.clear();
             samples.extend(clocks.iter().map(|(base_us, half_us)| bound(*base_us, *half_us)));
@@ -290,7 +290,7 @@ impl Sample {
 
 /// Bounds the median of `members` clocks, given the values of a majority in `samples`.
 fn median_range(samples: &mut [i64], members: usize) -> (i64, i64) {
-    assert!(samples.len() > members / 2, "a majority was heard");
+    assert!(samples.len() > members / 2, "a majority was sampled");
     samples.sort_unstable();
     // The missing clocks may all be lower or all higher, which shifts the median by that many
     // ranks. Ranks start at 1, and an even count has two middle ranks.

@@ -74,7 +74,7 @@ impl StatusReporter {
             return Some(format!("the cluster policy has not been received yet{why}"));
         }
         match self.router.guard().reading().distrust {
-            Some(ClockFault::Unconfirmed { heard: responding, needed }) => {
+            Some(ClockFault::Unconfirmed { responding, needed }) => {
                 return Some(format!(
                     "no majority: {responding} of {needed} required nodes respond"
                 ));

@@ -70,9 +70,7 @@ impl Waiters {
             respond.send(Ok(decided));
         }
     }
-}
 
-impl Waiters {
     fn refuse(&mut self, error: &SubmitError) {
         for (respond, _) in self.owed.drain(..) {
             respond.send(Err(error.clone()));
@@ -149,7 +147,11 @@ mod tests {
     }
 
     #[test]
-    fn entries_without_waiters_are_ignored() {
-        Waiters::unowed(2).respond(Ok(vec![decided(0), decided(1)]));
+    fn results_of_commands_without_callers_are_discarded() {
+        let (mut waiters, mut callers, _) = waiting(1);
+        waiters.unowed = 2;
+        assert_eq!((waiters.commands(), Waiters::unowed(2).commands()), (3, 2));
+        waiters.respond(Ok((0..3).map(decided).collect()));
+        assert_eq!(callers[0].try_recv().unwrap(), Ok(decided(0)));
     }
 }

@@ -26,7 +26,7 @@ struct Calls {
     last: u64,
     closed: bool,
     /// The time of the first call since the peer last responded.
-    unheard_since: Option<Instant>,
+    silent_since: Option<Instant>,
 }
 
 /// A pending call. Dropping it removes the call from the table.
@@ -53,7 +53,7 @@ impl Pending {
         calls.last += 1;
         let call = calls.last;
         calls.waiting.insert(call, sender);
-        calls.unheard_since.get_or_insert_with(Instant::now);
+        calls.silent_since.get_or_insert_with(Instant::now);
         drop(calls);
         Ok(Waiting { pending: self.clone(), call, response })
     }
@@ -62,7 +62,7 @@ impl Pending {
     pub(super) fn respond(&self, call: u64, response: Response) {
         let waiting = {
             let mut calls = self.lock();
-            calls.unheard_since = None;
+            calls.silent_since = None;
             calls.waiting.remove(&call)
         };
         if let Some(waiting) = waiting {
@@ -73,12 +73,12 @@ impl Pending {
 
     /// Records peer activity other than a response.
     pub(super) fn record_activity(&self) {
-        self.lock().unheard_since = None;
+        self.lock().silent_since = None;
     }
 
     /// The time since the first call made after the peer last responded; zero if there is none.
     pub(super) fn silence(&self) -> Duration {
-        self.lock().unheard_since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.lock().silent_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Fails all pending and future calls.

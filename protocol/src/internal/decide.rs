@@ -90,9 +90,9 @@ mod applied;
 mod claim;
 mod expire;
 mod hold;
-mod kept_before;
 mod operator;
 mod quarantine;
+mod restore;
 mod resume;
 mod row;
 mod status;
@@ -181,9 +181,9 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
             Some(operator::note_answer(row, *fence, answer))
         }
         Command::Expire { .. } => Some(expire::expire(context, row, record)),
-        Command::Import(import) => Some(kept_before::import(context, row, import)),
+        Command::Import(import) => Some(restore::import(context, row, import)),
         Command::Restore { record: backed_up, .. } => {
-            Some(kept_before::restore(context, record, backed_up))
+            Some(restore::restore(context, record, backed_up))
         }
     };
     decision

@@ -149,9 +149,7 @@ async fn build_import(
     let (policy, tenant) = (&*api.policy, body.tenant.as_str());
     let matched = operation(policy, &body.operation, body.unrouted)?;
     let credential = credential(policy, &matched, &body)?;
-    if body.any_request {
-        check_any_request(policy, &matched, tenant, &credential)?;
-    }
+    check_any_request(policy, &matched, &body, &credential)?;
     let identity = Identity { tenant: tenant.into(), credential: credential.into() };
     let known = body.request.is_some() || body.payload.is_some() || body.fingerprint.is_some();
     let claim = ClaimBody {
@@ -205,11 +203,12 @@ async fn build_import(
 fn check_any_request(
     policy: &Policy,
     matched: &RouteMatch<'_>,
-    tenant: &str,
+    body: &ImportBody<'_>,
     credential: &str,
 ) -> Result<(), Problem> {
-    if shares_with_unverified(policy, matched, tenant, credential)
-        || requires_match(policy, matched, tenant, credential)
+    if body.any_request
+        && (shares_with_unverified(policy, matched, &body.tenant, credential)
+            || requires_match(policy, matched, &body.tenant, credential))
     {
         return Err(Problem::invalid(
             "\"any_request\" would replay this response to unverified callers; remove it",

@@ -238,7 +238,7 @@ pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem
     let body: HttpRenewBody = extract::body(&call.body)?;
     let Handle { name, operation, grant, .. } =
         Handle::decode(&body.handle, &api.policy, &call.identity)?;
-    let (started, operation) = (Instant::now(), api.policy.of_stored(&operation).operation);
+    let (started, operation) = (Instant::now(), api.policy.of_stored(&operation).settings);
     let command = Command::Renew { name, grant, lease: lease(operation, &body.lease)? };
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     let Outcome::Renewed { lease_until } = decided.outcome else {

@@ -32,7 +32,7 @@ impl ProcessOptions {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
         Some(Self {
-            backup: super::backup::read(root),
+            backup: backup_location(root),
             encryption,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
@@ -40,5 +40,22 @@ impl ProcessOptions {
             reconciler: ReconcilerSettings::read(root)?,
             webhook: webhook?,
         })
+    }
+}
+
+/// Returns `None` if the table is absent, or after reporting an error.
+fn backup_location(root: &Section<'_>) -> Option<Location> {
+    let section = root.table("backup")?;
+    if !root.has("node") {
+        root.wrong_value("backup", "needs [node]; set it on the nodes, not on gateways");
+    }
+    let url = section.require("url", section.text("url"));
+    section.finish();
+    let location = Location::parse(url?.value.as_ref());
+    match location.map_err(|error| section.wrong_value("url", &error)).ok()? {
+        Location::Directory(path) => {
+            Some(Location::Directory(super::beside(section.findings.file(), path.to_str()?)))
+        }
+        bucket => Some(bucket),
     }
 }

@@ -116,7 +116,7 @@ fn without_a_majority_nothing_is_trusted() {
     for (members, peers) in [(3, 0), (5, 0), (5, 1), (4, 1)] {
         let offsets = sampled(members, &vec![0; peers]);
         let status = offsets.status(look(0, 1000));
-        let expected = ClockFault::Unconfirmed { heard: peers + 1, needed: members / 2 + 1 };
+        let expected = ClockFault::Unconfirmed { responding: peers + 1, needed: members / 2 + 1 };
         assert_eq!(status, ClockStatus { offset_us: None, trust: Err(expected) });
     }
 }
@@ -126,7 +126,7 @@ fn samples_expire_after_ten_seconds() {
     let offsets = sampled(3, &[0]);
     assert!(offsets.status(look(0, 11_000)).trust.is_ok());
     let stale = offsets.status(look(0, 11_001)).trust;
-    assert_eq!(stale, Err(ClockFault::Unconfirmed { heard: 1, needed: 2 }));
+    assert_eq!(stale, Err(ClockFault::Unconfirmed { responding: 1, needed: 2 }));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn jump_is_a_change_beyond_the_skew_between_two_readings() {
         assert_eq!(offsets.look(look(0, 60_000)), None, "time that passes is no jump");
         let jump_us = offsets.look(look(jump_ms, 60_100));
         assert_eq!(jump_us, seen.then_some(jump_ms * 1000));
-        assert_eq!(offsets.peers.is_empty(), seen, "a jump forgets what was heard before it");
+        assert_eq!(offsets.peers.is_empty(), seen, "a jump forgets what was sampled before it");
         assert_eq!(offsets.look(look(jump_ms, 60_200)), None, "one jump is told once");
     }
 }
@@ -179,7 +179,7 @@ fn the_best_recent_sample_is_kept() {
     assert_eq!(
         offsets.peers[&NodeId(2)].received_at,
         Duration::from_millis(2300),
-        "but it was heard"
+        "but it was sampled"
     );
     offsets.sample(NodeId(2), round(0, 20_000, 5, 5));
     assert_eq!(best(&offsets).taken, Duration::from_millis(20_010), "age made the first one worse");
