@@ -33,7 +33,7 @@ pub use self::coverage::{Coverage, ShardCoverage};
 pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
-pub(crate) use self::manifest::{ExtendedManifest, Manifest, ManifestAnnex, ManifestWithSets};
+pub(crate) use self::manifest::{Manifest, legacy};
 #[cfg(feature = "testing")]
 pub(crate) use self::objects::Index;
 pub use self::objects::{ObjectStore, download, run_continuously, upload};

@@ -16,7 +16,7 @@
 //! | [`EXTENDED_SHARD_META`] | `raft::head::ShardMeta` | [`SHARD_META`] from feature version 7 |
 //! | [`META`] | `raft::head::MetaHead` | record store, within the head; snapshots |
 //! | [`META_ENTRY`] | `meta::change::Entry` | log entries of the meta group |
-//! | [`META_SUMMARY_HEAD`] | `raft::meta_store::SummaryHead` | [`META`] from feature version 6 |
+//! | [`META_SUMMARY_HEAD`] | `legacy::metadata` | [`META`] from feature version 6 |
 //! | [`META_PROPOSAL`] | `meta::Proposal` | [`META_ENTRY`] from feature version 6 |
 //! | [`POLICY_BODY`], [`POLICY_CHUNK`] | `meta::chunks` | records of the meta group |
 //! | [`META_SUMMARY`], [`POLICY_CHUNK_REQUEST`] | `router::metadata_sync` | between processes |
@@ -59,9 +59,9 @@
 //! | [`FORWARD_SHARD_COMMAND`], [`SHARD_COMMAND_RESPONSE`] | `router::shard_commands` | between processes |
 //! | [`PAGE_REQUEST`], [`PAGE`], [`EXTENDED_PAGE`] | `control::backup_pages` | between processes |
 //! | [`BACKUP`], [`BACKUP_WITH_CONSTANTS`] | `backup::Manifest` | file `backup` of a backup |
-//! | [`EXTENDED_BACKUP`] | `backup::ExtendedManifest` | [`BACKUP`] from feature version 7 |
+//! | [`EXTENDED_BACKUP`] | `backup::manifest::legacy` | [`BACKUP`] from feature version 7 |
 //! | [`BACKUP_WITH_SETS`] | the same, and its shard sets | once the layout has changed |
-//! | [`BACKUP_WITH_ANNEX`] | the same, and `backup::ManifestAnnex` | once that is not empty |
+//! | [`BACKUP_WITH_ANNEX`] | the same, and its annex | once that is not empty |
 //! | [`BACKUP_INDEX`], [`BACKUP_PART`] | `backup::objects::index` | an object store |
 //! | [`CLUSTER_ID`] | `storage::identity::ClusterId` | between processes |
 //! | [`QUEUE_REPORT`] | `health::queue::QueueReport` | between processes |

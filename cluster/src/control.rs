@@ -5,7 +5,7 @@ pub(crate) mod backup_pages;
 pub(crate) mod census;
 #[cfg(feature = "testing")]
 mod formats;
-mod metadata;
+pub(crate) mod metadata;
 mod policy_upload;
 pub(crate) mod queries;
 pub(crate) mod report;

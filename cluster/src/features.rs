@@ -5,7 +5,7 @@
 //! one. It never decreases. From then on, older processes are refused at the handshake.
 //!
 //! To add a record field, a command or a policy setting: raise [`SUPPORTED`], name the new version
-//! here, read both the old and the new format, and propose the new one only when the active version
+//! here, give the value a tag in its envelope, and propose it only when the active version
 //! allows it. A shard's state machine must not consult the active version, because replicas learn
 //! it at different times: the format of the log entry decides.
 

@@ -1,8 +1,12 @@
 //! The formats of feature versions 5 to 7.
 //!
 //! They are read for as long as old data directories and backups exist, and written until feature
-//! version 8 is active. Each one is the serde encoding of released types, so nothing here changes
-//! when a stored value gains a field.
+//! version 8 is active. Each one is the serde encoding of frozen types. The old formats of the
+//! backup manifest are beside its private fields, in `backup::manifest::legacy`.
+
+pub(crate) mod metadata;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::borrow::Cow;
 

@@ -68,6 +68,7 @@ pub(crate) use self::export::{
 pub(crate) use self::feed::{ChangePage, Entries, RecordPage};
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::{formats, meta_formats};
+pub(crate) use self::head::Head;
 pub(crate) use self::inbound::Inbound;
 pub(crate) use self::indeterminate::Transitions;
 use self::integrity::Gate;
@@ -76,6 +77,7 @@ pub(crate) use self::leadership::Leadership;
 use self::log_store::LogStore;
 use self::match_hints::MatchHints;
 pub(crate) use self::membership::{MembershipProgress, drop_replica};
+pub(crate) use self::meta_store::SummaryHead;
 use self::network::Network;
 pub(crate) use self::progress::Progress;
 use self::quorum::has_applied_own_entry;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::coverage::Coverage;
 use super::manifest::{FILE, Manifest, ShardEntry, create, sync};
 use super::{BackupError, ObjectStore, Progress, failed, unusable};
-use crate::codec::{self, Enveloped};
+use crate::codec::{self, Encoding, Enveloped};
 use crate::meta::{PolicyDocument, PolicyTerms, ShardSet};
 use crate::raft::ShardState;
 use crate::storage::identity::LOST_AND_FOUND;
@@ -226,7 +226,14 @@ impl Backup {
         let path = self.dir.join(format!("{PREFIX}{shard}.part"));
         let file = create(&path)?;
         let file = BufWriter::new(file);
-        Ok(ShardFile { path, file, digest: Sha256::new(), records: 0, bytes: 0 })
+        Ok(ShardFile {
+            path,
+            file,
+            digest: Sha256::new(),
+            records: 0,
+            bytes: 0,
+            has_envelopes: false,
+        })
     }
 
     /// Durably copies a shard's file from another backup, and verifies the copy.
@@ -291,14 +298,20 @@ pub(super) struct ShardFile {
     digest: Sha256,
     records: u64,
     bytes: u64,
+    has_envelopes: bool,
 }
 
 impl ShardFile {
-    /// Appends an encoded chunk that holds `records` records.
-    pub(super) fn add(&mut self, chunk: &[u8], records: usize) -> Result<(), BackupError> {
+    /// Appends an encoded chunk that holds `records`.
+    pub(super) fn add(
+        &mut self,
+        chunk: &[u8],
+        records: &[(Bytes, Bytes)],
+    ) -> Result<(), BackupError> {
         self.append(&(chunk.len() as u32).to_le_bytes())?;
         self.append(chunk)?;
-        self.records += records as u64;
+        self.records += records.len() as u64;
+        self.has_envelopes |= records.iter().any(|(_, it)| Encoding::of(it) == Encoding::Envelope);
         Ok(())
     }
 
@@ -313,7 +326,7 @@ impl ShardFile {
             }
             let mut encoded = Vec::with_capacity(size);
             chunk.encode_into(&mut encoded);
-            self.add(&encoded, chunk.entries.len())?;
+            self.add(&encoded, &chunk.entries)?;
         }
         Ok(())
     }
@@ -327,7 +340,7 @@ impl ShardFile {
 
     /// Syncs the file and renames it to its final name.
     pub(super) fn finish(self, state: ShardState) -> Result<ShardEntry, BackupError> {
-        let Self { path, file, digest, records, bytes } = self;
+        let Self { path, file, digest, records, bytes, has_envelopes } = self;
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
         file.and_then(|file| file.sync_all()).map_err(failed("write", &path))?;
         let sha256: [u8; 32] = digest.finalize().into();
@@ -337,7 +350,15 @@ impl ShardFile {
         let dir = named.parent().unwrap_or(Path::new("."));
         sync(dir)?;
         let file = named.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(ShardEntry { file, state, records, bytes, sha256, extension: Default::default() })
+        Ok(ShardEntry {
+            file,
+            state,
+            records,
+            bytes,
+            sha256,
+            extension: Default::default(),
+            has_envelopes,
+        })
     }
 }
 

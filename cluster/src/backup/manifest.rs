@@ -1,5 +1,7 @@
 //! The backup manifest: a sealed [`Manifest`] that is replaced atomically.
 
+pub(crate) mod legacy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,7 +11,6 @@ use std::path::Path;
 use bytes::Bytes;
 use protocol::machine::ShardExtension;
 use protocol::{Millis, Timestamp};
-use serde::{Deserialize, Serialize};
 
 use super::origin::Origin;
 use super::{BackupError, failed, unusable};
@@ -30,7 +31,7 @@ const CLOCK_TOLERANCE: Millis = Millis::from_secs(10 * 60);
 const MAGIC: &[u8; 8] = b"oncegbak";
 
 /// The index of a backup's contents.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Manifest {
     /// The source cluster.
     pub(super) cluster: String,
@@ -43,52 +44,55 @@ pub(crate) struct Manifest {
     /// The policy that was active.
     pub(super) policy: Option<PolicyDocument>,
     pub(super) shards: BTreeMap<u16, ShardEntry>,
-    /// Encoded after the other fields and only if there are any, because earlier releases cannot
-    /// read that format.
-    #[serde(skip)]
     pub(super) constants: Constants,
-    /// Likewise, encoded last and only if it is known.
-    #[serde(skip)]
+    /// The identity of the source cluster, if it is known.
     pub(super) origin: Option<Origin>,
-    /// The former namings of `policy`. Likewise encoded only if there are any.
-    #[serde(skip)]
+    /// The former namings of `policy`.
     pub(super) namings: Bytes,
-    /// The shard sets that `policy` names records into. Empty, and not encoded, if they are the
+    /// The shard sets that `policy` names records into. Empty if they are the
     /// ones that the cluster was created with.
-    #[serde(skip)]
     pub(super) sets: Vec<ShardSet>,
-    /// Likewise encoded only unless it is empty.
-    #[serde(skip)]
     pub(super) annex: ManifestAnnex,
 }
 
 /// What a backup holds of the [metadata's annex](crate::features::METADATA_ANNEX).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ManifestAnnex {
     pub(super) sealed: SealedConstants,
     /// The audit log, unless it is empty.
     pub(super) audit: Option<ShardEntry>,
 }
 
-/// An extended manifest and its shard sets.
-pub(crate) type ManifestWithSets = (ExtendedManifest, Vec<ShardSet>);
-
-/// A manifest with its constants, its shards' extensions, its origin and its former namings.
-pub(crate) type ExtendedManifest =
-    (Manifest, Constants, Vec<ShardExtension>, Option<Origin>, Bytes);
-
 /// A shard's records in a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShardEntry {
     pub(super) file: String,
     pub(super) state: ShardState,
     pub(super) records: u64,
     pub(super) bytes: u64,
     pub(super) sha256: [u8; 32],
-    /// Encoded after the constants and only if it is set.
-    #[serde(skip)]
     pub(super) extension: ShardExtension,
+    /// Whether a record is in the format of feature version 8. The manifest then is too, so an
+    /// earlier release refuses the backup before it has begun to restore it.
+    pub(super) has_envelopes: bool,
 }
+
+protocol::envelope! { struct Manifest {
+    cluster, shard_count, at, restored, policy, shards;
+    1 => constants,
+    2 => origin,
+    3 => namings,
+    4 => sets,
+    5 => annex,
+}}
+
+protocol::envelope! { struct ManifestAnnex { sealed, audit } }
+
+protocol::envelope! { struct ShardEntry {
+    file, state, records, bytes, sha256;
+    1 => extension,
+    2 => has_envelopes,
+}}
 
 impl Manifest {
     /// Reads the manifest in `dir`, if there is one.
@@ -109,55 +113,18 @@ impl Manifest {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, SealedError> {
-        match bytes.get(MAGIC.len()).copied() {
-            Some(version @ codec::BACKUP_WITH_ANNEX) => {
-                let ((extended, sets), annex): (ManifestWithSets, _) =
-                    unseal(MAGIC, version, bytes)?;
-                Ok(Self { sets, annex, ..Self::from_extended(extended) })
-            }
-            Some(version @ codec::BACKUP_WITH_SETS) => {
-                let (extended, sets): ManifestWithSets = unseal(MAGIC, version, bytes)?;
-                Ok(Self { sets, ..Self::from_extended(extended) })
-            }
-            Some(version @ codec::EXTENDED_BACKUP) => {
-                unseal(MAGIC, version, bytes).map(Self::from_extended)
-            }
-            Some(version @ codec::BACKUP_WITH_CONSTANTS) => {
-                let (manifest, constants) = unseal(MAGIC, version, bytes)?;
-                Ok(Self { constants, ..manifest })
-            }
-            _ => unseal(MAGIC, codec::BACKUP, bytes),
+        match bytes.get(MAGIC.len()) {
+            Some(&codec::ENVELOPE) => unseal(MAGIC, codec::ENVELOPE, bytes),
+            _ => legacy::decode(bytes),
         }
     }
 
-    fn from_extended(extended: ExtendedManifest) -> Self {
-        let (mut manifest, constants, extensions, origin, namings) = extended;
-        for (shard, extension) in manifest.shards.values_mut().zip(extensions) {
-            shard.extension = extension;
-        }
-        Self { constants, origin, namings, ..manifest }
-    }
-
-    /// Uses the oldest format that can hold the manifest.
+    /// Uses an old format if one holds the manifest, so that the earlier release can restore a
+    /// backup that was taken during an upgrade.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let extensions: Vec<_> = self.shards.values().map(|shard| &shard.extension).collect();
-        let extended = (self, &self.constants, &extensions, self.origin, &self.namings);
-        if self.annex != ManifestAnnex::default() {
-            return seal(MAGIC, codec::BACKUP_WITH_ANNEX, &(extended, &self.sets, &self.annex));
-        }
-        if !self.sets.is_empty() {
-            return seal(MAGIC, codec::BACKUP_WITH_SETS, &(extended, &self.sets));
-        }
-        if self.origin.is_some()
-            || !self.namings.is_empty()
-            || extensions.iter().any(|it| **it != ShardExtension::default())
-        {
-            return seal(MAGIC, codec::EXTENDED_BACKUP, &extended);
-        }
-        if self.constants.is_empty() {
-            return seal(MAGIC, codec::BACKUP, self);
-        }
-        seal(MAGIC, codec::BACKUP_WITH_CONSTANTS, &(self, &self.constants))
+        let old = legacy::encode(self);
+        let is_whole = legacy::decode(&old).is_ok_and(|it| it == *self);
+        if is_whole { old } else { seal(MAGIC, codec::ENVELOPE, self) }
     }
 
     /// Drops the empty entries that earlier releases of `recover` wrote for shards that the node

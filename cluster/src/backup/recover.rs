@@ -131,7 +131,7 @@ fn copy(
         held.each_chunk(|chunk| {
             let mut bytes = Vec::new();
             chunk.encode_into(&mut bytes);
-            file.add(&bytes, chunk.entries.len())
+            file.add(&bytes, &chunk.entries)
         })?;
         let kept =
             ShardEntry { extension, ..file.finish(state.without_future_time(clock.wall()))? };

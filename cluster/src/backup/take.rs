@@ -188,7 +188,7 @@ async fn copy_once(
     loop {
         let begun = clock::now();
         let decoded = Chunk::decode(&chunk)?;
-        file.add(&chunk, decoded.entries.len())?;
+        file.add(&chunk, &decoded.entries)?;
         backup.progress.send_modify(|progress| progress.records += decoded.entries.len() as u64);
         let Some(next) = decoded.next.map(Cursor::into_name) else { break };
         let due = Duration::from_secs_f64(chunk.len() as f64 / pace as f64);

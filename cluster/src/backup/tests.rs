@@ -42,8 +42,8 @@ fn keep(backup: &mut Backup, shard: u16, records: u64) {
         let name = Bytes::from(number.to_be_bytes().to_vec());
         let entries = vec![(name, Bytes::from(codec::encode(codec::ENVELOPE, &record(number))))];
         let mut bytes = Vec::new();
-        Chunk { entries, next: None }.encode_into(&mut bytes);
-        file.add(&bytes, 1).unwrap();
+        Chunk { entries: entries.clone(), next: None }.encode_into(&mut bytes);
+        file.add(&bytes, &entries).unwrap();
     }
     let kept = file.finish(state(records)).unwrap();
     let mut manifest: Manifest = backup.manifest.clone();
@@ -101,7 +101,7 @@ fn backup_files_are_content_addressed_and_removed_with_their_backup() {
     keep(&mut backup, 0, 3);
     assert_eq!(files(folder.path()), before, "the same records are the same file");
     // The next backup removes unfinished files.
-    backup.write(ShardId(7)).unwrap().add(b"a part", 1).unwrap();
+    backup.write(ShardId(7)).unwrap().add(b"a part", &[]).unwrap();
     keep(&mut backup, 0, 4);
     let after = files(folder.path());
     assert!(after.len() == 1 && after != before, "{after:?}");
@@ -233,4 +233,18 @@ fn record_copied_by_a_restore_does_not_identify_a_cluster() {
     assert!(Fill::plan(&mut target, &source).is_ok());
     target.manifest.shards.get_mut(&0).unwrap().state.position.epoch = 1;
     assert!(Fill::plan(&mut target, &source).is_err());
+}
+
+#[test]
+fn manifest_is_an_envelope_only_once_a_record_is() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut backup = Backup::create(folder.path(), "payments", 1).unwrap();
+    let version = |backup: &Backup| backup.manifest.encode()[8];
+    assert_eq!(version(&backup), codec::BACKUP);
+    keep(&mut backup, 0, 3);
+    assert_eq!(version(&backup), codec::ENVELOPE);
+    assert_eq!(
+        super::manifest::Manifest::decode(&backup.manifest.encode()).unwrap(),
+        backup.manifest
+    );
 }

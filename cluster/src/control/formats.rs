@@ -4,31 +4,30 @@ use protocol::machine::ShardExtension;
 
 use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
-use super::metadata::{ChangeResult, ForwardChange, OperationsResult};
+use super::metadata::{ChangeResult, OperationsResult};
 use super::queries::{Answer, Query};
 use crate::codec;
 use crate::legacy::Response;
-use crate::meta::{AnnexChange, LayoutProposal, MetaCommand, NamingsChange};
+use crate::legacy::metadata::{OldCommand, OldForward};
+use crate::meta::{AnnexChange, Change, LayoutProposal, NamingsChange};
 use crate::testing::formats::Format;
 
 pub(crate) fn formats() -> Vec<Format> {
     vec![
-        Format::of::<ForwardChange, { codec::FORWARD_CHANGE }>("change on its way"),
+        Format::of::<OldForward<Change>, { codec::FORWARD_CHANGE }>("change on its way"),
         Format::of::<ChangeResult, { codec::CHANGE_RESPONSE }>("answer to a change"),
         Format::of::<OperationsResult, { codec::OPERATIONS_RESPONSE }>("operations with records"),
         Format::of::<PageRequest, { codec::PAGE_REQUEST }>("page that is wanted"),
         Format::of::<PageResult, { codec::PAGE }>("page of a shard"),
-        Format::of::<ForwardChange<MetaCommand>, { codec::FORWARD_META_COMMAND }>(
+        Format::of::<OldForward<OldCommand>, { codec::FORWARD_META_COMMAND }>(
             "forwarded meta command",
         ),
         Format::of::<(Page, ShardExtension), { codec::EXTENDED_PAGE }>("extended page"),
-        Format::of::<ForwardChange<NamingsChange>, { codec::FORWARD_NAMINGS }>("forwarded namings"),
-        Format::of::<ForwardChange<LayoutProposal>, { codec::FORWARD_LAYOUT }>("forwarded layout"),
+        Format::of::<OldForward<NamingsChange>, { codec::FORWARD_NAMINGS }>("forwarded namings"),
+        Format::of::<OldForward<LayoutProposal>, { codec::FORWARD_LAYOUT }>("forwarded layout"),
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
-        Format::of::<ForwardChange<AnnexChange>, { codec::FORWARD_ANNEX }>(
-            "forwarded annex change",
-        ),
+        Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
         Format::of::<(Query, u64), { codec::QUERY }>("query"),
         Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),
     ]

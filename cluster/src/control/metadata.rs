@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::scan_limiter::ScanLimiter;
 use crate::clock;
-use crate::codec;
+use crate::codec::{self, Encoding, Enveloped};
 use crate::error::SubmitError;
 use crate::meta::{self, Change, INLINE_POLICY_BYTES_MAX, MetaCommand, Proposal};
 use crate::router::timing::{deadline_after, time_left};
@@ -26,16 +26,10 @@ const DRIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A forwarded metadata change.
 #[derive(Serialize, Deserialize)]
-pub(super) struct ForwardChange<C = Change> {
-    base: u64,
-    change: C,
-    timeout_ms: u64,
-}
-
-impl<C> ForwardChange<C> {
-    fn map<D>(self, convert: impl FnOnce(C) -> D) -> ForwardChange<D> {
-        ForwardChange { base: self.base, change: convert(self.change), timeout_ms: self.timeout_ms }
-    }
+pub(crate) struct ForwardChange {
+    pub(crate) base: u64,
+    pub(crate) change: MetaCommand,
+    pub(crate) timeout_ms: u64,
 }
 
 pub(super) type ChangeResult = Result<meta::ChangeOutcome, SubmitError>;
@@ -92,7 +86,8 @@ impl MetadataService {
             return self.change_here(base, change, until).await;
         }
         let remote = self.router.remote_leader(leader, ShardId::META);
-        self.router.note_response(&remote, remote.change(base, change, until).await)
+        let encoding = self.router.features.encoding();
+        self.router.note_response(&remote, remote.change(base, change, encoding, until).await)
     }
 
     async fn change_here(&self, base: u64, change: MetaCommand, until: Instant) -> ChangeResult {
@@ -100,7 +95,7 @@ impl MetadataService {
         let group = group.ok_or(SubmitError::NoLeader)?;
         let entry = Proposal { at: self.router.guard().time(), base, command: change };
         let (done, changed) = oneshot::channel();
-        let body = Bytes::from(entry.encode());
+        let body = Bytes::from(entry.encode(self.router.features.encoding()));
         // The caller may have stopped waiting.
         let response = |changed| drop(done.send(changed));
         group.propose_change(body, response).await.map_err(|_| SubmitError::Lost)?;
@@ -118,7 +113,7 @@ impl MetadataService {
 
     /// Serves a request forwarded by another process.
     pub(crate) fn serve_change(self: Arc<Self>, body: &[u8], reply: Reply) {
-        let Ok(forward) = decode_forwarded(body) else {
+        let Ok(forward) = ForwardChange::decode(body) else {
             tracing::warn!("forwarded change is unreadable");
             return reply.refuse();
         };
@@ -200,61 +195,19 @@ impl MetadataService {
     }
 }
 
-fn decode_forwarded(body: &[u8]) -> Result<ForwardChange<MetaCommand>, codec::CodecError> {
-    match codec::version_of(body) {
-        Some(codec::FORWARD_CHANGE) => {
-            Ok(codec::decode::<ForwardChange>(codec::FORWARD_CHANGE, body)?
-                .map(MetaCommand::Change))
-        }
-        Some(codec::FORWARD_NAMINGS) => {
-            let forward: ForwardChange<_> = codec::decode(codec::FORWARD_NAMINGS, body)?;
-            Ok(forward.map(MetaCommand::Namings))
-        }
-        Some(codec::FORWARD_LAYOUT) => {
-            let forward: ForwardChange<_> = codec::decode(codec::FORWARD_LAYOUT, body)?;
-            Ok(forward.map(MetaCommand::Layout))
-        }
-        Some(codec::FORWARD_ANNEX) => {
-            let forward: ForwardChange<_> = codec::decode(codec::FORWARD_ANNEX, body)?;
-            Ok(forward.map(MetaCommand::Annex))
-        }
-        _ => codec::decode(codec::FORWARD_META_COMMAND, body),
-    }
-}
-
 impl RemoteLeader<'_> {
     /// Forwards a metadata change.
     pub(crate) async fn change(
         &self,
         base: u64,
         change: MetaCommand,
+        encoding: Encoding,
         until: Instant,
     ) -> ChangeResult {
         let timeout = time_left(until)?;
         let timeout_ms = timeout.as_millis() as u64;
-        let opcode = Opcode::ChangeMetadata;
-        let reply = match change {
-            MetaCommand::Change(change) => {
-                let forward = ForwardChange { base, change, timeout_ms };
-                self.call::<_, { codec::FORWARD_CHANGE }>(opcode, &forward, timeout).await?
-            }
-            MetaCommand::Namings(change) => {
-                let forward = ForwardChange { base, change, timeout_ms };
-                self.call::<_, { codec::FORWARD_NAMINGS }>(opcode, &forward, timeout).await?
-            }
-            MetaCommand::Layout(change) => {
-                let forward = ForwardChange { base, change, timeout_ms };
-                self.call::<_, { codec::FORWARD_LAYOUT }>(opcode, &forward, timeout).await?
-            }
-            MetaCommand::Annex(change) => {
-                let forward = ForwardChange { base, change, timeout_ms };
-                self.call::<_, { codec::FORWARD_ANNEX }>(opcode, &forward, timeout).await?
-            }
-            change => {
-                let forward = ForwardChange { base, change, timeout_ms };
-                self.call::<_, { codec::FORWARD_META_COMMAND }>(opcode, &forward, timeout).await?
-            }
-        };
+        let body = ForwardChange { base, change, timeout_ms }.encode(encoding);
+        let reply = self.send(Opcode::ChangeMetadata, body.into(), timeout).await?;
         codec::decode::<ChangeResult>(codec::CHANGE_RESPONSE, &reply)
             .map_err(|_| SubmitError::Lost)?
     }

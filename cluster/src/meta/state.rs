@@ -14,7 +14,7 @@ use super::{
     LayoutProposal, MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal, SetState,
     ShardSet,
 };
-use crate::codec::{self, CodecError};
+use crate::codec::CodecError;
 use crate::features;
 use crate::types::ShardId;
 
@@ -22,7 +22,7 @@ use crate::types::ShardId;
 /// it, so changing it needs a feature version.
 const STORED_BYTES_MAX: usize = 128 << 20;
 
-/// A command of the meta group.
+/// A command of the meta group. The order of the variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MetaCommand {
     /// A change that carries its policy, if any, inline.
@@ -37,19 +37,16 @@ pub(crate) enum MetaCommand {
     AddressChange(Change, MemberAddress),
     /// Stores constants. Only a restore replaces existing ones.
     SetConstants { constants: Constants, replace: bool },
-    /// Encoded in formats of its own, because the released ones are fixed.
-    #[serde(skip)]
+    /// Replaces the former namings.
     Namings(NamingsChange),
-    /// Likewise.
-    #[serde(skip)]
+    /// Changes shard sets, zones or healing.
     Layout(LayoutProposal),
-    /// Likewise.
-    #[serde(skip)]
+    /// Changes the audit log, sealed constants or quarantine scopes.
     Annex(AnnexChange),
 }
 
 /// A log entry of the meta group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proposal {
     pub(crate) at: Timestamp,
     /// The metadata version that the proposer saw.
@@ -57,70 +54,33 @@ pub(crate) struct Proposal {
     pub(crate) command: MetaCommand,
 }
 
-impl Proposal {
-    /// Encodes the entry in the oldest format that can hold it.
-    pub(crate) fn encode(self) -> Vec<u8> {
-        match self.command {
-            MetaCommand::Change(change) => {
-                codec::encode(codec::META_ENTRY, &Entry { at: self.at, base: self.base, change })
-            }
-            MetaCommand::Namings(change) => {
-                codec::encode(codec::NAMINGS_PROPOSAL, &(self.at, self.base, change))
-            }
-            MetaCommand::Layout(change) => {
-                codec::encode(codec::LAYOUT_PROPOSAL, &(self.at, self.base, change))
-            }
-            MetaCommand::Annex(change) => {
-                codec::encode(codec::ANNEX_PROPOSAL, &(self.at, self.base, change))
-            }
-            _ => codec::encode(codec::META_PROPOSAL, &self),
-        }
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        match codec::version_of(bytes) {
-            Some(codec::META_ENTRY) => {
-                let Entry { at, base, change } = codec::decode(codec::META_ENTRY, bytes)?;
-                Ok(Self { at, base, command: MetaCommand::Change(change) })
-            }
-            Some(codec::NAMINGS_PROPOSAL) => {
-                let (at, base, change) = codec::decode(codec::NAMINGS_PROPOSAL, bytes)?;
-                Ok(Self { at, base, command: MetaCommand::Namings(change) })
-            }
-            Some(codec::LAYOUT_PROPOSAL) => {
-                let (at, base, change) = codec::decode(codec::LAYOUT_PROPOSAL, bytes)?;
-                Ok(Self { at, base, command: MetaCommand::Layout(change) })
-            }
-            Some(codec::ANNEX_PROPOSAL) => {
-                let (at, base, change) = codec::decode(codec::ANNEX_PROPOSAL, bytes)?;
-                Ok(Self { at, base, command: MetaCommand::Annex(change) })
-            }
-            _ => codec::decode(codec::META_PROPOSAL, bytes),
-        }
-    }
-}
+protocol::envelope! { struct Proposal { at, base, command } }
 
 /// The state without the contents of chunks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) feature_version: u16,
     /// A chunked policy has empty text and terms here.
     pub(crate) meta: Meta,
     /// The chunks of the active policy; empty if it is inline.
-    active: Vec<ChunkId>,
+    pub(crate) active: Vec<ChunkId>,
     /// The chunks of the policy of a rename in progress.
-    renaming: Vec<ChunkId>,
+    pub(crate) renaming: Vec<ChunkId>,
     pub(crate) extension: Extension,
-    /// Encoded after the rest and only unless it is empty, because earlier releases cannot read it.
-    #[serde(skip)]
     pub(crate) history: History,
-    /// Likewise, after the history.
-    #[serde(skip)]
     pub(crate) layout: Layout,
-    /// Likewise, after the layout.
-    #[serde(skip)]
     pub(crate) annex: Annex,
 }
+
+protocol::envelope! { struct Summary {
+    feature_version, meta;
+    1 => active,
+    2 => renaming,
+    3 => extension,
+    4 => history,
+    5 => layout,
+    6 => annex,
+}}
 
 impl From<Meta> for Summary {
     fn from(meta: Meta) -> Self {
@@ -151,40 +111,6 @@ impl Summary {
     /// The chunks that the meta group keeps.
     fn kept_chunk_ids(&self) -> BTreeSet<ChunkId> {
         &self.chunk_ids() | &self.history.version_chunk_ids()
-    }
-
-    /// Encodes the summary for another process, in the oldest format that can hold it.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        if self.annex != Annex::default() {
-            let parts = (self, &self.history, &self.layout, &self.annex);
-            return codec::encode(codec::META_SUMMARY_WITH_ANNEX, &parts);
-        }
-        if self.layout != Layout::default() {
-            let parts = (self, &self.history, &self.layout);
-            return codec::encode(codec::META_SUMMARY_WITH_LAYOUT, &parts);
-        }
-        if self.history == History::default() {
-            return codec::encode(codec::META_SUMMARY, self);
-        }
-        codec::encode(codec::META_SUMMARY_WITH_HISTORY, &(self, &self.history))
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        match codec::version_of(bytes) {
-            Some(version @ codec::META_SUMMARY_WITH_ANNEX) => {
-                let (summary, history, layout, annex) = codec::decode(version, bytes)?;
-                Ok(Self { history, layout, annex, ..summary })
-            }
-            Some(version @ codec::META_SUMMARY_WITH_LAYOUT) => {
-                let (summary, history, layout) = codec::decode(version, bytes)?;
-                Ok(Self { history, layout, ..summary })
-            }
-            Some(version @ codec::META_SUMMARY_WITH_HISTORY) => {
-                let (summary, history) = codec::decode(version, bytes)?;
-                Ok(Self { history, ..summary })
-            }
-            _ => codec::decode(codec::META_SUMMARY, bytes),
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::CHUNK_BYTES;
 use super::state_machine::StateMachine;
 use super::{Replica, Stopped, meta_store, wire};
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::meta::{LayoutChange, MetaCommand, MetaState, Proposal};
 use crate::runtime::task;
 use crate::storage::records::{Chunk, RecordsView, ShardRecords};

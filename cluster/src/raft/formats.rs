@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{Ledger, LedgerWithDisputes, Report, ReportWithEvidence};
-use super::meta_store::{AnnexHead, HistoryHead, LayoutHead, SummaryHead};
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
+use crate::legacy::metadata::{AnnexHead, HistoryHead, LayoutHead, OldProposal, PlainHead};
 use crate::meta;
 use crate::testing::formats::Format;
 
@@ -58,8 +58,8 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<Report, { codec::INTEGRITY_REPORT }>("integrity report"),
         Format::of::<LedgerWithDisputes, { codec::LEDGER_WITH_DISPUTES }>("ledger with disputes"),
         Format::of::<ReportWithEvidence, { codec::REPORT_WITH_EVIDENCE }>("report with evidence"),
-        Format::of::<SummaryHead, { codec::META_SUMMARY_HEAD }>("meta head with summary"),
-        Format::of::<meta::Proposal, { codec::META_PROPOSAL }>("meta proposal"),
+        Format::of::<PlainHead, { codec::META_SUMMARY_HEAD }>("meta head with summary"),
+        Format::of::<OldProposal, { codec::META_PROPOSAL }>("meta proposal"),
         Format::of::<(String, meta::PolicyTerms), { codec::POLICY_BODY }>("policy body"),
         Format::of::<protocol::machine::LogEntry, { codec::EXTENDED_BATCH }>("extended batch"),
         Format::of::<ShardMeta, { codec::EXTENDED_SHARD_META }>("extended shard head"),

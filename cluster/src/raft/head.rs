@@ -11,8 +11,8 @@ use crate::codec;
 use crate::meta::Meta;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Head<T> {
-    pub(super) machine: T,
+pub(crate) struct Head<T> {
+    pub(crate) machine: T,
     applied: Option<WireLogId>,
     membership: Option<WireStoredMembership>,
 }
@@ -49,7 +49,7 @@ impl<T> Head<T> {
     }
 
     /// The same log position with another representation of the state.
-    pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Head<U> {
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Head<U> {
         Head { machine: convert(self.machine), applied: self.applied, membership: self.membership }
     }
 

@@ -8,74 +8,28 @@ use tokio::sync::watch;
 
 use super::head::{Head, MetaHead};
 use super::record_store::{ApplyError, PendingRecords};
-use crate::codec::{self, CodecError};
+use crate::codec::{self, CodecError, Encoding, Enveloped};
 use crate::features;
 use crate::meta::chunks::{ChunkId, Chunks};
-use crate::meta::{
-    Annex, AnnexChange, ChangeOutcome, History, Layout, MetaCommand, MetaState, Proposal, Summary,
-};
+use crate::meta::{AnnexChange, ChangeOutcome, MetaCommand, MetaState, Proposal, Summary};
 use crate::storage::records::ShardRecords;
 
-/// The head once a feature version is active. The list names every stored chunk.
-pub(super) type SummaryHead = Head<(Summary, Vec<ChunkId>)>;
+/// The meta group's head. The list names every stored chunk.
+pub(crate) type SummaryHead = Head<(Summary, Vec<ChunkId>)>;
 
-/// The head once there is a policy history.
-pub(super) type HistoryHead = Head<(Summary, Vec<ChunkId>, History)>;
-
-/// The head once the layout has changed.
-pub(super) type LayoutHead = Head<(Summary, Vec<ChunkId>, History, Layout)>;
-
-/// The head once the annex has changed.
-pub(super) type AnnexHead = Head<(Summary, Vec<ChunkId>, History, Layout, Annex)>;
-
+/// The feature version is part of the state, so every replica chooses the same encoding.
 pub(super) fn encode_head(head: Head<&MetaState>) -> Vec<u8> {
-    if head.machine.summary.feature_version == features::BASELINE {
-        return codec::encode(codec::META, &head.map(|state| &*state.meta));
-    }
-    let head = head.map(|state| (&*state.summary, state.chunks.keys().collect::<Vec<_>>()));
-    if head.machine.0.annex != Annex::default() {
-        let head = head.map(|(it, ids)| (it, ids, &it.history, &it.layout, &it.annex));
-        return codec::encode(codec::META_ANNEX_HEAD, &head);
-    }
-    if head.machine.0.layout != Layout::default() {
-        let head = head.map(|(summary, ids)| (summary, ids, &summary.history, &summary.layout));
-        return codec::encode(codec::META_LAYOUT_HEAD, &head);
-    }
-    if head.machine.0.history == History::default() {
-        return codec::encode(codec::META_SUMMARY_HEAD, &head);
-    }
-    let head = head.map(|(summary, ids)| (summary, ids, &summary.history));
-    codec::encode(codec::META_HISTORY_HEAD, &head)
+    let encoding = Encoding::at(head.machine.summary.feature_version);
+    let head: SummaryHead =
+        head.map(|state| (Summary::clone(&state.summary), state.chunks.keys().copied().collect()));
+    head.encode(encoding)
 }
 
 pub(super) fn decode_head(stored: Option<&[u8]>) -> Result<SummaryHead, CodecError> {
-    let head = match stored {
-        None => MetaHead::default(),
-        Some(bytes @ [codec::META, ..]) => codec::decode(codec::META, bytes)?,
-        Some(bytes @ [codec::META_HISTORY_HEAD, ..]) => {
-            let head: HistoryHead = codec::decode(codec::META_HISTORY_HEAD, bytes)?;
-            return Ok(head.map(|(mut summary, ids, history)| {
-                summary.history = history;
-                (summary, ids)
-            }));
-        }
-        Some(bytes @ [codec::META_LAYOUT_HEAD, ..]) => {
-            let head: LayoutHead = codec::decode(codec::META_LAYOUT_HEAD, bytes)?;
-            return Ok(head.map(|(mut summary, ids, history, layout)| {
-                (summary.history, summary.layout) = (history, layout);
-                (summary, ids)
-            }));
-        }
-        Some(bytes @ [codec::META_ANNEX_HEAD, ..]) => {
-            let head: AnnexHead = codec::decode(codec::META_ANNEX_HEAD, bytes)?;
-            return Ok(head.map(|(mut summary, ids, history, layout, annex)| {
-                (summary.history, summary.layout, summary.annex) = (history, layout, annex);
-                (summary, ids)
-            }));
-        }
-        Some(bytes) => return codec::decode(codec::META_SUMMARY_HEAD, bytes),
-    };
-    Ok(head.map(|meta| (meta.into(), Vec::new())))
+    match stored {
+        Some(bytes) => Enveloped::decode(bytes),
+        None => Ok(MetaHead::default().map(|meta| (meta.into(), Vec::new()))),
+    }
 }
 
 /// Reads the state that `head` describes.
@@ -149,7 +103,8 @@ mod tests {
         let state = watch::Sender::new(Arc::new(Meta { version: 1, ..Meta::default() }.into()));
         let mut pending = PendingRecords::new(&leader);
         for command in commands {
-            let entry = Proposal { at: Timestamp::default(), base: 1, command }.encode();
+            let entry =
+                Proposal { at: Timestamp::default(), base: 1, command }.encode(Encoding::Legacy);
             apply(&state, &mut pending, &entry).unwrap().unwrap();
         }
         let state = state.borrow().clone();

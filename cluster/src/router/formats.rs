@@ -10,8 +10,9 @@ use super::name_lookup::{NameLookup, NameLookupResult};
 use super::shard_commands::{ForwardShardCommand, ShardCommandResult};
 use super::usage::{Usage, UsageRequest};
 use crate::codec;
+use crate::legacy::metadata::OldSummary;
 use crate::legacy::{AgedReplay, PlainForward, QualifiedForward, Response};
-use crate::meta::{History, Meta, Summary};
+use crate::meta::{History, Meta};
 use crate::shard::TransferError;
 use crate::testing::formats::Format;
 use crate::types::NodeId;
@@ -41,9 +42,9 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<Result<(), TransferError>, { codec::TRANSFER_LEADER_RESPONSE }>(
             "whether a leadership moved",
         ),
-        Format::of::<Summary, { codec::META_SUMMARY }>("metadata summary"),
+        Format::of::<OldSummary, { codec::META_SUMMARY }>("metadata summary"),
         Format::of::<FeatureReport, { codec::FEATURE_REPORT }>("feature report"),
-        Format::of::<(Summary, History), { codec::META_SUMMARY_WITH_HISTORY }>(
+        Format::of::<(OldSummary, History), { codec::META_SUMMARY_WITH_HISTORY }>(
             "metadata summary with history",
         ),
         Format::of::<QualifiedForward, { codec::FORWARD_QUALIFIED }>("forwarded qualified command"),

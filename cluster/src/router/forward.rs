@@ -91,7 +91,7 @@ impl RemoteLeader<'_> {
         self.send(opcode, codec::encode(FORMAT, request).into(), timeout).await
     }
 
-    async fn send(
+    pub(crate) async fn send(
         &self,
         opcode: Opcode,
         body: Bytes,

@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 
 use super::Router;
 use super::timing::AGE_MAX;
-use crate::codec;
+use crate::codec::{self, Encoding, Enveloped};
 use crate::error::SubmitError;
 use crate::features::{BASELINE, FeatureStatus};
 use crate::meta::chunks::{self, CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
@@ -74,7 +74,7 @@ impl Router {
         } else {
             let mut summary = Summary::clone(&state.summary);
             summary.feature_version = feature_version;
-            reply.send(summary.encode().into());
+            reply.send(summary.encode(Encoding::at(feature_version)).into());
         }
     }
 

@@ -5,6 +5,7 @@ use protocol::{Batch, Record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::backup::legacy;
 use crate::health::queue::QueueReport;
 use crate::health::traffic::{Level, Offers};
 use crate::{backup, codec, control, raft, router, storage, transport};
@@ -75,22 +76,31 @@ pub fn formats() -> Vec<Format> {
     all.push(storage::format());
     all.push(Format::of::<QueueReport, { codec::QUEUE_REPORT }>("indeterminate queue report"));
     all.push(transport::format());
-    all.push(Format::of::<backup::Manifest, { codec::BACKUP }>("what a backup holds"));
-    all.push(Format::of::<
-        (backup::Manifest, crate::meta::Constants),
-        { codec::BACKUP_WITH_CONSTANTS },
-    >("backup with constants"));
-    all.push(Format::of::<backup::ExtendedManifest, { codec::EXTENDED_BACKUP }>("extended backup"));
-    all.push(Format::of::<backup::ManifestWithSets, { codec::BACKUP_WITH_SETS }>(
-        "backup with sets",
+    all.push(Format::of::<legacy::Plain, { codec::BACKUP }>("what a backup holds"));
+    all.push(Format::of::<legacy::WithConstants, { codec::BACKUP_WITH_CONSTANTS }>(
+        "backup with constants",
     ));
+    all.push(Format::of::<legacy::Extended, { codec::EXTENDED_BACKUP }>("extended backup"));
+    all.push(Format::of::<legacy::WithSets, { codec::BACKUP_WITH_SETS }>("backup with sets"));
     all.push(Format::of::<storage::identity::ClusterId, { codec::CLUSTER_ID }>("cluster ID"));
-    type WithAnnex = (backup::ManifestWithSets, backup::ManifestAnnex);
-    all.push(Format::of::<WithAnnex, { codec::BACKUP_WITH_ANNEX }>("backup with annex"));
+    all.push(Format::of::<legacy::WithAnnex, { codec::BACKUP_WITH_ANNEX }>("backup with annex"));
     all.push(Format::of::<backup::Index, { codec::BACKUP_INDEX }>("backup index"));
     all.push(Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"));
+    all.extend(envelopes());
     all
 }
 
+/// A later release adds tags to these, so `legacy::tests` pins their values instead of seeds.
+fn envelopes() -> [Format; 6] {
+    [
+        Format::of::<protocol::internal::Record, { codec::ENVELOPE }>("record envelope"),
+        Format::of::<protocol::internal::Command, { codec::ENVELOPE }>("command envelope"),
+        Format::of::<protocol::internal::Outcome, { codec::ENVELOPE }>("outcome envelope"),
+        Format::of::<crate::meta::Summary, { codec::ENVELOPE }>("summary envelope"),
+        Format::of::<crate::meta::Proposal, { codec::ENVELOPE }>("proposal envelope"),
+        Format::of::<backup::Manifest, { codec::ENVELOPE }>("manifest envelope"),
+    ]
+}
+
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -6,16 +6,17 @@ use protocol::{IdempotencyKey, RecordName, Scope};
 
 use super::*;
 use crate::features::SHARD_SETS;
+use crate::legacy::tests::round_trip;
 use crate::meta::placement::SlotTable;
 use crate::meta::{
-    Change, Home, Member, MemberState, MetaCommand, MetaState, PolicyDocument, Proposal, Summary,
+    Change, Home, Member, MemberState, MetaCommand, MetaState, PolicyDocument, Proposal,
 };
 
 /// Applies a command through its log format, and passes the result through its wire format.
 fn after(state: &MetaState, base: u64, command: MetaCommand) -> Result<MetaState, Refusal> {
     let proposal = Proposal { at: Timestamp::from_millis(1), base, command };
-    let next = state.after(Proposal::decode(&proposal.encode()).unwrap())?;
-    assert_eq!(Summary::decode(&next.summary.encode()).unwrap(), *next.summary);
+    let next = state.after(round_trip(&proposal))?;
+    assert_eq!(round_trip(&*next.summary), *next.summary);
     Ok(next)
 }
 

@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::features::{BASELINE, LARGE_POLICIES};
+use crate::legacy::tests::round_trip;
 
 fn after(state: &MetaState, command: MetaCommand) -> Result<MetaState, Refusal> {
     let proposal = Proposal { at: Timestamp::default(), base: state.version, command };
-    state.after(Proposal::decode(&proposal.encode()).unwrap())
+    state.after(round_trip(&proposal))
 }
 
 fn baseline() -> MetaState {

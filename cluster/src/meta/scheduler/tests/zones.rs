@@ -6,6 +6,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::features::SHARD_SETS;
+use crate::legacy::tests::round_trip;
 use crate::meta::{
     Home, LayoutChange, LayoutProposal, MetaCommand, NamingsChange, PlacementError, PolicyDocument,
     Proposal, Refusal, SetSpec, SetUse,
@@ -46,7 +47,7 @@ impl Cluster {
 
     pub(super) fn commit(&mut self, command: MetaCommand) -> Result<(), Refusal> {
         let proposal = Proposal { at: Timestamp::ZERO, base: self.0.version, command };
-        self.0 = self.0.after(Proposal::decode(&proposal.encode()).unwrap())?;
+        self.0 = self.0.after(round_trip(&proposal))?;
         Ok(())
     }
 
