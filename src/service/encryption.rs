@@ -166,7 +166,7 @@ impl Encryption {
             | Command::Resolve { name, verdict: Verdict::Completed(response), .. } => {
                 (name, Some(response))
             }
-            Command::Resolve { name, verdict: Verdict::Released, .. }
+            Command::Resolve { name, verdict: Verdict::Released(_), .. }
             | Command::Renew { name, .. }
             | Command::Release { name, .. }
             | Command::Report { name, .. }

@@ -275,7 +275,7 @@ async fn submit(history: &History, node: &Client, command: Command) -> Reply {
         && matches!(decided.outcome, Outcome::Resolved { .. })
         && let Some(name) = known(name)
     {
-        let released = *verdict == Verdict::Released;
+        let released = matches!(verdict, Verdict::Released(_));
         let drained = released && !force;
         history.add(What::Resolved { name, fence: fence.as_number(), released, drained });
     }

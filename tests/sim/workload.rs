@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::Client;
 use cluster::internal::RecordClient;
-use protocol::internal::command::{Claim, Verdict as Decision};
+use protocol::internal::command::{Claim, ReleaseEvidence, Verdict as Decision};
 use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
 use protocol::internal::{Command, Outcome, Record};
@@ -287,7 +287,7 @@ impl Users {
             fence,
             verdict: match verdict {
                 Verdict::Completed => Decision::Completed(gateway::stored("operator")),
-                _ => Decision::Released,
+                _ => Decision::Released(ReleaseEvidence::Operator),
             },
             by: "operator".to_owned(),
             reason: "asked the bank".to_owned(),

@@ -333,6 +333,10 @@ pub enum ReleaseEvidence {
     Holder,
     /// The record is in shadow mode, so it protects nothing.
     Shadow,
+    /// The reconciler's lookups found no trace of the request after it had drained.
+    Lookup,
+    /// An operator states that the request did not execute.
+    Operator,
 }
 
 /// The proof of a grant.
@@ -350,7 +354,7 @@ pub enum Verdict {
     /// The request executed and produced this response.
     Completed(StoredResponse),
     /// The request did not execute, so the key may be claimed again.
-    Released,
+    Released(ReleaseEvidence),
 }
 
 /// A command's outcome and the shard position at which it was applied.

@@ -7,6 +7,7 @@
 //!
 //! The state is not replicated. Losing it in a leader change only delays a release.
 
+use crate::internal::ReleaseEvidence;
 use crate::internal::command::{ShardPosition, Verdict};
 use crate::internal::record::{Generation, State};
 use crate::lease::Fence;
@@ -163,9 +164,10 @@ impl Reconciliation {
         }
         self.confirmations = confirmed.saturating_add(1);
         if self.is_held {
-            return Some(Verdict::Released);
+            return Some(Verdict::Released(ReleaseEvidence::Lookup));
         }
         self.due_at = read.time.plus(self.drain);
-        (self.confirmations >= release.confirmations).then_some(Verdict::Released)
+        (self.confirmations >= release.confirmations)
+            .then_some(Verdict::Released(ReleaseEvidence::Lookup))
     }
 }

@@ -33,7 +33,9 @@ impl new::Command {
     /// Like [`to_legacy`], but drops the evidence of a release, on which no decision depends.
     pub fn to_legacy(&self) -> Option<old::Command> {
         let mut command = self.clone();
-        if let Self::Release { evidence, .. } = &mut command {
+        if let Self::Release { evidence, .. }
+        | Self::Resolve { verdict: new::Verdict::Released(evidence), .. } = &mut command
+        {
             *evidence = ReleaseEvidence::Unstated;
         }
         to_legacy(&command)
@@ -118,13 +120,17 @@ impl From<new::OnUnknown> for old::OnUnknown {
 
 impl From<old::Verdict> for new::Verdict {
     fn from(it: old::Verdict) -> Self {
-        variants!(it, old::Verdict => new::Verdict, [Completed(response), Released])
+        variants!(it, old::Verdict => new::Verdict, [Completed(response)] {
+            old::Verdict::Released => Self::Released(ReleaseEvidence::Unstated),
+        })
     }
 }
 
 impl From<new::Verdict> for old::Verdict {
     fn from(it: new::Verdict) -> Self {
-        variants!(it, new::Verdict => old::Verdict, [Completed(response), Released])
+        variants!(it, new::Verdict => old::Verdict, [Completed(response)] {
+            new::Verdict::Released(_) => Self::Released,
+        })
     }
 }
 

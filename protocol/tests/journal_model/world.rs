@@ -215,7 +215,10 @@ impl World {
                 self.current += 1;
             }
             Event::Release => {
-                self.resolve(place, Verdict::Released)?;
+                self.resolve(
+                    place,
+                    Verdict::Released(protocol::internal::ReleaseEvidence::Operator),
+                )?;
                 self.cluster.wait(Millis::new(2));
                 self.cluster.records[place].take_if(|_| !config.has(Rule::KeptAfterRelease));
             }

@@ -145,7 +145,7 @@ impl World {
         let command = Command::Resolve {
             name: name(number),
             fence: self.record(number)?.generation()?.fence,
-            verdict: Verdict::Released,
+            verdict: Verdict::Released(protocol::internal::ReleaseEvidence::Operator),
             by: String::new(),
             reason: String::new(),
             force: true,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::{Command, Verdict};
 use protocol::internal::lineage::Handover;
 
@@ -15,7 +16,7 @@ impl World {
     pub(crate) fn resolve(&mut self, config: &Config, released: bool) {
         let Some(generation) = live(self.shard.record.as_ref()) else { return };
         let verdict = if released {
-            Verdict::Released
+            Verdict::Released(ReleaseEvidence::Operator)
         } else {
             Verdict::Completed(response(OPERATOR_STATUS, 0))
         };

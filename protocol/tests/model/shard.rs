@@ -169,7 +169,7 @@ fn by_operator(record: Option<&Record>) -> bool {
 /// Records an applied resolution. Unlike an operator, the reconciler must never be wrong.
 fn check_resolution(generation: &Generation, command: &Command, witness: &mut Witness) {
     let Command::Resolve { verdict, by, .. } = command else { return };
-    let released = *verdict == Verdict::Released;
+    let released = matches!(verdict, Verdict::Released(_));
     if released {
         witness.operator_releases(generation.id);
     }

@@ -1,6 +1,7 @@
 //! The state of the model, and the events that involve no gateway or coordinator.
 
 use protocol::internal::Command;
+use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{RecordStatus, standing};
 use protocol::internal::lineage::Handover;
@@ -189,7 +190,7 @@ impl World {
                 let resolve = Command::Resolve {
                     name: record_name(name),
                     fence,
-                    verdict: Verdict::Released,
+                    verdict: Verdict::Released(ReleaseEvidence::Operator),
                     by: String::new(),
                     reason: String::new(),
                     force: true,

@@ -86,7 +86,7 @@ impl Generator {
                 fence: self.grant(&name).fence,
                 verdict: match self.rng.random_bool(0.4) {
                     true => Verdict::Completed(self.response()),
-                    false => Verdict::Released,
+                    false => Verdict::Released(ReleaseEvidence::Operator),
                 },
                 by: "ann".to_owned(),
                 reason: "checked".to_owned(),

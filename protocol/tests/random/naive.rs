@@ -61,7 +61,6 @@ impl Naive {
             Command::Withdraw { .. }
             | Command::Erase { .. }
             | Command::NoteAnswer { .. }
-            | Command::NoteAnswer { .. }
             | Command::Report { .. } => {
                 unreachable!("never generated")
             }
@@ -227,14 +226,14 @@ impl Naive {
             return Outcome::Conflict;
         }
         let drained = key.granted + key.lease + key.max_execution() + 1000;
-        if *what == Verdict::Released && self.now < drained && !force {
+        if matches!(what, Verdict::Released(_)) && self.now < drained && !force {
             return Outcome::Conflict;
         }
         key.fence = self.take_fence();
         key.decided.push(self.now);
         let outcome = Outcome::Resolved { fence: number(key.fence) };
         match what {
-            Verdict::Released => key.bury(self.now, self.index),
+            Verdict::Released(_) => key.bury(self.now, self.index),
             Verdict::Completed(response) => key.finish(self.now, response),
         }
         outcome

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use protocol::cause::Cause;
 use protocol::internal::command::{Claim, Grant, Import, Verdict};
+use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::internal::{Command, ReleaseEvidence, RequestDigest};
 use protocol::response::{StoredBody, StoredResponse};
@@ -75,11 +76,12 @@ impl Script {
                 Command::Unknown { name, grant: self.grant(&words), cause: Cause::Reported }
             }
             "resolve" => Command::Resolve {
+                handover: Handover::None,
                 name,
                 fence: words.fence(),
                 verdict: match words.plain[2].as_str() {
                     "completed" => Verdict::Completed(words.response()),
-                    "released" => Verdict::Released,
+                    "released" => Verdict::Released(ReleaseEvidence::Operator),
                     other => panic!("completed or released, not {other}"),
                 },
                 by: words.or("by", "ann").to_owned(),

@@ -166,7 +166,7 @@ pub(crate) fn command(facts: &mut Facts, record: &Facts) -> Command {
             fence: fence(pick(facts, "fence", &[50, 40, 77])),
             verdict: match facts["verdict"] {
                 "completed" => Verdict::Completed(response("verdict")),
-                _ => Verdict::Released,
+                _ => Verdict::Released(ReleaseEvidence::Operator),
             },
             by: "ann".to_owned(),
             reason: "looked".to_owned(),

@@ -7,6 +7,7 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::{Certainty, SubmitError};
+use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{Context, decide};
 use protocol::internal::lineage::Handover;
@@ -115,7 +116,7 @@ pub(in crate::api) async fn resolve(
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let verdict = match (&*verdict, response) {
-        ("released", None) => Verdict::Released,
+        ("released", None) => Verdict::Released(ReleaseEvidence::Operator),
         ("completed", _) if new_key => return Err(Problem::invalid("\"new_key\" needs a release")),
         ("completed", Some(response)) => {
             Verdict::Completed(response::stored(&target.matched, &response)?)
@@ -127,7 +128,7 @@ pub(in crate::api) async fn resolve(
         _ => return Err(Problem::invalid("\"verdict\" must be \"completed\" or \"released\"")),
     };
     let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
-    if matches!(verdict, Verdict::Released) {
+    if matches!(verdict, Verdict::Released(_)) {
         if !force {
             refuse_pending(&api.backend, &call, &target).await?;
         }
@@ -248,7 +249,7 @@ impl AdminDecision<'_> {
     fn word(&self) -> &'static str {
         match self.verdict {
             Verdict::Completed(_) => "completed",
-            Verdict::Released => "released",
+            Verdict::Released(_) => "released",
         }
     }
 
@@ -327,7 +328,7 @@ impl AdminDecision<'_> {
         let ours = |it: &&Resolution| {
             it.by == call.admin.name
                 && it.reason == self.reason
-                && it.released == matches!(self.verdict, Verdict::Released)
+                && it.released == matches!(self.verdict, Verdict::Released(_))
                 && it.fence > seen
         };
         history.last().filter(ours).map(|it| it.fence).ok_or_else(unclear)

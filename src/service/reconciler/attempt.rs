@@ -212,10 +212,10 @@ impl Worker<'_> {
     ) -> Result<Option<Conclusion>, String> {
         let fence = generation.fence;
         let (word, reason) = match (&verdict, self.target.settings.release) {
-            (Verdict::Released, _) if generation.is_held() => {
+            (Verdict::Released(_), _) if generation.is_held() => {
                 ("released", "not found by a lookup after the restore".to_owned())
             }
-            (Verdict::Released, Some(release)) => {
+            (Verdict::Released(_), Some(release)) => {
                 ("released", format!("not found in {} consecutive lookups", release.confirmations))
             }
             _ => ("completed", "found by a lookup".to_owned()),

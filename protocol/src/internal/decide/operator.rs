@@ -34,7 +34,7 @@ pub(super) fn resolve(
     if generation.fence != fence {
         return None;
     }
-    let released = matches!(decree.verdict, Verdict::Released);
+    let released = matches!(decree.verdict, Verdict::Released(_));
     let early = released && context.now < generation.drained_at();
     let is_unfinished = matches!(row, Row::Indeterminate(_))
         || matches!(row, Row::Over(..) if generation.journal.is_some());
@@ -56,7 +56,7 @@ pub(super) fn resolve(
     );
     let outcome = Outcome::Resolved { fence };
     let decision = match decree.verdict {
-        Verdict::Released => match generation.buried_with(context, history) {
+        Verdict::Released(_) => match generation.buried_with(context, history) {
             tombstone if generation.trail().is_none() && generation.journal.is_none() => {
                 Decision::put(tombstone, outcome)
             }

@@ -6,6 +6,7 @@ mod reconcile;
 mod resume;
 
 use crate::Fingerprint;
+use crate::internal::ReleaseEvidence;
 use crate::internal::command::{Claim, Grant, ShardPosition, Verdict};
 use crate::internal::lineage::Handover;
 use crate::internal::record::{HISTORY_MAX, OnUnknown, RecordPolicy, Retention};
@@ -41,7 +42,7 @@ fn released(history: Vec<Resolution>) -> Next {
     let command = Command::Resolve {
         name: RecordName::from_bytes(vec![1]),
         fence: generation.fence,
-        verdict: Verdict::Released,
+        verdict: Verdict::Released(ReleaseEvidence::Operator),
         by: "ann".to_owned(),
         reason: "checked".to_owned(),
         force: false,

@@ -1,6 +1,7 @@
 //! Tests the reconciler's schedule. The record was granted at 0 s and drains at 4 s.
 
 use super::*;
+use crate::internal::ReleaseEvidence;
 use crate::internal::reconcile::Finding::{Inconclusive, NotFound};
 use crate::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
 
@@ -16,7 +17,8 @@ fn released_at(findings: &[Finding], after_secs: Option<u64>, epoch: u8) -> Opti
     findings.iter().find_map(|finding| {
         let read = ShardPosition { epoch, index: 1, time: progress.due_at() };
         let verdict = progress.observe(read, finding.clone(), policy);
-        (verdict == Some(Verdict::Released)).then(|| read.time.as_millis() / 1000)
+        (verdict == Some(Verdict::Released(ReleaseEvidence::Lookup)))
+            .then(|| read.time.as_millis() / 1000)
     })
 }
 

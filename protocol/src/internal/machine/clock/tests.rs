@@ -5,6 +5,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::internal::RecordPolicy;
+use crate::internal::ReleaseEvidence;
 use crate::internal::command::{
     Batch, Claim, Command, Grant, Import, Outcome, ShardCommand, Verdict,
 };
@@ -121,7 +122,8 @@ impl Shard {
     }
 
     fn release(&mut self, key: u8, fence: Fence) -> Outcome {
-        let (by, reason, verdict) = (String::new(), String::new(), Verdict::Released);
+        let (by, reason, verdict) =
+            (String::new(), String::new(), Verdict::Released(ReleaseEvidence::Operator));
         self.submit(Command::Resolve {
             name: name(key),
             fence,

@@ -1,6 +1,7 @@
 //! Tests of held keys, trails and released generations.
 
 use crate::cause::Cause;
+use crate::internal::ReleaseEvidence;
 use crate::internal::RequestDigest;
 use crate::internal::annex::{Lookup, LookupResult, QuarantineRule};
 use crate::internal::command::{Claim, Import, Verdict};
@@ -162,7 +163,7 @@ fn an_import_replaces_a_held_key_under_its_generation() {
 fn a_released_generation_keeps_its_details_and_decides_nothing() {
     let mut shard = Shard::holding();
     let (by, reason, fence) = ("ada".to_owned(), String::new(), shard.generation().fence);
-    let verdict = Verdict::Released;
+    let verdict = Verdict::Released(ReleaseEvidence::Operator);
     let resolve = Command::Resolve {
         name: name(),
         fence,
