@@ -85,6 +85,7 @@ invariants_hold! {
     renaming: RENAMING,
     resharding: RESHARDING,
     no_journal: NO_JOURNAL,
+    resume_removed: RESUME_REMOVED,
 }
 
 macro_rules! violation_is_found {

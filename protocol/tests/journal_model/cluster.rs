@@ -67,8 +67,8 @@ impl Cluster {
         place: usize,
         attempt: usize,
         digest: u8,
-        journal: JournalClaim,
-    ) -> Option<(Grant, Journal)> {
+        journal: Option<JournalClaim>,
+    ) -> Option<(Grant, Option<Box<Journal>>)> {
         self.end_lease(place);
         let claim = Command::Claim(Claim {
             name: name(place),
@@ -89,10 +89,10 @@ impl Cluster {
             keeps_attempts: true,
             lookup_max_age: None,
             token: Token::new([0; 16]),
-            journal: Some(Box::new(journal)),
+            journal: journal.map(Box::new),
         });
         match (0..2).map(|_| self.apply(&claim)).find(|it| *it != Outcome::Superseded)? {
-            Outcome::Granted { grant, journal, .. } => Some((grant, *journal.expect("a journal"))),
+            Outcome::Granted { grant, journal, .. } => Some((grant, journal)),
             _ => None,
         }
     }

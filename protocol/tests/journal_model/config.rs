@@ -52,6 +52,8 @@ pub(crate) enum Event {
     Deploy,
     /// Until this event, the handler keeps no journal, and the gateway has noticed that.
     AddJournal,
+    /// The client retries under a policy that does not resume, so a grant runs every step.
+    RetryWithoutResume,
     /// More than the retention passes. Records expire, and the provider forgets its keys.
     Age,
     Prune,
@@ -104,5 +106,7 @@ pub(crate) const RENAMING: Config =
     Config { has_errors: false, ..run(&[Transaction], &[Rename, Release, Backup, Restore]) };
 pub(crate) const RESHARDING: Config =
     Config { events: &[Reshard, Release, Backup, Restore], ..RENAMING };
+pub(crate) const RESUME_REMOVED: Config =
+    Config { has_errors: false, ..run(&[Transaction], &[Release, Event::RetryWithoutResume]) };
 pub(crate) const NO_JOURNAL: Config =
     Config { has_errors: false, ..run(&[Transaction], &[AddJournal]) };

@@ -150,7 +150,8 @@ impl World {
         claim.spans_restore =
             !(self.is_renamed_since_backup && config.has(Rule::RenamedIsQuarantined));
         let (id, digest) = (self.attempts.len(), u8::from(config.changes_request && request > 0));
-        let (grant, mut header) = self.cluster.claim(place, id, digest, claim)?;
+        let (grant, header) = self.cluster.claim(place, id, digest, Some(claim))?;
+        let mut header = *header.expect("a journal");
         if !config.has(Rule::OneRequest) {
             header.since = header.since.plus(Millis::new(id as u64));
         }
@@ -215,12 +216,18 @@ impl World {
                 self.current += 1;
             }
             Event::Release => {
-                self.resolve(
-                    place,
-                    Verdict::Released(protocol::internal::ReleaseEvidence::Operator),
-                )?;
+                // A release after that retry is the operator's decision to run every step again.
+                (!self.past.contains(&Event::RetryWithoutResume)).then_some(())?;
+                self.resolve(place, Verdict::Released(ReleaseEvidence::Operator))?;
                 self.cluster.wait(Millis::new(2));
                 self.cluster.records[place].take_if(|_| !config.has(Rule::KeptAfterRelease));
+            }
+            Event::RetryWithoutResume => {
+                let request = self.requests.get_mut(self.current)?;
+                self.attempts.first()?;
+                if self.cluster.claim(place, config.attempts, 0, None).is_some() {
+                    request.effects.iter_mut().for_each(|count| *count += 1);
+                }
             }
             Event::Cancel => self.cancel(config, place)?,
             Event::Backup => self.backup = Some(self.cluster.records.clone()),

@@ -86,7 +86,11 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
     if !admitted(context, claim, key.watermark) {
         return Decision::keep(Outcome::Superseded);
     }
-    let first = first().with_attempt(claim);
+    let first = first();
+    if first.journal.is_none() && first.released_journal().is_some() {
+        return resume::refuse_without_journal(context, first);
+    }
+    let first = first.with_attempt(claim);
     grant(match lost_since {
         Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first }
             .with_journal(Journal::restore),

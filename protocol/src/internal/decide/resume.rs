@@ -81,6 +81,15 @@ pub(super) fn resumes(context: &Context, generation: &Generation, claim: &Claim)
         })
 }
 
+/// Returns a released request to the indeterminate queue, because its operation has stopped
+/// resuming. The release allowed its journal to continue, and without that journal the handler
+/// would repeat the finished steps.
+pub(super) fn refuse_without_journal(context: &Context, retry: Generation) -> Decision {
+    let state = State::Indeterminate { since: context.now };
+    let blocked = Generation { holder: None, tainted: true, state, ..retry }.provisional(false);
+    Decision::put(blocked.caused_by(Cause::Blocked), Outcome::Indeterminate).with_fence()
+}
+
 /// Ends an attempt that has a marker and no response to store. `None` means stale.
 pub(super) fn report(
     context: &Context,
