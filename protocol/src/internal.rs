@@ -7,6 +7,7 @@ pub mod annex;
 pub mod command;
 pub mod decide;
 pub mod envelope;
+mod evidence;
 pub mod execution;
 mod formats;
 pub mod journal;

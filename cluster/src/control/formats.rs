@@ -7,10 +7,10 @@ use super::census::{CensusResult, ForwardCensus};
 use super::metadata::{ChangeResult, OperationsResult};
 use super::queries::{Answer, Query};
 use crate::codec;
-use crate::legacy::Response;
-use crate::legacy::metadata::{OldCommand, OldForward};
 use crate::meta::{AnnexChange, Change, LayoutProposal, NamingsChange};
 use crate::testing::formats::Format;
+use crate::testing::formats::old::Response;
+use crate::testing::formats::old::metadata::{OldCommand, OldForward};
 
 pub(crate) fn formats() -> Vec<Format> {
     vec![

@@ -7,9 +7,11 @@ use super::integrity::{Ledger, LedgerWithDisputes, Report, ReportWithEvidence};
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
-use crate::legacy::metadata::{AnnexHead, HistoryHead, LayoutHead, OldProposal, PlainHead};
 use crate::meta;
 use crate::testing::formats::Format;
+use crate::testing::formats::old::metadata::{
+    AnnexHead, HistoryHead, LayoutHead, OldProposal, PlainHead,
+};
 
 pub(crate) fn formats() -> Vec<Format> {
     let append = Format::of::<wire::AppendHead, { codec::APPEND }>("append");

@@ -10,11 +10,11 @@ use super::name_lookup::{NameLookup, NameLookupResult};
 use super::shard_commands::{ForwardShardCommand, ShardCommandResult};
 use super::usage::{Usage, UsageRequest};
 use crate::codec;
-use crate::legacy::metadata::OldSummary;
-use crate::legacy::{AgedReplay, PlainForward, QualifiedForward, Response};
 use crate::meta::{History, Meta};
 use crate::shard::TransferError;
 use crate::testing::formats::Format;
+use crate::testing::formats::old::metadata::OldSummary;
+use crate::testing::formats::old::{AgedReplay, PlainForward, QualifiedForward, Response};
 use crate::types::NodeId;
 
 pub(crate) fn formats() -> Vec<Format> {

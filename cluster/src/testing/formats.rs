@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::backup::legacy;
 use crate::health::queue::QueueReport;
 use crate::health::traffic::{Level, Offers};
+pub(crate) use crate::legacy as old;
 use crate::{backup, codec, control, raft, router, storage, transport};
 
 /// A storage or wire format.

@@ -58,9 +58,9 @@
 //!
 //! # Journals
 //!
-//! A generation with a [journal](crate::internal::journal) is *over* at first and *indeterminate* later, and
-//! an admitted claim resumes it in either row. A [report](Command::Report) frees its key, leaves it
-//! to be resumed, or blocks it.
+//! A generation with a [journal](crate::internal::journal) is *over* at first and *indeterminate*
+//! later, and an admitted claim resumes it in either row. A [report](Command::Report) frees its
+//! key, leaves it to be resumed, or blocks it.
 //!
 //! # Operator commands
 //!

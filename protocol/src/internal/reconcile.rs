@@ -2,8 +2,8 @@
 //!
 //! The driver reads the record through the log, checks [`Reconciliation::may_look_up`], sends the
 //! lookup, and passes the result to [`Reconciliation::observe`]. It submits a verdict as an
-//! unforced [`Resolve`](crate::internal::Command::Resolve) with [`Reconciliation::fence`], so a late
-//! completion, an operator or a second reconciler that gets there first wins.
+//! unforced [`Resolve`](crate::internal::Command::Resolve) with [`Reconciliation::fence`], so a
+//! late completion, an operator or a second reconciler that gets there first wins.
 //!
 //! The state is not replicated. Losing it in a leader change only delays a release.
 

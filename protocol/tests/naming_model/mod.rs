@@ -4,8 +4,8 @@
 //! The shards run the production [`Machine`](protocol::internal::Machine) with its
 //! [qualifiers](protocol::naming::Qualifier), and replicas use the production
 //! [`NameStatus`](protocol::naming::NameStatus) and
-//! [`answer_applied`](protocol::internal::decide::answer_applied). The [`gateway`], the [`coordinator`] and
-//! [`restore`] are specifications of code outside this crate.
+//! [`answer_applied`](protocol::internal::decide::answer_applied). The [`gateway`], the
+//! [`coordinator`] and [`restore`] are specifications of code outside this crate.
 //!
 //! Callers retry without limit. A run is bounded by its number of grants, and the
 //! [invariants](invariant::Invariant) are checked on the first grant beyond the bound too. An

@@ -17,8 +17,8 @@ pub enum Event {
         /// The shard's reply, or the failure.
         reply: Result<CommandOutput, Failure>,
     },
-    /// Replaces an [`Outcome::Reused`](crate::internal::Outcome::Reused) reply when the record uses different
-    /// fingerprint rules and the request matches under those rules.
+    /// Replaces an [`Outcome::Reused`](crate::internal::Outcome::Reused) reply when the record uses
+    /// different fingerprint rules and the request matches under those rules.
     Reprinted {
         /// The submission's number.
         number: u32,
