@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Upgrades a cluster on loopback under load: node by node, then a gateway without a node. Fails if a claim fails, an earlier response
-# is not replayed, or the feature version is activated too early or not at all.
+# is not replayed, replicas differ, or the feature version is activated too early or not at all.
 #
 # usage: scripts/upgrade.sh --from OLD [--to NEW] [--seconds N]
 #   --from OLD       the program that runs before: any earlier release, or this one
@@ -70,12 +70,29 @@ start_gateway() {
 }
 gateway_ready() { curl --silent --fail --retry 10 --retry-delay 1 --retry-all-errors --output /dev/null "http://$(api 4)/readyz"; }
 feature_version() { ONCEGATE_TOKEN=dev-admin "$new" cluster status --api "$(api 1)" --json | jq ".feature_version.$1 // 5"; }
+# Prints how many distinct digests the replicas of a shard have, and how many distinct log positions.
+digests() {
+    for replica in 1 2 3; do
+        curl --silent --show-error --fail -H 'Authorization: Bearer dev-admin' "http://$(api "$replica")/v1/admin/cluster/digest?shard=$1"
+    done | jq --slurp --raw-output 'select(length == 3) | "\(map(.digest) | unique | length) \(map(.applied_index) | unique | length)"'
+}
+compare_replicas() {
+    for _ in {1..50}; do
+        case $(digests "$1") in
+        '1 1') return ;;
+        *' 1') fail "the replicas of shard $1 differ" ;;
+        *) sleep 0.2 ;;
+        esac
+    done
+    fail "the replicas of shard $1 do not reach the same position"
+}
 verify() {
     ONCEGATE_TOKEN=dev-admin "$new" cluster status --api "$(api 1)" | grep '^feature'
     [[ $(ask "step-$1") == "0 0 0 0" ]] || fail "a new request was replayed"
     for key in before $(seq -f step-%g "$1"); do
         [[ $(ask "$key") == "1 1 1 1" ]] || fail "the response to $key is not replayed"
     done
+    for shard in {0..15}; do compare_replicas "$shard"; done
     ! grep -m 3 'unreadable' "$dir/log" >&2 || fail "one program does not understand the other"
 }
 
