@@ -97,7 +97,7 @@ fn fields_of_version_7_keep_their_bytes_in_both_encodings() {
             new.update(envelope);
         }
     }
-    assert_eq!([short(old), short(new)], ["PIN0", "PIN1"]);
+    assert_eq!([short(old), short(new)], ["6a476d85b6da44f2", "6e49de4775437ab6"]);
 }
 
 /// A new section or variant changes none of these digests.
@@ -134,7 +134,17 @@ fn envelopes_of_existing_values_never_change() {
             "meta head with annex",
         ]),
     ];
-    assert_eq!(found, ["PIN2", "PIN3", "PIN4", "PIN5", "PIN6", "PIN7"]);
+    assert_eq!(
+        found,
+        [
+            "3c92462ac4c5364b",
+            "f3790d55e538aad0",
+            "caa6712a747e7366",
+            "00eecf56dab2fcbd",
+            "98df07a1430fe7ef",
+            "a95e6fd757bd92da"
+        ]
+    );
 }
 
 #[test]
