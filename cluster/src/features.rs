@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use protocol::Record;
+use protocol::annex::LookupResult;
 use protocol::cause::Cause;
 
 use crate::types::NodeId;
@@ -78,6 +79,7 @@ pub const SUPPORTED: u16 = 8;
 pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
     match protocol::internal::to_legacy(record) {
         None => ENVELOPES,
+        Some(Record::Live(it)) if has_variant_of_version_8(&it) => ENVELOPES,
         Some(Record::Live(it))
             if it.print.has_annex()
                 || it.print.is_provisional()
@@ -88,6 +90,13 @@ pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
         Some(Record::Live(it)) if it.print.details().is_some() => RECORD_DETAILS,
         Some(_) => BASELINE,
     }
+}
+
+/// The released types share these enums, so a conversion does not reveal their newer variants.
+fn has_variant_of_version_8(generation: &protocol::record::Generation) -> bool {
+    let lookup = generation.trail().and_then(|trail| trail.lookup);
+    matches!(generation.cause(), Cause::HandlerError | Cause::Incomplete | Cause::Blocked)
+        || lookup.is_some_and(|it| it.result == LookupResult::Declined)
 }
 
 /// The active version as one process knows it. Clones share it.

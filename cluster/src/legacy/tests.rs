@@ -178,3 +178,11 @@ fn unknown_or_repeated_section_is_refused() {
         assert!(error.contains(&format!("unexpected tag {tag} in Generation")), "{error}");
     }
 }
+
+#[test]
+fn record_with_a_newer_cause_needs_version_8() {
+    let mut record = Record::from(life().remove(1).1);
+    let Record::Live(generation) = &mut record else { panic!("{record:?}") };
+    generation.cause = Some(Cause::HandlerError);
+    assert_eq!(version_for(&record), ENVELOPES);
+}
