@@ -82,6 +82,7 @@ invariants_hold! {
     late_retry: LATE_RETRY,
     restore: RESTORE,
     restore_and_reuse: RESTORE_AND_REUSE,
+    after_quarantine: AFTER_QUARANTINE,
     renaming: RENAMING,
     resharding: RESHARDING,
     no_journal: NO_JOURNAL,
@@ -111,6 +112,7 @@ violation_is_found! {
     unfinished_journal_continued: UnfinishedContinues, LATE_RETRY, AT_MOST_ONCE;
     earlier_since_refused: EarlierRefused, FORGET, AT_MOST_ONCE;
     restored_flag: Restored, RESTORE, AT_MOST_ONCE;
+    restored_until_finished: RestoredUntilFinished, AFTER_QUARANTINE, AT_MOST_ONCE;
     finished_journal_kept: FinishedKept, EXPIRY, AT_MOST_ONCE;
     unfinished_journal_kept: UnfinishedKept, LATE_RETRY, AT_MOST_ONCE;
     old_request_blocked: OldRequestBlocked, EXPIRY, AT_MOST_ONCE;

@@ -54,6 +54,8 @@ pub(crate) struct ResponseParts<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct StorageRules {
     statuses: StoreRules,
+    /// What `statuses` would be for a verified caller, if that differs.
+    verified: Option<Box<StoreRules>>,
     source: ResponseSource,
     money: bool,
     /// Whether bodies are GraphQL results.
@@ -102,10 +104,6 @@ impl StorageRules {
         source: ResponseSource,
     ) -> Self {
         let mut statuses = operation.store.clone();
-        // An API that authenticates its own users reports a failed login or CSRF check with 403.
-        if caller != CallerKind::Verified && exact_rule(&statuses, 403).is_none() {
-            statuses.set("403", "release").expect("403 can always be released");
-        }
         // A handler can fail after it has charged, and a lookup finds out whether it has.
         if operation.money
             && operation.reconcile.is_some()
@@ -114,9 +112,16 @@ impl StorageRules {
         {
             statuses.set("500", "unknown").expect("any error can be unknown");
         }
+        let mut verified = None;
+        // An API that authenticates its own users reports a failed login or CSRF check with 403.
+        if caller != CallerKind::Verified && exact_rule(&statuses, 403).is_none() {
+            verified = Some(Box::new(statuses.clone()));
+            statuses.set("403", "release").expect("403 can always be released");
+        }
         let derived_key = operation.forward.derived_key || !operation.natural_key.is_empty();
         Self {
             statuses,
+            verified,
             source,
             money: operation.money,
             graphql: operation.graphql,

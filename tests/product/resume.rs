@@ -90,6 +90,20 @@ fn gateway_resends_until_the_journal_is_complete() {
 }
 
 #[test]
+fn completed_request_with_several_attempts_is_found_by_its_derived_key() {
+    run(async {
+        let (cluster, upstream) = start("references = ['/id']\nforward.key = 'derived'").await;
+        script(&upstream, &[(500, ""), (201, "complete")]);
+        assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 201);
+        let received = upstream.ledger().pop().unwrap().headers;
+        let key = received["idempotency-key"].to_str().unwrap().trim_matches('"');
+        let search = format!("records list --key {key} --api {}", cluster.api(0));
+        let listed = cluster.cli(&search).await.unwrap();
+        assert!(listed.contains("1 found"), "{listed}");
+    });
+}
+
+#[test]
 fn resend_prefers_another_replica() {
     run(async {
         let (failing, working) = (Upstream::start().await, Upstream::start().await);
@@ -154,6 +168,19 @@ fn unmarked_rejection_counts_only_on_the_first_attempt() {
         assert_eq!(post("later").await.status, 201);
         let sent = journals(&upstream, "later");
         assert_eq!(sent, [sent[0].as_str(); 4]);
+    });
+}
+
+#[test]
+fn finished_403_of_an_unverified_caller_is_stored() {
+    run(async {
+        let auth = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
+        let (cluster, upstream) = start(auth).await;
+        script(&upstream, &[(403, ""), (403, "complete"), (201, "complete")]);
+        for is_replay in [false, false, true] {
+            let response = Order::new("k").tenant("unlisted").post(cluster.gateway(0)).await;
+            assert_eq!((response.status.as_u16(), response.is_replay()), (403, is_replay));
+        }
     });
 }
 

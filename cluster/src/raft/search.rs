@@ -60,7 +60,7 @@ impl Replica {
         self.checked(page.await.map_err(|_| Stopped)?)
     }
 
-    /// The records without search terms among the next ones after `after`.
+    /// The records that [need a scan](needs_scan) among the next ones after `after`.
     pub(crate) async fn without_terms(
         &self,
         after: Option<RecordName>,
@@ -73,7 +73,7 @@ impl Replica {
             let mut page = SearchPage { next, total_bytes: view.live_bytes(), records: Vec::new() };
             for (name, stored) in chunk.entries {
                 let record = record_store::decode(Some(&stored))?;
-                let record = record.filter(|record| record.search_terms().is_empty());
+                let record = record.filter(needs_scan);
                 let name = RecordName::from_bytes(name.into());
                 page.records.extend(record.map(|record| (name, without_content(record))));
             }
@@ -81,6 +81,12 @@ impl Replica {
         });
         self.checked(page.await.map_err(|_| Stopped)?)
     }
+}
+
+/// Whether the record has no terms, or lists attempts, whose derived keys have none.
+fn needs_scan(record: &Record) -> bool {
+    record.search_terms().is_empty()
+        || matches!(record, Record::Live(it) if !it.recorded_attempts().is_empty())
 }
 
 fn without_content(mut record: Record) -> Record {

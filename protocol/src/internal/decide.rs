@@ -280,7 +280,7 @@ impl Generation {
     /// Frees the key without an outcome. Requests that were released earlier keep their identity.
     fn freed(&self, context: &Context) -> Record {
         let tombstone = self.buried(context);
-        if self.has_released_request() { self.released(tombstone) } else { tombstone.into() }
+        if self.outlives_release() { self.released(tombstone) } else { tombstone.into() }
     }
 
     /// Returns a record that is decided like `tombstone` and keeps this generation's details.

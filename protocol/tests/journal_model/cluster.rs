@@ -20,6 +20,7 @@ const LEASE: Millis = Millis::from_secs(10);
 pub(crate) struct Cluster {
     pub(crate) now: Timestamp,
     pub(crate) records: [Option<Record>; 2],
+    pub(crate) has_ended_quarantine: bool,
     epoch: u8,
     grants: u64,
 }
@@ -35,7 +36,7 @@ impl Cluster {
             index: 1,
             epoch: self.epoch,
             next_fence: Fence::new(self.epoch, self.grants + 1),
-            quarantine: (self.epoch > 0).then_some(Timestamp::ZERO),
+            quarantine: (self.epoch > 0 && !self.has_ended_quarantine).then_some(Timestamp::ZERO),
             claimable_from: 0,
         };
         let record = &mut self.records[usize::from(command.name().as_bytes()[0])];

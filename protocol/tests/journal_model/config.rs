@@ -12,6 +12,7 @@ pub(crate) enum Rule {
     UnfinishedContinues,
     EarlierRefused,
     Restored,
+    RestoredUntilFinished,
     FinishedKept,
     UnfinishedKept,
     OldRequestBlocked,
@@ -64,6 +65,8 @@ pub(crate) enum Event {
     Cancel,
     Backup,
     Restore,
+    /// A backup that lacks the key is restored, and its quarantine is ended.
+    Lose,
     Rename,
     Reshard,
 }
@@ -102,6 +105,8 @@ pub(crate) const RESTORE: Config =
     Config { changes_request: true, ..run(&[Call], &[Backup, Restore]) };
 pub(crate) const RESTORE_AND_REUSE: Config =
     Config { events: &[Backup, Restore, Forget], steps: &[Transaction], ..RESTORE };
+pub(crate) const AFTER_QUARANTINE: Config =
+    Config { attempts: 3, events: &[Lose, Forget], ..RESTORE_AND_REUSE };
 pub(crate) const RENAMING: Config =
     Config { has_errors: false, ..run(&[Transaction], &[Rename, Release, Backup, Restore]) };
 pub(crate) const RESHARDING: Config =

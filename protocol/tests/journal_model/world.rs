@@ -22,6 +22,8 @@ pub(crate) struct World {
     cluster: Cluster,
     backup: Option<[Option<Record>; 2]>,
     is_renamed_since_backup: bool,
+    /// Whether the stored response is a rejection that says nothing about lost attempts.
+    is_stored_inconclusive: bool,
     application: Application,
     attempts: Vec<Attempt>,
     past: BTreeSet<Event>,
@@ -149,6 +151,11 @@ impl World {
         claim.is_suspended = !keeps_journal && config.has(Rule::Guard);
         claim.spans_restore =
             !(self.is_renamed_since_backup && config.has(Rule::RenamedIsQuarantined));
+        if self.cluster.has_ended_quarantine
+            && (config.has(Rule::RestoredUntilFinished) || self.cluster.records[place].is_none())
+        {
+            claim.restored_until = Timestamp::MAX;
+        }
         let (id, digest) = (self.attempts.len(), u8::from(config.changes_request && request > 0));
         let (grant, header) = self.cluster.claim(place, id, digest, Some(claim))?;
         let mut header = *header.expect("a journal");
@@ -186,7 +193,10 @@ impl World {
             _ => Command::Unknown { name, grant, cause: Cause::Reported },
         };
         let outcome = self.cluster.apply(&command);
-        if matches!(outcome, Outcome::Completed | Outcome::Released) {
+        if status == 403 && header.is_restored && self.cluster.has_ended_quarantine {
+            // After the quarantine, such a rejection reaches the client, which may still retry.
+            self.is_stored_inconclusive |= outcome == Outcome::Completed;
+        } else if matches!(outcome, Outcome::Completed | Outcome::Released) {
             let decided = &mut self.requests[request];
             decided.has_succeeded |= status == 201;
             decided.is_rejected |= status != 201;
@@ -213,7 +223,7 @@ impl World {
                 let outcome = self.cluster.apply(&Command::Forget { name: name(place), fence });
                 matches!(outcome, Outcome::Forgotten { .. }).then_some(())?;
                 self.cluster.wait(FORGET_WAIT);
-                self.current += 1;
+                self.current += usize::from(!self.is_stored_inconclusive);
             }
             Event::Release => {
                 // A release after that retry is the operator's decision to run every step again.
@@ -232,6 +242,10 @@ impl World {
             Event::Cancel => self.cancel(config, place)?,
             Event::Backup => self.backup = Some(self.cluster.records.clone()),
             Event::Restore => self.cluster.restore(self.backup.take()?),
+            Event::Lose => {
+                self.cluster.restore([None, None]);
+                self.cluster.has_ended_quarantine = true;
+            }
             Event::Rename => self.is_renamed_since_backup = self.past.contains(&Event::Backup),
             Event::Reshard => self.cluster.wait(Millis::new(2)),
         }

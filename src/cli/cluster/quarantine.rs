@@ -59,8 +59,13 @@ pub(super) fn notice(policy: &Policy) -> String {
     let names = Vec::from_iter(resolving.map(|it| printable(&it.name).into_owned()));
     let notice = "the cluster is in quarantine: keys absent from the backup do not execute until \
                   you run `oncegate cluster end-quarantine`";
+    let mut notice = notice.to_owned();
+    if !policy.resuming().is_empty() {
+        notice += ", except those of operations that resume, if the backup's policy also resumed \
+                   them and named their keys in the same way";
+    }
     match names.len() {
-        0 => notice.to_owned(),
+        0 => notice,
         1..=NAMES_MAX => format!("{notice}\nthe reconciler decides those of: {}", names.join(", ")),
         count => format!("{notice}\nthe reconciler decides those of {count} operations"),
     }

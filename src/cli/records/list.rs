@@ -179,6 +179,8 @@ fn print_record(listed: &AdminRecord<'_>) {
         labelled([("record", json!(named.record))]),
         labelled([
             ("cause", json!(details.cause)),
+            ("blocked-step", json!(generation.and_then(|it| it.blocked_step.as_deref()))),
+            ("resumable", json!(generation.and_then(|it| it.resumable.then_some(true)))),
             ("upstream-status", json!(details.upstream_status)),
             ("method", json!(details.method)),
             ("path", json!(details.path)),

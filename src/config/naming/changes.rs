@@ -82,6 +82,17 @@ impl PolicyChange<'_> {
         &self.old.resuming() - &renamed
     }
 
+    /// The operations that the old policy resumes, and whose retries may get another journal key
+    /// or none. Adding or revoking an API key affects no operation.
+    pub(crate) fn lost_journals(&self) -> BTreeSet<String> {
+        if self.api_keys().iter().any(|key| key.before.is_some() && key.after.is_some()) {
+            return self.old.resuming();
+        }
+        let renamed = self.rules("").map(|rules| rules.operations).unwrap_or_default();
+        let kept = &self.new.resuming() - &renamed;
+        &self.old.resuming() - &kept
+    }
+
     fn rules(&self, text: &str) -> Option<FormerRules> {
         let (old, new) = (self.old, self.new);
         let is_same_everywhere = identifies_alike(old, new)

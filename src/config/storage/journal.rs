@@ -19,13 +19,20 @@ impl StorageRules {
     ) -> (Progress, Effect) {
         // The marker, not the attempt's number, shows whether a 409 is the handler's own.
         let response = &ResponseParts { attempt_no: 1, ..*response };
-        let effect = self.effect(response);
+        let marker = marker(response.headers);
+        let effect = match (&marker, self.verified.as_deref()) {
+            // The application has authenticated a caller whose journal it has finished.
+            (Some(Marker::Complete), Some(verified)) => {
+                Self { statuses: verified.clone(), ..self.clone() }.effect(response)
+            }
+            _ => self.effect(response),
+        };
         let status = match self.status(response) {
             // GraphQL also rejects requests with 200.
             200..300 if effect != Effect::Store => 400,
             status => status,
         };
-        let progress = Progress::of(status, marker(response.headers), is_continued);
+        let progress = Progress::of(status, marker, is_continued);
         let may_be_rejection =
             progress == Progress::Unjournaled && self.depends_on_body(response.headers);
         let is_outcome = progress.is_outcome() && !(is_continued && may_be_rejection);

@@ -1,4 +1,4 @@
-//! Finds the operations that need no quarantine after a restore.
+//! Finds the operations that need no quarantine after a restore, and keeps their journal keys.
 //!
 //! A handler recognizes a request that the backup lacks only if the lost cluster sent it with the
 //! same journal key. Every policy since the backup must therefore have resumed the operation, and
@@ -10,9 +10,12 @@ use std::time::Duration;
 use cluster::Client;
 use cluster::meta::PolicyDocument;
 use futures_util::future::try_join_all;
+use protocol::Timestamp;
 use tokio::time::timeout;
 
+use super::apply::{ApplyError, listed};
 use super::document::is_staged;
+use super::plan::Plan;
 use super::read;
 use super::restore::AUTHOR;
 use crate::config::Policy;
@@ -55,4 +58,23 @@ pub(super) fn unchanged(active: &Policy, earlier: &[PolicyDocument]) -> BTreeSet
         names = &names & &PolicyChange { old: &old, new: active }.kept_journals();
     }
     names
+}
+
+/// Refuses a change that hides journals from retries which the backup lacks. Those have no record,
+/// so a former naming cannot find them.
+pub(super) fn refuse_loss(client: Option<&Client>, plan: &Plan) -> Result<(), ApplyError> {
+    let (Some(client), Some(old)) = (client, plan.replaced.as_ref()) else { return Ok(()) };
+    let Some(restored_at) = client.with_quarantine(|it, _| it.since) else { return Ok(()) };
+    let now = client.cluster_time().earliest();
+    let exposed: BTreeSet<String> = old
+        .listed()
+        .filter(|it| it.resume.is_some())
+        .filter(|it| now < it.retention.until(restored_at).unwrap_or(Timestamp::MAX))
+        .map(|it| it.name.clone())
+        .collect();
+    if exposed.is_empty() {
+        return Ok(());
+    }
+    let lost = &exposed & &PolicyChange { old, new: &plan.policy }.lost_journals();
+    if lost.is_empty() { Ok(()) } else { Err(ApplyError::RestoredJournals(listed(&lost))) }
 }

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::support::policy::digest;
 
 async fn release(cluster: &Cluster, key: &str) {
     let (api, fence) = (cluster.api(0), &record(cluster, key).await["fence"]);
@@ -27,6 +28,8 @@ fn blocked_request_keeps_its_journal_across_release_renaming_and_resharding() {
             json!([blocked["state"], blocked["blocked_step"]]),
             json!(["indeterminate", "receipt"])
         );
+        let listed = cluster.cli(&format!("records list --api {}", cluster.api(0))).await.unwrap();
+        assert!(listed.contains("blocked-step receipt"), "{listed}");
 
         release(&cluster, "k").await;
         let renamed = rules("isolate = 'credential'\nretention = '30d'");
@@ -113,5 +116,51 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
             let (old, new) = (key_and_since(&sent[0]), key_and_since(&sent[1]));
             assert!(old.0 == new.0 && old.1 < new.1 && sent[1].ends_with("; restored"), "{sent:?}");
         }
+    });
+}
+
+/// A cluster that was restored from a backup without records, and whose quarantine has ended.
+async fn restored() -> (Cluster, Upstream) {
+    let (mut cluster, upstream) = start("").await;
+    cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
+    cluster.start(0, &[]);
+    cluster.ready().await;
+    let restore = "cluster restore backup --config 1.toml --policy policy.toml";
+    let printed = cluster.cli(restore).await.unwrap();
+    assert!(printed.contains("except those of operations that resume"), "{printed}");
+    let end = format!("cluster end-quarantine --force --reason ok --api {}", cluster.api(0));
+    cluster.cli(&end).await.unwrap();
+    (cluster, upstream)
+}
+
+#[test]
+fn key_stays_restored_until_its_journal_is_finished() {
+    run(async {
+        let (cluster, upstream) = restored().await;
+        script(&upstream, &[(401, ""), (401, ""), (401, "complete"), (201, "complete")]);
+        for status in [401_u16, 401, 401, 201] {
+            assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, status);
+        }
+        let sent = journals(&upstream, "k");
+        let flags = Vec::from_iter(sent.iter().map(|it| it.ends_with("; restored")));
+        assert_eq!(flags, [true, true, true, false]);
+    });
+}
+
+#[test]
+fn policy_change_keeps_journal_keys_after_a_restore() {
+    run(async {
+        let (cluster, _upstream) = restored().await;
+        let renamed = rules("").replace("'orders'", "'purchases'");
+        for changed in [renamed.clone(), rules("").replace("'resume'", "'fail_closed'")] {
+            let refused = cluster.apply(0, &changed, false).await;
+            assert_eq!(refused.status, 409);
+            assert!(refused.text().contains("restored backup"), "{}", refused.text());
+        }
+        let rotated = rules("").replace(&digest(&api_key("a")), &digest("new"));
+        assert_eq!(cluster.apply(0, &rotated, false).await.status, 200);
+        assert_eq!(cluster.apply(0, &renamed, true).await.status, 200);
     });
 }

@@ -73,7 +73,9 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
         match first.released_journal().and_then(|it| it.continued(claim)) {
             Some(journal) => Generation { journal: Some(journal), tainted: true, ..first },
             None => {
-                let journal = resume::new_journal(context, claim, key.watermark, key.is_known);
+                let is_restored = key.released.is_some_and(Generation::has_restored_journal);
+                let is_known = key.is_known && !is_restored;
+                let journal = resume::new_journal(context, claim, key.watermark, is_known);
                 Generation { journal, ..first }
             }
         }

@@ -91,9 +91,13 @@ pub(super) fn forget(context: &Context, row: Row<'_>, fence: Fence) -> Option<De
         return None;
     }
     Some(match row {
-        Row::Done(..) => {
+        Row::Done(_, done) => {
             let until = context.now.plus(FORGET_WAIT);
             let forgotten = generation.in_state(State::Forgotten { until });
+            // The rejection of a first attempt may have come from a layer in front of the journal.
+            let is_rejection = done.first().response.status >= 300;
+            let forgotten =
+                forgotten.with_journal(|it| it.is_restored &= is_rejection && !it.is_continued);
             Decision::put(forgotten, Outcome::Forgotten { until })
         }
         Row::Forgotten(_, until) => Decision::keep(Outcome::Forgotten { until }),
@@ -139,7 +143,7 @@ pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
         Row::Released(generation, _)
             if let Some(tombstone) = generation.tombstone().filter(|_| generation.id == id) =>
         {
-            let record = match generation.has_released_request() {
+            let record = match generation.outlives_release() {
                 true => without_details(generation.clone()).released(tombstone),
                 false => tombstone.into(),
             };
@@ -160,7 +164,7 @@ pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
     if erased == *generation { Decision::keep(outcome) } else { Decision::put(erased, outcome) }
 }
 
-fn without_details(mut generation: Generation) -> Generation {
+pub(super) fn without_details(mut generation: Generation) -> Generation {
     if let Some(lineage) = &mut generation.lineage {
         lineage.erase();
     }

@@ -17,6 +17,7 @@ use crate::internal::record::{
 };
 use crate::time::Millis;
 
+use super::operator::without_details;
 use super::row::Row;
 use super::{Context, Decision};
 
@@ -123,11 +124,15 @@ impl Generation {
 
     /// Returns the tombstone for an expired generation. In quarantine, a restored key is marked as
     /// possibly executed again since the backup.
-    pub(super) fn lapsed(&self, context: &Context) -> Tombstone {
+    pub(super) fn lapsed(&self, context: &Context) -> Record {
         let mut tombstone = self.buried(context);
         if context.quarantine.is_some() && self.fence.epoch() < context.epoch {
             tombstone.watermark.index = 0;
         }
-        tombstone
+        // An outcome that expires by itself has outlasted the requests of the lost cluster.
+        if matches!(self.state, State::Forgotten { .. }) && self.has_restored_journal() {
+            return without_details(self.clone().vacated()).released(tombstone);
+        }
+        tombstone.into()
     }
 }

@@ -10,7 +10,7 @@ use super::row::Row;
 use super::{Context, Decision, hold};
 
 /// The journal of a new request on a key that was freed at `watermark`. `is_known` tells whether
-/// this shard freed it.
+/// this shard has accounted for the key's earlier requests.
 pub(super) fn new_journal(
     context: &Context,
     claim: &Claim,
@@ -60,6 +60,17 @@ impl Generation {
         self.journal.as_ref().is_some_and(|journal| journal.stop.is_none())
     }
 
+    /// Whether the handler may have a journal that a lost cluster began under this key. A freed key
+    /// passes that on to its next request, unless the journal is known to be finished.
+    pub(super) fn has_restored_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_restored)
+    }
+
+    /// Whether the key's next request needs more of this generation than a tombstone holds.
+    pub(super) fn outlives_release(&self) -> bool {
+        self.has_released_request() || self.has_restored_journal()
+    }
+
     /// Changes the journal, if there is one.
     pub(super) fn with_journal(mut self, update: impl FnOnce(&mut Journal)) -> Self {
         if let Some(journal) = &mut self.journal {
@@ -101,7 +112,8 @@ pub(super) fn report(
     let (stop, cause) = match marker {
         // A finished journal accounts for every attempt, so even a tainted key is free.
         Marker::Complete if generation.journal.is_some() => {
-            let freed = generation.clone().without_identity().freed(context);
+            let finished = generation.clone().with_journal(|it| it.is_restored = false);
+            let freed = finished.without_identity().freed(context);
             return Some(Decision::put(freed, Outcome::Released));
         }
         Marker::Complete => return hold::release(context, row, grant),
