@@ -273,13 +273,13 @@ impl Generation {
     }
 
     /// Returns the tombstone that makes the key claimable from this log entry.
-    fn buried(&self, context: &Context) -> Tombstone {
-        self.buried_with(context, self.history.clone())
+    fn to_tombstone(&self, context: &Context) -> Tombstone {
+        self.to_tombstone_with(context, self.history.clone())
     }
 
     /// Frees the key without an outcome. Requests that were released earlier keep their identity.
     fn freed(&self, context: &Context) -> Record {
-        let tombstone = self.buried(context);
+        let tombstone = self.to_tombstone(context);
         if self.outlives_release() { self.released(tombstone) } else { tombstone.into() }
     }
 
@@ -293,12 +293,12 @@ impl Generation {
             .into()
     }
 
-    /// Like `buried`, with the given history.
+    /// Like `to_tombstone`, with the given history.
     ///
     /// The tombstone lasts until no earlier copy of a claim can be admitted. If it has a history,
     /// it also lasts for the retention period after the last resolution, so resolutions can be
     /// audited for as long as outcomes.
-    fn buried_with(&self, context: &Context, history: Vec<Resolution>) -> Tombstone {
+    fn to_tombstone_with(&self, context: &Context, history: Vec<Resolution>) -> Tombstone {
         let unadmitted = context.now.plus(TOMBSTONE_LIFE);
         let audited = history.last().map_or(Timestamp::ZERO, |last| {
             self.terms.retention.until(last.at).unwrap_or(Timestamp::MAX)

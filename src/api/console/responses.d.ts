@@ -12,9 +12,23 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   pending_approval?: PendingApproval | null;
   reconciler?: ReconcilerView | null;
   releasable_at?: string | null;
+  timeline?: Array<AttemptView>;
 };
 
 type ApprovalAction = "release" | "forget";
+
+type AttemptView = {
+  at: string;
+  attempt: number;
+  cause?: string | null;
+  fence: number;
+  gateway?: string | null;
+  outcome: string;
+  request_id?: string | null;
+  trace_id?: string | null;
+  upstream_key?: string | null;
+  upstream_status?: number | null;
+};
 
 type AuditAction = {
   action: string;
@@ -87,6 +101,7 @@ type Decision = {
 type DetailsView = {
   cause?: string | null;
   gateway?: string | null;
+  key_derived?: boolean;
   method?: string | null;
   path?: string | null;
   references?: Record<string, string>;
@@ -136,6 +151,11 @@ type HealingView = {
   drained: Array<number>;
   slow: Array<number>;
   under_replicated: Array<number>;
+};
+
+type LookupResponse = RecordView & {
+  key: string;
+  operation: string;
 };
 
 type MismatchTerms = RefusalTerms & {
@@ -223,6 +243,7 @@ type PendingApproval = {
   by: string;
   expires_at: string;
   force: boolean;
+  new_key?: boolean;
   reason: string;
 };
 
@@ -243,6 +264,7 @@ type QueueSummary = {
 };
 
 type ReconcilerView = {
+  answer?: Record<string, string>;
   last_at?: string | null;
   lookups: number;
   may_be_pending: boolean;
@@ -268,10 +290,13 @@ type RecordPage = {
 
 type RecordView = {
   attempts?: number;
+  blocked_step?: string | null;
   fence?: number;
   first_granted_at?: string;
   generation?: number;
   granted_at?: string;
+  journal?: string | null;
+  resumable?: boolean;
 } & {
   lease_expires_in_ms?: number;
   lease_until?: string;

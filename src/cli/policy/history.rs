@@ -115,8 +115,8 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let revived = widened_access(active.policy, earlier.policy);
     if !revived.is_empty() && !args.revive_credentials && !args.check {
         return Err(CliError::Message(format!(
-            "version {} would bring back {}; pass --revive-credentials to allow that, or edit the \
-             output of `oncegate policy show {0}` and apply it",
+            "version {} would bring back access through {}; pass --revive-credentials to allow \
+             that, or edit the output of `oncegate policy show {0}` and apply it",
             args.version,
             printable(&revived.join(", "))
         )));

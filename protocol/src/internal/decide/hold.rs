@@ -68,7 +68,7 @@ pub(super) fn release(context: &Context, row: Row<'_>, grant: &Grant) -> Option<
         // In quarantine, the key stays free only for the request that it was released for.
         let keeps_request = context.quarantine.is_some() && generation.trail().is_some();
         let record = if keeps_request {
-            generation.released(generation.buried(context))
+            generation.released(generation.to_tombstone(context))
         } else {
             generation.freed(context)
         };
@@ -106,7 +106,7 @@ pub(super) fn unknown(
     let generation = unfinished(row, grant)?;
     Some(match row {
         Row::Leased(..) if generation.terms.on_unknown == OnUnknown::Forget => {
-            Decision::put(generation.buried(context), Outcome::Unknown { takeover: true })
+            Decision::put(generation.to_tombstone(context), Outcome::Unknown { takeover: true })
         }
         Row::Leased(..) => {
             let state = generation.state_after_lease(context);

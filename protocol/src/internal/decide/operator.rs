@@ -56,7 +56,7 @@ pub(super) fn resolve(
     );
     let outcome = Outcome::Resolved { fence };
     let decision = match decree.verdict {
-        Verdict::Released(_) => match generation.buried_with(context, history) {
+        Verdict::Released(_) => match generation.to_tombstone_with(context, history) {
             tombstone if generation.trail().is_none() && generation.journal.is_none() => {
                 Decision::put(tombstone, outcome)
             }

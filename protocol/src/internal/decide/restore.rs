@@ -125,7 +125,7 @@ impl Generation {
     /// Returns the tombstone for an expired generation. In quarantine, a restored key is marked as
     /// possibly executed again since the backup.
     pub(super) fn lapsed(&self, context: &Context) -> Record {
-        let mut tombstone = self.buried(context);
+        let mut tombstone = self.to_tombstone(context);
         if context.quarantine.is_some() && self.fence.epoch() < context.epoch {
             tombstone.watermark.index = 0;
         }
