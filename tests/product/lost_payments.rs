@@ -198,7 +198,7 @@ fn a_released_request_keeps_its_key_across_renaming_and_resharding() {
         let applied = shop.cluster.apply(0, &renamed, false).await;
         assert_eq!(applied.status, 200, "{}", applied.text());
         assert_eq!(shop.pay(1).await.status, 429);
-        let resharded = shop.admin("ops").post("cluster/reshard", &json!({ "shards": 3 })).await;
+        let resharded = shop.admin("ops").post("cluster/reshard", &json!({ "shards": 4 })).await;
         assert!(resharded.status.is_success(), "{}", resharded.text());
         until("the draining set counts the released record", async || {
             let sets = &shop.admin("ops").get("cluster").await["shard_sets"];
@@ -260,7 +260,7 @@ fn a_new_key_needs_both_approvers_and_the_record_shows_both_charges_until_it_is_
 fn each_takeover_has_its_own_request_id_and_cause() {
     run(async {
         let settings = "on_unknown = 'takeover'\n\
-            downstream = [{ name = 'psp', idempotent = true, retention = '30d', key_max = 255 }]";
+            downstream = [{ idempotent = true, retention = '30d', key_max = 255 }]";
         let shop = Shop::start(settings, &[(502, None), (504, None)]).await;
         until("a takeover succeeds", async || shop.pay(1).await.status == 201).await;
         shop.assert_timeline(&["unknown", "unknown", "completed"]).await;

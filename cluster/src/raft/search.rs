@@ -83,10 +83,11 @@ impl Replica {
     }
 }
 
-/// Whether the record has no terms, or lists attempts, whose derived keys have none.
+/// Whether a search must see the record itself. No derived key is indexed, and operators search by
+/// those of requests whose outcome was once unknown.
 fn needs_scan(record: &Record) -> bool {
     record.search_terms().is_empty()
-        || matches!(record, Record::Live(it) if !it.recorded_attempts().is_empty())
+        || matches!(record, Record::Live(it) if it.lineage.is_some() || it.trail().is_some())
 }
 
 fn without_content(mut record: Record) -> Record {
