@@ -99,7 +99,7 @@ pub(crate) mod responses {
     };
     pub(crate) use super::erase::EraseStep;
     pub(crate) use super::healing::HealingView;
-    pub(crate) use super::lookup::LookupResponse;
+    pub(crate) use super::lookup::LookupVerdict;
     pub(crate) use super::policy::{ApplyPolicyResponse, PolicyResponse, WarningView};
     pub(crate) use super::policy_history::PolicyHistory;
     pub(crate) use super::quarantine::{EndQuarantineResponse, QuarantineView};

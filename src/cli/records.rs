@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::CliError;
 use super::admin_api::{ApiArgs, print_document};
 use super::import::{self, ImportArgs};
-use crate::api::responses::{ForgetResponse, LookupResponse, ResolveResponse, StateResponse};
+use crate::api::responses::{ForgetResponse, LookupVerdict, ResolveResponse, StateResponse};
 use crate::cli::response::decode;
 use crate::net::text_file;
 
@@ -234,7 +234,7 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
 
 fn look_up(args: &GetArgs) -> Result<(), CliError> {
     let response = args.api.post("/v1/admin/records/lookup", args.which.members())?;
-    let LookupResponse { result, error } = decode(&response)?;
+    let LookupVerdict { result, error } = decode(&response)?;
     match error {
         _ if args.api.json => println!("{response}"),
         Some(error) => println!("{result}: {}", crate::telemetry::text::printable(&error)),

@@ -16,7 +16,7 @@ use crate::service::reconciler::{Conclusion, look_up_now};
 
 /// The result of `lookup`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct LookupResponse<'a> {
+pub(crate) struct LookupVerdict<'a> {
     /// `completed` or `released` if the lookup resolved the record, or else why it did not.
     pub(crate) result: &'a str,
     /// What was wrong with the lookup or its answer.
@@ -30,7 +30,7 @@ pub(crate) struct LookupResponse<'a> {
     path = "/v1/admin/records/lookup",
     operation_id = "look_up_record",
     request_body = RecordSelector,
-    responses((status = 200, description = "The lookup has ended", body = LookupResponse))
+    responses((status = 200, description = "The lookup has ended", body = LookupVerdict))
 )]
 pub(in crate::api) async fn look_up(
     State(api): State<Arc<Api>>,
@@ -45,5 +45,5 @@ pub(in crate::api) async fn look_up(
     let name = api.backend.listed_name(&target.name, call.deadline).await?;
     let Conclusion { result, error } =
         look_up_now(&api.backend, &api.policy, &api.reconciler, &name, call.deadline).await?;
-    Ok(rendered(&LookupResponse { result, error }))
+    Ok(rendered(&LookupVerdict { result, error }))
 }

@@ -16,7 +16,7 @@ const ROOTS: [&str; 8] = [
     "AdminIdentity",
     "AuditPage",
     "ClusterView",
-    "LookupResponse",
+    "LookupVerdict",
     "OperationList",
     "RecordPage",
     "Replication",

@@ -67,6 +67,11 @@ fn every_route_that_changes_something_is_audited() {
 
         let mut covered = BTreeSet::from(READ_ONLY);
         let release = release(&cluster, "a", "k", "r").await;
+        // A lookup takes no reason, and fails because the operation has no reconciler.
+        let lookup = ops.post("records/lookup", &json!({ "record": release["record"] })).await;
+        assert_eq!(lookup.status, 409);
+        await_entry(ops, "action=record.lookup&by=ops", "failed").await;
+        covered.insert("records/lookup");
         for (route, mut body, action, outcome) in calls(&release, &forget) {
             body["reason"] = json!(route);
             let response = ops.post(route, &body).await;

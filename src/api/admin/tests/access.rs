@@ -32,6 +32,7 @@ fn calls(route: &str, record: &Value) -> Option<Vec<(String, Value)>> {
             changes.map(|it| with(it, "verdict", json!("released"))).collect()
         }
         "POST /v1/admin/records/forget" => changes.collect(),
+        "POST /v1/admin/records/lookup" => vec![json!({ "record": id }), by_key],
         "POST /v1/admin/records/reject" => vec![json!({ "record": id, "reason": "r" })],
         "POST /v1/admin/records/erase" => vec![json!({ "tenant": tenant, "reason": "r" })],
         "POST /v1/admin/records/import" => vec![with(by_key, "response", json!({ "status": 200 }))],

@@ -156,7 +156,7 @@ export async function fillPage(query, size, load) {
 /** @type {(action: string, body: object) => Promise<{state: string}>} */
 export const changeRecord = (action, body) => call(`records/${action}`, body);
 
-/** @type {(record: string) => Promise<LookupResponse>} */
+/** @type {(record: string) => Promise<LookupVerdict>} */
 export const lookUp = (record) => call("records/lookup", { record });
 
 /** @returns {Promise<Cluster>} */

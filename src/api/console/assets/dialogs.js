@@ -63,7 +63,7 @@ export function actionButtons(context, records) {
 
 /** @type {(context: PageContext, record: AdminRecord) => Element} */
 function lookUpButton(context, record) {
-  /** @param {LookupResponse} response */
+  /** @param {LookupVerdict} response */
   const describe = ({ result, error }) =>
     result === "completed" || result === "released"
       ? `The lookup ${result} the record`
