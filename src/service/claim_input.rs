@@ -43,6 +43,7 @@ pub(crate) struct ClaimInput {
 
 /// The content to fingerprint.
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to every request")]
 pub(crate) enum ClaimContent {
     /// An HTTP request.
     Request(HttpRequest),

@@ -8,6 +8,7 @@ use crate::time::Millis;
 
 /// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to every command")]
 pub enum Action {
     /// Submit the command and report the result as [`Event::Reply`](super::Event::Reply). The
     /// driver must not retry after an indefinite error.
