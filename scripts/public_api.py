@@ -82,12 +82,26 @@ class Crate:
     """The rustdoc output of one crate."""
 
     def __init__(self, file: Path, workspace: dict[str, "Crate"]) -> None:
-        document = json.loads(file.read_text())
+        self.references: list[Json] = []
+        document = json.loads(file.read_text(), object_hook=self.note_reference)
         self.workspace = workspace
         self.items = {int(key): item for key, item in document["index"].items()}
         self.root = self.items[document["root"]]
         self.paths = {int(key): (*it["path"], it["kind"]) for key, it in document["paths"].items()}
         self.by_path = {self.paths.get(key): item for key, item in self.items.items()}
+
+    def note_reference(self, node: Json) -> Json:
+        if "args" in node and "id" in node:
+            self.references.append(node)
+        return node
+
+    def mark_unstable_types(self) -> None:
+        """Tells types that only an unstable module exports from released types of the same name."""
+        for node in self.references:
+            if UNSTABLE_MODULES.intersection(self.paths.get(node["id"], ())):
+                _, item = self.find(node["id"])
+                if item is not None and "is_exported" not in item:
+                    node["path"] = f"unstable {item['name']}"
 
     def find(self, key: int) -> tuple["Crate", Json]:
         """Returns an item with the crate that defines it. An item of a dependency is None."""
@@ -122,6 +136,7 @@ class Crate:
                 elif name not in UNSTABLE_MODULES:
                     yield from crate.lines(f"{path}::{name}", member)
             return
+        item["is_exported"] = True
         yield f"{path} {self.declaration(item)}"
         if kind not in ("struct", "enum", "variant", "trait"):
             return
@@ -140,6 +155,8 @@ class Crate:
 
     def declaration(self, item: Json) -> str:
         ((kind, inner),) = item["inner"].items()
+        if kind == "macro":
+            return "macro"
         if kind == "struct_field":
             return f"field: {render(inner)}"
         generics = render(inner.get("generics"))
@@ -170,9 +187,14 @@ def main() -> None:
     directory, *names = sys.argv[1:]
     workspace: dict[str, Crate] = {}
     workspace.update({file.stem: Crate(file, workspace) for file in Path(directory).glob("*.json")})
-    for name in names:
-        crate = workspace[name]
-        print(*sorted(set(crate.lines(name, crate.root))), sep="\n")
+
+    def lines() -> set[str]:
+        return {line for it in names for line in workspace[it].lines(it, workspace[it].root)}
+
+    lines()  # This pass finds the exported types.
+    for crate in workspace.values():
+        crate.mark_unstable_types()
+    print(*sorted(lines()), sep="\n")
 
 
 if __name__ == "__main__":

@@ -321,7 +321,7 @@ impl Replica {
         (tally.records, tally.bytes)
     }
 
-    /// Proposes the result of [`encode_log_entry`]. `reply` gets the decisions once
+    /// Proposes an encoded log entry. `reply` gets the decisions once
     /// the entry is applied here, or why there are none; it is dropped uncalled when Raft stops.
     ///
     /// # Errors
