@@ -32,6 +32,12 @@ impl Call {
         if credential.starts_with(CALLER_PREFIX) && !is_encoded {
             return Err(Problem::invalid("percent-encode the path and query, as middleware does"));
         }
+        let is_parameter = |segment: &str| segment.starts_with('{') && segment.ends_with('}');
+        if !route.listed && self.request().is_none() && route.name.split('/').any(is_parameter) {
+            return Err(Problem::invalid(
+                "the policy lacks this route; list it first, or give the path of the request",
+            ));
+        }
         for (source, value) in route.settings.scope_by.iter().zip(self.sub_account(route)?) {
             if source.header() == Some(&HOST) && value.is_empty() && self.sub_account.is_none() {
                 let detail = "this operation uses the header host: add it to \"request.headers\"";
@@ -55,7 +61,9 @@ impl Call {
     }
 
     fn check_value(&self, source: &Source, value: &str) -> Result<(), Problem> {
+        let is_in_host = |byte: u8| byte.is_ascii_graphic() && !b"/?#@\\".contains(&byte);
         let read = match source {
+            _ if source.header() == Some(&HOST) && !value.trim().bytes().all(is_in_host) => None,
             Source::Field(field @ Field::Header(name)) => {
                 HeaderValue::from_str(value.trim()).ok().and_then(|line| {
                     let headers = &HeaderMap::from_iter([(name.clone(), line)]);
