@@ -153,9 +153,9 @@ type HealingView = {
   under_replicated: Array<number>;
 };
 
-type LookupResponse = RecordView & {
-  key: string;
-  operation: string;
+type LookupVerdict = {
+  error?: string | null;
+  result: string;
 };
 
 type MismatchTerms = RefusalTerms & {
