@@ -160,7 +160,19 @@ def console(api):
 def administration(api):
     api.get("admin/policy")
     passthrough = '[auth.passthrough]\ntenant = "app"\ncredentials = "stable"\n'
-    api.post("admin/policy", policy=(HERE / "policy.toml").read_text() + passthrough)
+    reconciled = f"""
+        [[operation]]
+        name = "reconciled"
+        match = "POST /reconciled"
+        forward.key = "derived"
+        reconcile.url = "{api.url}/healthz?key={{upstream_key}}"
+        reconcile.found."/status" = "paid"
+        reconcile.response.status = 201
+    """
+    api.post("admin/policy", policy=(HERE / "policy.toml").read_text() + passthrough + reconciled)
+    api.post("claims/unknown", **api.claim("g", "reconciled"))
+    [record] = wait_for(lambda: api.get("admin/records", operation="reconciled")["records"])
+    api.post("admin/records/lookup", record=record["record"])
     api.get("admin/policy/history")
     api.post_until_accepted("admin/policy/abandon", id=1)
     api.post_until_accepted("admin/credential", headers={"authorization": "Token a"})
