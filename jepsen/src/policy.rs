@@ -7,6 +7,9 @@ use sha2::{Digest, Sha256};
 /// The tenants.
 pub const TENANTS: [&str; 4] = ["acme", "bolt", "cord", "dyne"];
 
+/// The operations of the reconciler scenario whose lookups are sent.
+pub(crate) const LOOKED_UP: [&str; 2] = ["reconciled", "wrong-url"];
+
 /// The tenant that sends only requests of the `short` operation in workload w5.
 pub(crate) const SHORT_LIVED_TENANT: &str = TENANTS[3];
 

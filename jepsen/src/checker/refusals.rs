@@ -1,13 +1,13 @@
-//! Checks that rejections are justified. `key-in-progress` requires another possible holder, and
-//! `key-reused` requires an earlier request with a different body. No request receives the outcome
-//! of a different body.
+//! Checks that rejections are justified. `key-in-progress` requires another possible holder or a
+//! pending lookup, and `key-reused` requires an earlier request with a different body. No request
+//! receives the outcome of a different body.
 
 use std::collections::BTreeMap;
 
 use super::{Case, Done, Finding, SKEW_US};
 use crate::client::Certainty;
 use crate::operation::{Name, Verb};
-use crate::policy::{LEASE_MS, MAX_EXECUTION_MS, retention_ms};
+use crate::policy::{LEASE_MS, LOOKED_UP, MAX_EXECUTION_MS, retention_ms};
 
 /// Permitted staleness of `key-in-progress`, which a follower can serve, in microseconds.
 const STALE_US: u64 = 2_000_000;
@@ -22,7 +22,10 @@ pub fn check(case: &Case) -> Finding {
     for (name, calls) in case.by_name() {
         for done in calls.iter().filter(|done| done.is_claiming()) {
             let reason = match done.answer.code.as_str() {
-                "key-in-progress" => calls.iter().any(|it| may_hold(it, done, &calls)),
+                "key-in-progress" => {
+                    calls.iter().any(|it| may_hold(it, done, &calls))
+                        || awaits_lookup(name, done, &calls)
+                }
                 "key-reused" => calls.iter().any(|it| is_another_request(it, done, name)),
                 _ => true,
             };
@@ -56,6 +59,15 @@ fn may_hold(other: &Done, done: &Done, calls: &[&Done]) -> bool {
         _ => other.invoked + HOLD_US,
     };
     until + STALE_US >= done.invoked
+}
+
+/// Whether the reconciler may still have been looking up a lost request when `done` was rejected.
+fn awaits_lookup(name: &Name, done: &Done, calls: &[&Done]) -> bool {
+    let is_lost = |it: &&Done| it.answer.code == "outcome-unknown" && it.invoked < done.returned;
+    let is_decided = |it: &&Done| it.tells_outcome() && it.returned + STALE_US < done.invoked;
+    LOOKED_UP.contains(&name.operation.as_str())
+        && calls.iter().any(is_lost)
+        && !calls.iter().any(is_decided)
 }
 
 /// When the holder of `fence` successfully ended its grant.
@@ -163,6 +175,23 @@ mod tests {
         };
         assert!(check(&case(S)).is_clean());
         assert_eq!(check(&case(5 * S)).violations.len(), 1);
+    }
+
+    #[test]
+    fn a_lookup_justifies_in_progress_until_the_key_has_an_outcome() {
+        let case = |name: &Name| {
+            Case::default().call(name, post(0), (0, S), refused(502, "outcome-unknown")).call(
+                name,
+                post(0),
+                (90 * S, 91 * S),
+                in_progress(),
+            )
+        };
+        let reconciled = name("reconciled", "k");
+        assert!(check(&case(&reconciled)).is_clean());
+        assert_eq!(check(&case(&name("orders", "k"))).violations.len(), 1);
+        let decided = case(&reconciled).call(&reconciled, post(0), (2 * S, 3 * S), outcome("n1"));
+        assert_eq!(check(&decided).violations.len(), 1);
     }
 
     #[test]
