@@ -11,7 +11,8 @@ tools=$(realpath -m "${ONCEGATE_TOOLS:-$(dirname "$0")/../.oncegate/tools}")
 install_packages() {
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-        etcd-server redis-server postgresql nginx-light protobuf-compiler libprotobuf-dev curl jq iproute2 python3
+        etcd-server redis-server postgresql nginx-light protobuf-compiler libprotobuf-dev curl jq iproute2 python3 \
+        valgrind
 }
 
 # Debian 12 has NATS 2.9, which cannot sync every write.

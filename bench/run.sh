@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
-# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy)
+# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy overload counters)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
 #   --warm-up S       unmeasured time before each case [0.5]
 #   --servers A,B     replaces each suite's servers, such as oncegate+threads=2,baseline,nats
 #   --cases A,B       replaces each server's WORKLOAD:CLIENTS cases, such as claim:64,cycle:64
-#   --baseline FILE   another oncegate binary, added to the peers, disk and proxy suites
+#   --baseline FILE   another oncegate binary, added to every suite but shards, nodes and cores
 #   --batch-size N    claims per batch, at most 256 [32]
 #   --replay-keys N   completed keys for the replay workload; cold has four times as many [10000]
 #   --port N          first of 22 free loopback ports [17400]
@@ -27,10 +27,10 @@ fail() {
 runs=3 seconds=3 warm_up=0.5 batch_size=32 replay_keys=10000 port=17400
 servers='' cases='' baseline='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
 integer='[1-9][0-9]*'
-one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected):$integer"
+one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected|overload):$integer"
 while (($#)); do
     case $1 in
-    peers | disk | shards | nodes | cores | proxy) suites+=("$1") && shift && continue ;;
+    peers | disk | shards | nodes | cores | proxy | overload | counters) suites+=("$1") && shift && continue ;;
     -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
     --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
     --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
@@ -49,7 +49,7 @@ done
 ((port <= 65514)) || fail "--port must be at most 65514"
 if ((${#suites[@]} == 0)); then
     suites=(peers)
-    [[ -n $servers$cases ]] || suites+=(disk shards nodes cores proxy)
+    [[ -n $servers$cases ]] || suites+=(disk shards nodes cores proxy overload counters)
 fi
 
 # shellcheck source=bench/servers/process.sh
@@ -68,13 +68,17 @@ suite_servers() { # SUITE
     nodes) echo oncegate+nodes={1,3,5,9} ;;
     cores) echo oncegate{,+nodes=1}+cores={1,2} ;;
     proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx hyper-proxy hyper upstream ;;
+    overload) echo oncegate+gateway+cores=1 ${baseline:+baseline+gateway+cores=1} ;;
+    counters) echo oncegate ${baseline:+baseline} oncegate+gateway ${baseline:+baseline+gateway} ;;
     esac
 }
 
 default_cases() { # SUITE SERVER
     local single=claim:1,claim:16,claim:64,claim:256,cycle:64,replay:64,contend:64
     case $1/$2 in
+    overload/*) echo overload:256 ;;
     *+gateway*) echo passthrough:64,protected:64 ;;
+    counters/*) echo cycle:64,claim:64 ;;
     */nginx | */hyper* | */upstream) echo passthrough:64 ;;
     peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
     peers/postgres-standby) echo "${single%,replay*}" ;;
@@ -98,21 +102,27 @@ check_server() {
 }
 
 measure() { # SUITE SERVER
+    local profiles=''
+    [[ $1 != counters ]] || profiles=$(realpath "$out")/profiles/$2
+    [[ -z $profiles || $2 =~ ^(oncegate|baseline) ]] || fail "the counters suite cannot measure $2"
     begin_server
     case $2 in
-    oncegate* | baseline*) start_oncegate "$2" ;;
+    oncegate* | baseline*) start_oncegate "$2" "$profiles" ;;
     *) "start_${2//-/_}" ;;
     esac
     local IFS=,
-    "$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}" \
+    "${pin_load[@]}" "$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}" \
         --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" "${metrics[@]/#/--metrics=}" \
         --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys" \
-        >>"$out/results.jsonl"
+        ${profiles:+"--profiles=$profiles"} >>"$out/results.jsonl"
     stop_server
 }
 
 for tool in curl jq python3; do require "$tool" "$tool"; done
 require ss iproute2
+[[ ${suites[*]} != *counters* ]] || require valgrind valgrind
+# The overload case opens 4,096 connections.
+ulimit -n "$(ulimit -Hn)"
 require "${PROTOC:-protoc}" "protobuf-compiler and libprotobuf-dev"
 selected=$(for suite in "${suites[@]}"; do suite_servers "$suite"; done)
 versions=$(for server in $selected; do check_server "$server"; done | sort -u)

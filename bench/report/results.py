@@ -6,6 +6,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
+Row = dict[str, Any]
+
 
 class Case(NamedTuple):
     suite: str
@@ -16,7 +18,7 @@ class Case(NamedTuple):
 
 @dataclass
 class Runs:
-    rows: list[dict[str, Any]] = field(default_factory=list)
+    rows: list[Row] = field(default_factory=list)
 
     def values(self, name: str) -> list[float]:
         return [row[name] for row in self.rows if row[name] is not None]
@@ -40,17 +42,22 @@ class Runs:
 Results = dict[Case, Runs]
 
 
-def load(path: Path) -> Results:
+def load(path: Path) -> tuple[Results, dict[str, list[Row]]]:
+    """Returns the throughput results, and the rows of each other kind."""
     results: Results = {}
+    others: dict[str, list[Row]] = {}
     for number, line in enumerate(path.read_text().splitlines(), 1):
         try:
             row = json.loads(line)
+            if "kind" in row and row["kind"] != "throughput":
+                others.setdefault(row["kind"], []).append(row)
+                continue
             runs = results.setdefault(Case(*(row[name] for name in Case._fields)), Runs())
         except (ValueError, KeyError, TypeError) as error:
             raise ValueError(f"{path}:{number}: not a result row: {error}") from error
         runs.rows.append(row)
         if len(set(runs.values("batch_size"))) > 1:
             raise ValueError(f"{path}:{number}: mixed batch sizes; use one --out for each")
-    if not results:
+    if not results and not others:
         raise ValueError(f"{path} has no results")
-    return results
+    return results, others

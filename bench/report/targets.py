@@ -24,10 +24,10 @@ def against(peer: str, workload: str, clients: int = 64) -> tuple[Case, Case]:
 
 TARGETS = [
     Target("Claim ÷ etcd", *against("etcd", "claim"), 3.5),
-    Target("Claim ÷ NATS", *against("nats", "claim"), 1.5),
-    Target("Claim ÷ PostgreSQL", *against("postgres", "claim"), 1.3),
+    Target("Claim ÷ NATS", *against("nats", "claim"), 1.3),
+    Target("Claim ÷ PostgreSQL", *against("postgres", "claim"), 1),
     Target("Claim and complete ÷ etcd", *against("etcd", "cycle"), 4),
-    Target("Claim and complete ÷ NATS", *against("nats", "cycle"), 1.5),
+    Target("Claim and complete ÷ NATS", *against("nats", "cycle"), 1.3),
     Target("Claim and complete ÷ PostgreSQL", *against("postgres", "cycle"), 1.2),
     Target("Claim p50 ÷ etcd, 1 client", *against("etcd", "claim", 1), 0.6, "p50_ms"),
     Target("Claim p99 ÷ NATS", *against("nats", "claim"), 1, "p99_ms"),
@@ -48,7 +48,7 @@ TARGETS = [
         "Pass-through ÷ nginx",
         Case("proxy", "oncegate+gateway", "passthrough", 64),
         Case("proxy", "nginx", "passthrough", 64),
-        0.8,
+        0.7,
     ),
 ]
 

@@ -76,23 +76,36 @@ initial_shards() { # NODES: prints the shard count that `cluster init` writes
     sed -n 's/^shards = //p' "$work/init/node-1.toml"
 }
 
-start_oncegate() {
+cpus() { # SLICE: lists some of the CPUs that this script may use
+    python3 -c "import os; print(*sorted(os.sched_getaffinity(0))[$1], sep=',')"
+}
+
+# The cache sizes are fixed, so that the counts do not depend on the machine.
+callgrind=(valgrind --tool=callgrind --instr-atstart=no --separate-threads=yes --compress-strings=no
+    --collect-systime=yes --cache-sim=yes '--I1=32768,8,64' '--D1=32768,8,64' '--LL=1048576,16,64')
+
+start_oncegate() { # SERVER PROFILES: with a directory for profiles, the nodes run under Callgrind
     parse_variant "$1"
     # A cluster forms with one, three or five members. The others join afterwards.
     local initial=$((nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1))
-    local node peers='' pin=() last_state='' last_change=0
+    local node peers='' wrapper=() last_state='' last_change=0
     for ((node = 1; node <= initial; node++)); do
         peers+="{ id = $node, addr = \"$(address $((10 + node)))\", region = \"region-$node\" }, "
     done
     [[ -n $shards ]] || shards=$(initial_shards "$initial")
     if [[ -n $cores ]]; then
-        pin=(taskset -c "$(python3 -c "import os; print(*sorted(os.sched_getaffinity(0))[:$cores], sep=',')")")
+        wrapper=(taskset -c "$(cpus ":$cores")")
+        ((cores == $(nproc))) || pin_load=(taskset -c "$(cpus "$cores:")")
+    fi
+    if [[ -n $2 ]]; then
+        mkdir -p "$2"
+        wrapper+=("${callgrind[@]}" "--callgrind-out-file=$2/%p")
     fi
     (umask 077 && head -c 32 /dev/urandom | base64 >"$work/secret")
     [[ -z $gateway ]] || launch_upstream
     for ((node = 1; node <= nodes; node++)); do
         write_node_config "$node" "$peers" >"$work/node$node.toml"
-        launch_node "node$node" KILL "${pin[@]}" "$(realpath "$binary")" serve \
+        launch_node "node$node" KILL "${wrapper[@]}" "$(realpath "$binary")" serve \
             --config "$work/node$node.toml" --policy "$here/policy.toml"
         endpoints+=("$(address "$node")")
     done

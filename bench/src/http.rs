@@ -26,6 +26,10 @@ impl Connection {
         Ok(Self { host: endpoint.parse()?, sender })
     }
 
+    pub fn is_open(&self) -> bool {
+        !self.sender.is_closed()
+    }
+
     pub async fn send(&mut self, request: Builder, body: Bytes) -> Result<Response<Bytes>> {
         let request = request.header(HOST, self.host.clone()).body(Full::new(body))?;
         self.sender.ready().await?;

@@ -31,13 +31,21 @@ pub struct Outcome {
     pub errors: u64,
     pub first_error: Option<String>,
     /// Kept open until cost is sampled: a PostgreSQL backend exits with its connection.
-    clients: Vec<Box<dyn Client>>,
+    pub clients: Vec<Box<dyn Client>>,
 }
 
 impl Outcome {
     fn new() -> Result<Self> {
         let latency = Histogram::new(3)?;
         Ok(Self { latency, successes: 0, errors: 0, first_error: None, clients: Vec::new() })
+    }
+
+    fn merge(&mut self, other: Self) -> Result<()> {
+        self.successes += other.successes;
+        self.errors += other.errors;
+        self.first_error = self.first_error.take().or(other.first_error);
+        self.clients.extend(other.clients);
+        Ok(self.latency.add(other.latency)?)
     }
 }
 
@@ -47,14 +55,24 @@ pub async fn run(clients: Vec<Box<dyn Client>>, window: Range<Instant>) -> Resul
         clients.into_iter().map(|client| run_client(client, window.clone())).collect();
     let mut total = Outcome::new()?;
     for outcome in tasks.join_all().await {
-        let outcome = outcome?;
-        total.latency.add(outcome.latency)?;
-        total.successes += outcome.successes;
-        total.errors += outcome.errors;
-        total.first_error = total.first_error.or(outcome.first_error);
-        total.clients.extend(outcome.clients);
+        total.merge(outcome?)?;
     }
     Ok(total)
+}
+
+/// Runs one iteration of every client, waits for them all, and repeats that.
+pub async fn run_rounds(clients: Vec<Box<dyn Client>>, rounds: u32) -> Result<Outcome> {
+    let mut total = Outcome { clients, ..Outcome::new()? };
+    for _ in 0..rounds {
+        let (clients, now) = (std::mem::take(&mut total.clients), Instant::now());
+        total.merge(run(clients, now..now).await?)?;
+    }
+    Ok(total)
+}
+
+/// A quantile of a histogram of microseconds.
+pub fn milliseconds(latency: &Histogram<u64>, quantile: f64) -> f64 {
+    latency.value_at_quantile(quantile) as f64 / 1000.0
 }
 
 async fn run_client(mut client: Box<dyn Client>, window: Range<Instant>) -> Result<Outcome> {

@@ -1,4 +1,4 @@
-//! Reads oncegate's storage counters from /metrics.
+//! Reads oncegate's counters from /metrics.
 
 use anyhow::{Result, ensure};
 use hyper::Request;
@@ -7,13 +7,14 @@ use hyper::body::Bytes;
 use crate::http::{Connection, unexpected};
 
 /// Sums over all nodes, or `None` if no node has the metric.
-pub struct LogCounters {
+pub struct NodeCounters {
     pub fsyncs: Option<f64>,
     pub entries: Option<f64>,
     pub disk_reads: Option<f64>,
+    pub indeterminate: Option<f64>,
 }
 
-pub async fn scrape(endpoints: &[String]) -> Result<LogCounters> {
+pub async fn scrape(endpoints: &[String]) -> Result<NodeCounters> {
     let mut text = String::new();
     for endpoint in endpoints {
         let mut connection = Connection::open(endpoint).await?;
@@ -21,10 +22,11 @@ pub async fn scrape(endpoints: &[String]) -> Result<LogCounters> {
         ensure!(response.status().is_success(), unexpected(&response));
         text.push_str(str::from_utf8(response.body())?);
     }
-    Ok(LogCounters {
+    Ok(NodeCounters {
         fsyncs: sum(&text, "oncegate_wal_fsync_seconds_count"),
         entries: sum(&text, "oncegate_entry_commands_count"),
         disk_reads: sum(&text, "oncegate_store_disk_reads_total"),
+        indeterminate: sum(&text, "oncegate_indeterminate_transitions_total"),
     })
 }
 

@@ -1,6 +1,8 @@
 //! The command line.
 
+use std::fmt;
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
@@ -38,6 +40,9 @@ pub struct Options {
     /// Completed keys to preload for replays
     #[arg(long)]
     pub replay_keys: NonZeroUsize,
+    /// Where Callgrind writes the nodes' profiles; selects counts instead of times
+    #[arg(long)]
+    pub profiles: Option<PathBuf>,
     /// The suite's name in the results
     #[arg(long)]
     pub suite: String,
@@ -60,6 +65,13 @@ pub enum Driver {
 pub struct Case {
     pub workload: Workload,
     pub clients: usize,
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let workload = self.workload.to_possible_value().ok_or(fmt::Error)?;
+        write!(f, "{}:{}", workload.get_name(), self.clients)
+    }
 }
 
 fn parse_case(text: &str) -> Result<Case> {

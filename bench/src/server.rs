@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 
 use crate::keys::Catalog;
 use crate::load::{Client, with_timeout};
-use crate::options::{Driver, Options};
+use crate::options::{Case, Driver, Options};
 use crate::stores::{Store, etcd, nats, oncegate, postgres, redis};
 use crate::workloads::Workload;
 use crate::workloads::claims::{Operation, StoreClient, preload, preload_cold};
@@ -66,7 +66,16 @@ impl Server {
         Ok(Self::Store { store, catalog: Arc::default(), batch_size: options.batch_size.get() })
     }
 
-    pub async fn client(
+    /// Connects the clients of a case, and returns the race that contending clients share.
+    pub async fn clients(&self, case: Case) -> Result<(Vec<Box<dyn Client>>, Arc<Race>)> {
+        let (mut clients, race) = (Vec::new(), Race::new(case.clients));
+        for index in 0..case.clients {
+            clients.push(with_timeout(self.client(case.workload, index, &race)).await?);
+        }
+        Ok((clients, race))
+    }
+
+    async fn client(
         &self,
         workload: Workload,
         index: usize,
@@ -75,8 +84,10 @@ impl Server {
         match self {
             Self::Proxy { endpoint } => Ok(Box::new(match workload {
                 Workload::Passthrough => ProxyClient::passthrough(endpoint).await?,
-                Workload::Protected => ProxyClient::protected(endpoint).await?,
-                _ => bail!("a proxy supports only the passthrough and protected workloads"),
+                Workload::Protected | Workload::Overload => {
+                    ProxyClient::protected(endpoint).await?
+                }
+                _ => bail!("a proxy supports only the passthrough, protected and overload cases"),
             })),
             Self::Store { store, catalog, batch_size } => {
                 let session = store.session(index).await?;
@@ -86,7 +97,7 @@ impl Server {
                     Workload::Replay | Workload::Cold => Operation::Replay(Arc::clone(catalog)),
                     Workload::Batch => Operation::Batch(*batch_size),
                     Workload::Contend => return Ok(race.client(session)),
-                    Workload::Passthrough | Workload::Protected => {
+                    Workload::Passthrough | Workload::Protected | Workload::Overload => {
                         bail!("this workload needs a proxy, such as oncegate+gateway")
                     }
                 };

@@ -17,4 +17,5 @@ pub enum Workload {
     Batch,
     Passthrough,
     Protected,
+    Overload,
 }

@@ -3,13 +3,29 @@
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use hyper::body::Bytes;
+use hyper::header::RETRY_AFTER;
 use hyper::{Response, StatusCode};
+use serde::Deserialize;
 
 use crate::http::{Connection, post, unexpected};
 use crate::keys::NewKeys;
 use crate::load::Client;
 
 const BODY: &[u8] = br#"{"item":"bench","amount":1}"#;
+
+/// The acceptable responses to a request with an unused key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    Executed,
+    /// The gateway says that the request was not executed, and when to retry it.
+    Refused,
+}
+
+#[derive(Deserialize)]
+struct Problem<'a> {
+    retryable: bool,
+    executed: &'a str,
+}
 
 pub struct ProxyClient {
     connection: Connection,
@@ -30,6 +46,32 @@ impl ProxyClient {
         let replayed = client.send(key).await?.headers().contains_key("idempotent-replayed");
         ensure!(replayed, "{endpoint} did not replay a retry; use a gateway for this workload");
         Ok(Self { keys: Some(keys), ..client })
+    }
+
+    /// Opens a connection and uses it once, so that the proxy keeps it alive.
+    pub async fn warmed_up(endpoint: &str) -> Result<Self> {
+        let mut client = Self::passthrough(endpoint).await?;
+        client.send(None).await?;
+        Ok(client)
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.connection.is_open()
+    }
+
+    /// Sends a request that has not been executed, to a gateway that may be overloaded.
+    pub async fn attempt(&mut self, key: &str) -> Result<Answer> {
+        let request = post("/bench").header("idempotency-key", key);
+        let response = self.connection.send(request, Bytes::from_static(BODY)).await?;
+        let headers = response.headers();
+        if response.status() == StatusCode::CREATED {
+            ensure!(!headers.contains_key("idempotent-replayed"), "an unused key was replayed");
+            return Ok(Answer::Executed);
+        }
+        let problem = serde_json::from_slice(response.body());
+        let is_refusal = matches!(problem, Ok(Problem { retryable: true, executed: "no" }));
+        ensure!(is_refusal && headers.contains_key(RETRY_AFTER), unexpected(&response));
+        Ok(Answer::Refused)
     }
 
     async fn send(&mut self, key: Option<String>) -> Result<Response<Bytes>> {
