@@ -3,10 +3,12 @@
 //! Names are stored in full, with length-prefixed parts, so distinct names never collide. A name's
 //! hash is used only for placement, never for identity.
 
+use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::fingerprint::Fingerprint;
 use crate::key::{IdempotencyKey, NaturalKey, natural};
@@ -33,9 +35,17 @@ pub struct Scope {
     pub operation: Option<String>,
 }
 
-/// The encoded name of a record.
+/// The encoded name of a record. Clones share its bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RecordName(#[serde(with = "serde_bytes")] Vec<u8>);
+pub struct RecordName(#[serde(serialize_with = "write", deserialize_with = "read")] Arc<[u8]>);
+
+fn write<S: Serializer>(bytes: &[u8], output: S) -> Result<S::Ok, S::Error> {
+    output.serialize_bytes(bytes)
+}
+
+fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Arc<[u8]>, D::Error> {
+    serde_bytes::deserialize::<Cow<'de, [u8]>, D>(input).map(Arc::from)
+}
 
 /// Flag in the first byte of a shadow-mode name.
 const OBSERVED: u8 = 0x80;
@@ -60,14 +70,14 @@ impl RecordName {
     pub fn new(scope: &Scope, key: &IdempotencyKey) -> Self {
         let mut bytes = within(HEADER_KEY_SPACE, scope);
         put(&mut bytes, key.as_str().as_bytes());
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// The name of a natural key in `scope`.
     pub fn natural(scope: &Scope, key: &NaturalKey) -> Self {
         let mut bytes = within(NATURAL_KEY_SPACE, scope);
         put_list(&mut bytes, key.values());
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// Returns the name shared by identical keyless requests with the same credential and
@@ -85,14 +95,14 @@ impl RecordName {
         };
         let mut bytes = within(KEYLESS_SPACE, &scope);
         put(&mut bytes, &fingerprint.digest);
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// Returns the shadow-mode variant of this name, which never collides with a protected request.
     /// It cannot be decoded into parts and belongs to the reserved empty tenant.
     #[must_use]
     pub fn observed(mut self) -> Self {
-        self.0.iter_mut().take(1).for_each(|space| *space |= OBSERVED);
+        Arc::make_mut(&mut self.0).iter_mut().take(1).for_each(|space| *space |= OBSERVED);
         self
     }
 
@@ -126,7 +136,7 @@ impl RecordName {
         match self.split() {
             Some((space, _, key)) if space & !FLAGS != DIGEST_SPACE => {
                 let scope = &self.0[1..self.0.len() - key.len()];
-                Self([&[space & FLAGS | DIGEST_SPACE], scope, &digest(&self.0)].concat())
+                Self([&[space & FLAGS | DIGEST_SPACE], scope, &digest(&self.0)].concat().into())
             }
             _ => self.clone(),
         }
@@ -139,7 +149,7 @@ impl RecordName {
         let Some((space, scope, key)) = self.split() else { return self.clone() };
         let mut bytes = within(space & !AT_HOME, &Scope { home: home.map(str::to_owned), ..scope });
         bytes.extend_from_slice(key);
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// The first byte, the scope and the encoded key.
@@ -186,7 +196,7 @@ impl RecordName {
 
     /// Wraps bytes from [`RecordName::as_bytes`], as held by the record store.
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// Whether the name is too long to store.

@@ -1,5 +1,7 @@
 //! The request digest stored in a record.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -22,8 +24,8 @@ pub(crate) static DEFAULT_RULES: Rules = Rules::DEFAULT;
 pub struct RequestDigest {
     /// Digest of the request.
     pub fingerprint: Fingerprint,
-    /// The other fields, boxed to keep the digest small. `None` if all are defaults.
-    pub(crate) notes: Option<Box<Notes>>,
+    /// The other fields, shared by all copies of the digest. `None` if all are defaults.
+    pub(crate) notes: Option<Arc<Notes>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -69,7 +71,7 @@ impl RequestDigest {
         let fingerprint = subject.fingerprint(rules, &body);
         let outline = body.json().map(|text| Outline::of(key, text)).unwrap_or_default();
         let plain = outline.bytes() == 0 && rules.are_default();
-        let notes = (!plain).then(|| Box::new(Notes::new(rules.clone(), outline)));
+        let notes = (!plain).then(|| Arc::new(Notes::new(rules.clone(), outline)));
         Self { fingerprint, notes }
     }
 
@@ -94,8 +96,8 @@ impl RequestDigest {
         if request.len() > DETAILS_BYTES_MAX {
             return Err(DetailsTooLarge);
         }
-        let default = || Box::new(Notes::new(Rules::DEFAULT, Outline::default()));
-        self.notes.get_or_insert_with(default).details = request;
+        let default = || Arc::new(Notes::new(Rules::DEFAULT, Outline::default()));
+        Arc::make_mut(self.notes.get_or_insert_with(default)).details = request;
         self.notes.take_if(|notes| notes.is_default());
         Ok(())
     }

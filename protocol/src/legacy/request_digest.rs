@@ -2,6 +2,8 @@
 
 mod encoding;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::annex::Annex;
@@ -165,7 +167,7 @@ impl From<Fingerprint> for RequestDigest {
 impl From<internal::RequestDigest> for RequestDigest {
     fn from(digest: internal::RequestDigest) -> Self {
         let notes = digest.notes.map(|notes| {
-            let internal::Notes { rules, outline, details: request } = *notes;
+            let internal::Notes { rules, outline, details: request } = Arc::unwrap_or_clone(notes);
             let details = (!request.is_empty()).then_some(Details { request, cause: None });
             Box::new(Notes { details, ..Notes::new(rules, outline) })
         });
