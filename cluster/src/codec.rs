@@ -102,6 +102,9 @@ pub(crate) use encoding::{Encoding, Enveloped};
 /// 1 MiB body.
 pub(crate) const BYTES_MAX: usize = 24 << 20;
 
+/// Fits most values, so that they need no reallocation.
+const TYPICAL_BYTES: usize = 384;
+
 /// The decoder's limit, which also bounds an allocation caused by malicious input. bincode counts
 /// integers at full width, up to eight times their encoded size. Only byte strings bring a value
 /// near [`BYTES_MAX`], so twice that admits every valid value.
@@ -269,8 +272,7 @@ impl From<DecodeError> for CodecError {
 /// # Panics
 /// As [`encode_into`].
 pub(crate) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    // Fits most values, so that they need no reallocation.
-    let mut bytes = Vec::with_capacity(384);
+    let mut bytes = Vec::with_capacity(TYPICAL_BYTES);
     encode_into(&mut bytes, version, value);
     bytes
 }

@@ -38,8 +38,17 @@ pub(crate) trait Enveloped: Serialize + DeserializeOwned {
     /// Encodes the value. If the old format cannot hold it, its sender has seen feature version 8
     /// become active, so every member reads envelopes even if this process does not know that yet.
     fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        let legacy = if encoding == Encoding::Legacy { self.encode_legacy() } else { None };
-        legacy.unwrap_or_else(|| super::encode(ENVELOPE, self))
+        let mut bytes = Vec::with_capacity(super::TYPICAL_BYTES);
+        self.encode_into(&mut bytes, encoding);
+        bytes
+    }
+
+    /// Appends the result of [`Enveloped::encode`] to `bytes`.
+    fn encode_into(&self, bytes: &mut Vec<u8>, encoding: Encoding) {
+        match (encoding == Encoding::Legacy).then(|| self.encode_legacy()).flatten() {
+            Some(legacy) => bytes.extend(legacy),
+            None => super::encode_into(bytes, ENVELOPE, self),
+        }
     }
 
     /// Decodes the format of any release.

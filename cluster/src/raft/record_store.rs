@@ -13,7 +13,8 @@ use super::indeterminate::Transitions;
 use crate::codec::{self, CodecError, Encoding, Enveloped};
 use crate::meta::AuditId;
 use crate::storage::records::{
-    Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Tally, WriteBatch,
+    Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Slice, Tally, WriteBatch,
+    joined,
 };
 
 /// Why records could not be read or written. It stops the replica.
@@ -35,7 +36,7 @@ pub(crate) enum ApplyError {
 pub(super) struct PendingRecords {
     records: ShardRecords,
     /// The encoded records that were changed or preloaded; `None` if absent.
-    known: HashMap<RecordName, Option<Bytes>, RandomState>,
+    known: HashMap<RecordName, Option<Slice>, RandomState>,
     batch: WriteBatch,
     bytes: usize,
     pub(super) transitions: Transitions,
@@ -43,6 +44,8 @@ pub(super) struct PendingRecords {
     pub(super) erases: bool,
     /// That of the entry being applied, so that every replica stores the same bytes.
     encoding: Encoding,
+    /// Where each record is encoded, before it moves to an allocation of its own size.
+    scratch: Vec<u8>,
 }
 
 impl PendingRecords {
@@ -57,6 +60,7 @@ impl PendingRecords {
             transitions,
             erases: false,
             encoding: Encoding::Legacy,
+            scratch: Vec::with_capacity(1024),
         }
     }
 
@@ -87,7 +91,8 @@ impl PendingRecords {
     /// The records as they would be written, without writing them; `None`: removed.
     pub(super) fn into_changes(self) -> BTreeMap<Bytes, Option<Bytes>> {
         let bytes = |name: RecordName| Bytes::copy_from_slice(name.as_bytes());
-        self.known.into_iter().map(|(name, record)| (bytes(name), record)).collect()
+        let known = self.known.into_iter();
+        known.map(|(name, record)| (bytes(name), record.map(Bytes::from_owner))).collect()
     }
 
     /// Stores a new policy chunk of the meta group.
@@ -105,11 +110,11 @@ impl PendingRecords {
 
     /// Stores or removes an entry of the meta group's audit log. Entries are not tallied.
     pub(super) fn set_audit_entry(&mut self, id: AuditId, entry: Option<&Bytes>) {
-        let stored = entry.map(|entry| Bytes::from(codec::encode(codec::AUDIT_ENTRY, entry)));
+        let stored = entry.map(|entry| Slice::from(codec::encode(codec::AUDIT_ENTRY, entry)));
         self.write(&RecordName::from_bytes(id.name()), stored);
     }
 
-    fn write(&mut self, name: &RecordName, stored: Option<Bytes>) {
+    fn write(&mut self, name: &RecordName, stored: Option<Slice>) {
         match &stored {
             Some(bytes) => {
                 self.bytes += bytes.len();
@@ -166,7 +171,12 @@ impl RecordStore for PendingRecords {
         }
         let share = |record: Option<&Record>| record.map(|record| share(name, record));
         self.batch.move_share(share(before), share(after));
-        self.write(name, after.map(|record| record.encode(self.encoding).into()));
+        let stored = after.map(|record| {
+            self.scratch.clear();
+            record.encode_into(&mut self.scratch, self.encoding);
+            Slice::new(&self.scratch)
+        });
+        self.write(name, stored);
         Ok(())
     }
 }
@@ -233,8 +243,8 @@ fn chunk_share() -> Share {
 }
 
 /// The group of a tenant's live records.
-fn live(tenant: &str) -> Bytes {
-    [LIVE, tenant.as_bytes()].concat().into()
+fn live(tenant: &str) -> Slice {
+    joined(&[LIVE, tenant.as_bytes()], Slice::new)
 }
 
 /// The tally of a tenant's live records on this node.

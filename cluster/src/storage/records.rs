@@ -46,10 +46,13 @@ use std::sync::{Arc, Mutex};
 use nix::errno::Errno;
 use thiserror::Error;
 
+/// Shared bytes in the form that the trees keep, so that a flush copies nothing.
+pub(crate) use lsm_tree::Slice;
+
 pub(crate) use self::backlog::Backlog;
 pub(crate) use self::batch::WriteBatch;
 pub(crate) use self::install::{Derived, Installer};
-pub(crate) use self::keys::Index;
+pub(crate) use self::keys::{Index, joined};
 pub(crate) use self::shard::ShardRecords;
 #[cfg(feature = "testing")]
 pub(crate) use self::store::MemoryEngine;

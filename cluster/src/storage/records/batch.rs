@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use lsm_tree::Slice;
 
 use super::RecordsError;
-use super::keys::{Index, NAME_BYTES_MAX};
+use super::keys::{self, Index, NAME_BYTES_MAX};
 use super::shard::Shard;
 use super::usage::{Share, Shifts};
 use super::write_buffer::Change;
@@ -39,18 +39,19 @@ impl WriteBatch {
     /// # Panics
     /// If the name exceeds [`NAME_BYTES_MAX`] bytes. This applies to every method that takes a
     /// name.
-    pub(crate) fn put(&mut self, name: &[u8], record: impl Into<Bytes>) {
-        self.changes.push(Change::Record(checked(name), Some(record.into())));
+    pub(crate) fn put(&mut self, name: &[u8], record: impl Into<Slice>) {
+        self.changes.push(Change::Record(keys::record(checked(name)), Some(record.into())));
     }
 
     /// Removes the record of `name`.
     pub(crate) fn remove(&mut self, name: &[u8]) {
-        self.changes.push(Change::Record(checked(name), None));
+        self.changes.push(Change::Record(keys::record(checked(name)), None));
     }
 
     /// Adds an index entry, which must not already exist.
     pub(crate) fn put_index(&mut self, index: Index, time_ms: u64, name: &[u8]) {
-        self.changes.push(Change::Entry(index, time_ms, checked(name), true));
+        let key = keys::index(index, time_ms, checked(name));
+        self.changes.push(Change::Entry(index, time_ms, key, true));
         if index == Index::Due {
             self.due_ms = Some(self.due_ms.map_or(time_ms, |earliest| earliest.min(time_ms)));
         }
@@ -58,7 +59,8 @@ impl WriteBatch {
 
     /// Removes an index entry.
     pub(crate) fn remove_index(&mut self, index: Index, time_ms: u64, name: &[u8]) {
-        self.changes.push(Change::Entry(index, time_ms, checked(name), false));
+        let key = keys::index(index, time_ms, checked(name));
+        self.changes.push(Change::Entry(index, time_ms, key, false));
     }
 
     /// Updates the usage counters for a record whose usage changes from `before` to `after`.
@@ -77,7 +79,7 @@ impl WriteBatch {
     /// The names of the records that the batch sets or removes.
     pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> + Clone {
         self.changes.iter().filter_map(|change| match change {
-            Change::Record(name, _) => Some(&name[..]),
+            Change::Record(key, _) => Some(keys::name(key)),
             _ => None,
         })
     }
@@ -102,7 +104,7 @@ impl WriteBatch {
     }
 }
 
-fn checked(name: &[u8]) -> Bytes {
+fn checked(name: &[u8]) -> &[u8] {
     assert!(name.len() <= NAME_BYTES_MAX, "a name has at most {NAME_BYTES_MAX} bytes");
-    Bytes::copy_from_slice(name)
+    name
 }

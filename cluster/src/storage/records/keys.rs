@@ -11,6 +11,8 @@
 
 use std::ops::Range;
 
+use lsm_tree::Slice;
+
 /// The longest record name. The engine limits a key to 65,535 bytes.
 pub(super) const NAME_BYTES_MAX: usize = u16::MAX as usize - 1 - 8;
 
@@ -53,16 +55,34 @@ impl Kind {
     }
 }
 
-pub(super) fn record(name: &[u8]) -> Vec<u8> {
-    [&[Kind::Record.tag()], name].concat()
+/// Passes the concatenation of `parts` to `read`. Only a long one is allocated.
+pub(crate) fn joined<T>(parts: &[&[u8]], read: impl FnOnce(&[u8]) -> T) -> T {
+    let (mut buffer, mut length) = ([0; 192], 0);
+    for part in parts {
+        match buffer.get_mut(length..length + part.len()) {
+            Some(space) => space.copy_from_slice(part),
+            None => return read(&parts.concat()),
+        }
+        length += part.len();
+    }
+    read(&buffer[..length])
 }
 
-pub(super) fn tally(group: &[u8]) -> Vec<u8> {
-    [&[Kind::Tally.tag()], group].concat()
+/// Passes the key of a record to `read`.
+pub(super) fn with_record<T>(name: &[u8], read: impl FnOnce(&[u8]) -> T) -> T {
+    joined(&[&[Kind::Record.tag()], name], read)
 }
 
-pub(super) fn index(index: Index, time_ms: u64, name: &[u8]) -> Vec<u8> {
-    [&[Kind::Index(index).tag()][..], &time_ms.to_be_bytes(), name].concat()
+pub(super) fn record(name: &[u8]) -> Slice {
+    with_record(name, Slice::new)
+}
+
+pub(super) fn tally(group: &[u8]) -> Slice {
+    joined(&[&[Kind::Tally.tag()], group], Slice::new)
+}
+
+pub(super) fn index(index: Index, time_ms: u64, name: &[u8]) -> Slice {
+    joined(&[&[Kind::Index(index).tag()], &time_ms.to_be_bytes(), name], Slice::new)
 }
 
 /// The name in a record key, or the group in a tally key.
@@ -82,8 +102,10 @@ mod tests {
 
     #[test]
     fn keys_have_a_fixed_format_and_round_trip() {
-        assert_eq!((record(b"name"), tally(b"group")), (b"rname".to_vec(), b"tgroup".to_vec()));
-        assert_eq!(name(&record(b"name")), b"name");
+        assert_eq!((record(b"name"), tally(b"group")), ("rname".into(), "tgroup".into()));
+        for length in 0..400 {
+            assert_eq!(name(&record(&vec![7; length])), vec![7; length]);
+        }
         let key = index(Index::Due, 0x0708, b"n");
         assert_eq!(key, b"d\0\0\0\0\0\0\x07\x08n");
         assert_eq!(index_parts(&key), Some((0x0708, &b"n"[..])));
@@ -93,8 +115,9 @@ mod tests {
     #[test]
     fn a_range_holds_only_its_kind() {
         let range = Kind::Record.range();
+        let range = Slice::from(range.start)..Slice::from(range.end);
         assert!(range.contains(&record(b"")) && range.contains(&record(&[255; 40])));
-        for other in [index(Index::Due, 0, b""), tally(b""), META.to_vec()] {
+        for other in [index(Index::Due, 0, b""), tally(b""), META.into()] {
             assert!(!range.contains(&other));
         }
     }

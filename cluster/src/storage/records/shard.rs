@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use lsm_tree::Slice;
 use tokio::sync::Notify;
 
 use super::backlog::{Backlog, BacklogCounter};
@@ -76,27 +77,24 @@ impl ShardRecords {
     /// Reads the record of `name`. Sees every committed batch, and possibly one being committed.
     pub(crate) fn get(&self, name: &[u8]) -> Result<Option<Bytes>, RecordsError> {
         if let Probe::Known(record) = self.probe(name) {
-            return Ok(record);
+            return Ok(record.map(Bytes::from_owner));
         }
         Ok(self.shard.current().get(&keys::record(name))?.map(Bytes::from_owner))
     }
 
     /// Like [`ShardRecords::get`], but never blocks.
-    pub(crate) fn probe(&self, name: &[u8]) -> Probe<Bytes> {
-        if let Some(record) = self.shard.buffer().record(name) {
-            return Probe::Known(record);
-        }
-        match self.shard.current().probe(&keys::record(name)) {
-            Probe::Known(record) => Probe::Known(record.map(Bytes::from_owner)),
-            Probe::NeedsDisk => Probe::NeedsDisk,
-        }
+    pub(crate) fn probe(&self, name: &[u8]) -> Probe<Slice> {
+        keys::with_record(name, |key| {
+            let buffered = self.shard.buffer().record(key);
+            buffered.map_or_else(|| self.shard.current().probe(key), Probe::Known)
+        })
     }
 
     /// Finishes a [`ShardRecords::probe`] that needs the disk, on the blocking pool.
-    pub(crate) async fn read_from_disk(&self, name: &[u8]) -> Result<Option<Bytes>, RecordsError> {
+    pub(crate) async fn read_from_disk(&self, name: &[u8]) -> Result<Option<Slice>, RecordsError> {
         let (tree, key) = (self.shard.current(), keys::record(name));
         let found = self.shard.store.reads.run(move || tree.get(&key)).await;
-        Ok(found.ok_or(RecordsError::Stopped)??.map(Bytes::from_owner))
+        found.ok_or(RecordsError::Stopped)?
     }
 
     /// The owner's most recently committed metadata.
@@ -349,16 +347,15 @@ impl Shard {
             (buffer.entries(index, from, until_ms), buffer.earliest_due())
         };
         let added = buffer.iter().filter(|(_, there)| **there).take(limit);
-        let mut entries: Vec<_> =
-            added.map(|((time_ms, name), _)| (*time_ms, name.to_vec())).collect();
-        let start = keys::index(index, from.0, from.1);
+        let added = added.filter_map(|(key, _)| keys::index_parts(key));
+        let mut entries: Vec<_> = added.map(|(time_ms, name)| (time_ms, name.to_vec())).collect();
+        let start = keys::index(index, from.0, from.1).to_vec();
         let end = Kind::Index(index).range().end;
         let (mut stored, mut earliest_stored) = (0, None);
         for entry in tree.range(start..end) {
             let (key, _) = entry?;
             let Some((time_ms, name)) = keys::index_parts(&key) else { continue };
-            let entry = (time_ms, Bytes::copy_from_slice(name));
-            if buffer.contains_key(&entry) {
+            if buffer.contains_key(&key) {
                 continue;
             }
             earliest_stored = earliest_stored.or(Some(time_ms));
@@ -366,7 +363,7 @@ impl Shard {
                 break;
             }
             stored += 1;
-            entries.push((time_ms, entry.1.to_vec()));
+            entries.push((time_ms, name.to_vec()));
         }
         entries.sort_unstable();
         entries.truncate(limit);
@@ -414,7 +411,7 @@ impl Shard {
         &self,
         _: &Generations,
         tree: Tree,
-        tallies: HashMap<Bytes, Tally>,
+        tallies: HashMap<Slice, Tally>,
         backlog: BacklogCounter,
     ) {
         let mut buffer = self.buffer();

@@ -329,7 +329,7 @@ fn share(name: &str, record: &[u8]) -> Share {
 
 /// Asserts that the usage counters match the models.
 fn check_tallies(models: &[Model], records: &Records) {
-    let mut expected: BTreeMap<Bytes, Tally> = BTreeMap::new();
+    let mut expected: BTreeMap<Slice, Tally> = BTreeMap::new();
     for (name, record) in models.iter().flat_map(|model| &model.records) {
         let Share { group, bytes } = share(name, record);
         let tally = expected.entry(group).or_default();

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use foldhash::fast::RandomState;
+use lsm_tree::Slice;
 use serde::{Deserialize, Serialize};
 
 use super::RecordsError;
@@ -29,14 +29,14 @@ pub(crate) struct Tally {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Share {
     /// The group. Each non-empty group uses some memory.
-    pub(crate) group: Bytes,
+    pub(crate) group: Slice,
     /// The record's size, which the owner must compute deterministically.
     pub(crate) bytes: u64,
 }
 
 /// Usage deltas by group.
 #[derive(Debug, Default)]
-pub(super) struct Shifts(HashMap<Bytes, Shift, RandomState>);
+pub(super) struct Shifts(HashMap<Slice, Shift, RandomState>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Shift {
@@ -47,14 +47,14 @@ struct Shift {
 /// The usage counters of one shard. Updates also apply to the node-wide sums.
 #[derive(Debug)]
 pub(super) struct Tallies {
-    groups: Mutex<HashMap<Bytes, Tally>>,
+    groups: Mutex<HashMap<Slice, Tally>>,
     total_bytes: AtomicU64,
     sums: Sums,
 }
 
 /// The sums over all shards of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sums(Arc<Mutex<HashMap<Bytes, Tally>>>);
+pub(super) struct Sums(Arc<Mutex<HashMap<Slice, Tally>>>);
 
 impl Tally {
     fn shifted(self, by: Shift) -> Self {
@@ -94,7 +94,7 @@ impl Shifts {
     }
 
     /// Converts the deltas to totals, starting from zero.
-    pub(super) fn tallies(self) -> HashMap<Bytes, Tally> {
+    pub(super) fn tallies(self) -> HashMap<Slice, Tally> {
         let tallies = self.0.into_iter();
         tallies.map(|(group, by)| (group, Tally::default().shifted(by))).collect()
     }
@@ -118,7 +118,7 @@ impl Tallies {
 
     /// Applies deltas. Returns the new totals to persist, with `None` for groups that are now
     /// empty.
-    pub(super) fn shift(&self, by: Shifts) -> Vec<(Bytes, Option<Tally>)> {
+    pub(super) fn shift(&self, by: Shifts) -> Vec<(Slice, Option<Tally>)> {
         let mut groups = lock(&self.groups);
         let changed = by.0.into_iter().filter(|(_, by)| (by.records, by.bytes) != (0, 0));
         let changed = changed.map(|(group, by)| {
@@ -133,7 +133,7 @@ impl Tallies {
     }
 
     /// Replaces all counters.
-    pub(super) fn replace(&self, groups: HashMap<Bytes, Tally>) {
+    pub(super) fn replace(&self, groups: HashMap<Slice, Tally>) {
         let mut own = lock(&self.groups);
         for (group, tally) in own.iter() {
             self.sums.shift(group, Shift::between(*tally, Tally::default()));
@@ -160,7 +160,7 @@ impl Sums {
         })
     }
 
-    fn shift(&self, group: &Bytes, by: Shift) {
+    fn shift(&self, group: &Slice, by: Shift) {
         let mut sums = lock(&self.0);
         let after = sums.get(group).copied().unwrap_or_default().shifted(by);
         set(&mut sums, group, after);
@@ -168,17 +168,17 @@ impl Sums {
 }
 
 /// Reads the tallies stored in `tree`.
-pub(super) fn read(tree: &Tree) -> Result<HashMap<Bytes, Tally>, RecordsError> {
+pub(super) fn read(tree: &Tree) -> Result<HashMap<Slice, Tally>, RecordsError> {
     let tallies = tree.range(Kind::Tally.range()).map(|entry| {
         let (key, bytes) = entry?;
         let tally = codec::decode(codec::TALLY, &bytes).map_err(RecordsError::Stored)?;
-        Ok((Bytes::copy_from_slice(keys::name(&key)), tally))
+        Ok((Slice::new(keys::name(&key)), tally))
     });
     tallies.collect()
 }
 
 /// Sets a group's usage. Removes empty groups so that they do not accumulate.
-fn set(tallies: &mut HashMap<Bytes, Tally>, group: &Bytes, tally: Tally) {
+fn set(tallies: &mut HashMap<Slice, Tally>, group: &Slice, tally: Tally) {
     if tally.records == 0 {
         tallies.remove(group);
     } else {

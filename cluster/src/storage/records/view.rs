@@ -78,7 +78,7 @@ impl RecordsView {
         let mut range = Kind::Record.range();
         if let Some(name) = after {
             // Appending a zero byte gives a name's immediate successor.
-            range.start = keys::record(&[name, &[0]].concat());
+            range.start = keys::record(&[name, &[0]].concat()).to_vec();
         }
         let records = tree.range(range).peekable();
         let scan = Scan { records, expected: Some(None), tree };

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use lsm_tree::Slice;
 
 use super::keys::{self, Index};
 use super::store::Batch;
@@ -31,11 +32,11 @@ pub(super) struct WriteBuffer {
 /// The last change of each key.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Records by name; `None` marks a deletion.
-    records: HashMap<Bytes, Option<Bytes>, RandomState>,
-    entries: BTreeMap<(Index, u64, Bytes), IndexChange>,
+    /// Records by key; `None` marks a deletion.
+    records: HashMap<Slice, Option<Slice>, RandomState>,
+    entries: BTreeMap<(Index, u64, Slice), IndexChange>,
     /// Usage by group; `None` marks a deletion.
-    tallies: HashMap<Bytes, Option<Tally>, RandomState>,
+    tallies: HashMap<Slice, Option<Tally>, RandomState>,
     /// The owner's metadata.
     meta: Option<Bytes>,
     bytes: usize,
@@ -58,11 +59,11 @@ impl IndexChange {
     }
 }
 
-/// One change.
+/// One change. Records and index entries have their whole key in the tree.
 pub(super) enum Change {
-    Record(Bytes, Option<Bytes>),
-    Entry(Index, u64, Bytes, bool),
-    Tally(Bytes, Option<Tally>),
+    Record(Slice, Option<Slice>),
+    Entry(Index, u64, Slice, bool),
+    Tally(Slice, Option<Tally>),
     Meta(Bytes),
 }
 
@@ -85,33 +86,29 @@ impl WriteBuffer {
         self.failed = true;
     }
 
-    /// The buffered change to the record of `name`, if any.
-    pub(super) fn record(&self, name: &[u8]) -> Option<Option<Bytes>> {
-        self.newest_first().find_map(|changes| changes.records.get(name).cloned())
+    /// The buffered change to the record with `key`, if any.
+    pub(super) fn record(&self, key: &[u8]) -> Option<Option<Slice>> {
+        self.newest_first().find_map(|changes| changes.records.get(key).cloned())
     }
 
     pub(super) fn meta(&self) -> Option<Bytes> {
         self.newest_first().find_map(|changes| changes.meta.clone())
     }
 
-    /// The buffered index changes from `from` through `until_ms`.
+    /// The buffered index changes from `from` through `until_ms`, by key.
     pub(super) fn entries(
         &self,
         index: Index,
         from: (u64, &[u8]),
         until_ms: u64,
-    ) -> BTreeMap<(u64, Bytes), bool> {
-        let start = (index, from.0, Bytes::copy_from_slice(from.1));
-        let within = |(of, time_ms, _): &(Index, u64, Bytes)| *of == index && *time_ms <= until_ms;
+    ) -> BTreeMap<Slice, bool> {
+        let start = (index, from.0, keys::index(index, from.0, from.1));
+        let within = |(of, time_ms, _): &(Index, u64, Slice)| *of == index && *time_ms <= until_ms;
         let mut found = BTreeMap::new();
         let oldest_first = self.flushing.as_deref().into_iter().chain([&self.filling]);
         for changes in oldest_first {
             let entries = changes.entries.range(&start..).take_while(|(entry, _)| within(entry));
-            found.extend(
-                entries.map(|((_, time_ms, name), there)| {
-                    ((*time_ms, name.clone()), there.is_present())
-                }),
-            );
+            found.extend(entries.map(|((_, _, key), there)| (key.clone(), there.is_present())));
         }
         found
     }
@@ -162,18 +159,18 @@ impl Changes {
 
     fn add(&mut self, change: Change) {
         match change {
-            Change::Record(name, record) => {
-                let bytes = |record: &Option<Bytes>| record.as_ref().map_or(0, Bytes::len);
+            Change::Record(key, record) => {
+                let bytes = |record: &Option<Slice>| record.as_deref().map_or(0, <[u8]>::len);
                 self.bytes += bytes(&record);
-                let name_bytes = name.len() + CHANGE_OVERHEAD;
-                match self.records.insert(name, record) {
+                let key_bytes = key.len() + CHANGE_OVERHEAD;
+                match self.records.insert(key, record) {
                     Some(former) => self.bytes -= bytes(&former),
-                    None => self.bytes += name_bytes,
+                    None => self.bytes += key_bytes,
                 }
             }
-            Change::Entry(index, time_ms, name, there) => {
-                let bytes = name.len() + CHANGE_OVERHEAD;
-                match (self.entries.entry((index, time_ms, name)), there) {
+            Change::Entry(index, time_ms, key, there) => {
+                let bytes = key.len() + CHANGE_OVERHEAD;
+                match (self.entries.entry((index, time_ms, key)), there) {
                     (Entry::Vacant(entry), _) => {
                         entry.insert(if there { IndexChange::Added } else { IndexChange::Removed });
                         self.bytes += bytes;
@@ -198,8 +195,8 @@ impl Changes {
 
     /// Appends the changes to `batch`, mostly in key order, which makes insertion cheapest.
     pub(super) fn write(&self, batch: &mut Batch) {
-        for ((index, time_ms, name), there) in &self.entries {
-            let key = keys::index(*index, *time_ms, name);
+        for ((_, _, key), there) in &self.entries {
+            let key = key.clone();
             match there.is_present() {
                 true => batch.insert(key, []),
                 false => batch.remove(key),
@@ -216,11 +213,11 @@ impl Changes {
             batch.insert(keys::META, &meta[..]);
         }
         let mut records: Vec<_> = self.records.iter().collect();
-        records.sort_unstable_by_key(|(name, _)| *name);
-        for (name, record) in records {
-            let key = keys::record(name);
+        records.sort_unstable_by_key(|(key, _)| *key);
+        for (key, record) in records {
+            let key = key.clone();
             match record {
-                Some(record) => batch.insert(key, &record[..]),
+                Some(record) => batch.insert(key, record.clone()),
                 None => batch.remove(key),
             }
         }

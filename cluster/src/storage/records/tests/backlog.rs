@@ -37,7 +37,7 @@ fn snapshot_replaces_the_backlog() {
 
     let entries = ["a", "b"].map(|name| (Bytes::from(name), Bytes::from("record"))).into();
     let derive = |_: &[u8], _: &[u8]| {
-        let share = Share { group: Bytes::from("group"), bytes: 1 };
+        let share = Share { group: "group".into(), bytes: 1 };
         Ok(Derived { entries: vec![(Index::Indeterminate, 7000)], share })
     };
     let mut installer = shard.begin_install().unwrap();

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn only_records_in_tables_need_the_disk() {
     let fixture = Fixture::new();
-    let (shard, known) = (fixture.shard(), Probe::Known(Some(Bytes::from("record"))));
+    let (shard, known) = (fixture.shard(), Probe::Known(Some("record".into())));
     commit(&shard, |batch| batch.put(b"a", b"record".to_vec()));
     assert_eq!(shard.probe(b"a"), known, "in the write buffer");
     shard.flush().unwrap();

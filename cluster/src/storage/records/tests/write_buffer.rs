@@ -10,7 +10,7 @@ fn put(name: &'static str, record: &'static str) -> Change {
 }
 
 fn due_change(time_ms: u64, there: bool) -> Change {
-    Change::Entry(Index::Due, time_ms, "x".into(), there)
+    Change::Entry(Index::Due, time_ms, keys::index(Index::Due, time_ms, b"x"), there)
 }
 
 /// Newer changes shadow those being flushed.
@@ -31,7 +31,7 @@ fn the_newest_change_counts() {
     let due: Vec<_> = buffer
         .entries(Index::Due, (0, b""), 2)
         .into_iter()
-        .map(|((time, _), there)| (time, there))
+        .map(|(key, there)| (keys::index_parts(&key).unwrap().0, there))
         .collect();
     assert_eq!(due, [(1, false), (2, true)]);
     assert!(buffer.earliest_due().unwrap() <= 2);
@@ -62,7 +62,7 @@ fn an_index_entry_needs_a_tombstone_only_if_the_tree_has_it() {
     buffer.add([due_change(1, true), due_change(1, false)]);
     buffer.add([due_change(2, false), due_change(2, true), due_change(2, false)]);
     let changes: Vec<_> = buffer.entries(Index::Due, (0, b""), 9).into_iter().collect();
-    assert_eq!(changes, [((2, "x".into()), false)]);
+    assert_eq!(changes, [(keys::index(Index::Due, 2, b"x"), false)]);
 }
 
 #[test]
