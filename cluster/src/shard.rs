@@ -4,6 +4,7 @@
 //! holds no authoritative state: if it fails, pending responses are lost but decisions are not.
 
 mod actor;
+mod gather;
 mod inflight;
 #[cfg(feature = "testing")]
 mod injected_bugs;
@@ -39,12 +40,19 @@ use crate::runtime::task;
 use crate::storage::space::DiskWatch;
 use crate::types::NodeId;
 
-/// The mailbox capacity per shard. At 20,000 commands per second this is 200 ms of work, beyond
-/// which an overload error is more useful than queueing.
-const MAILBOX_MAX: usize = 4096;
+/// The mailbox length at which a shard refuses new work. At 20,000 commands per second this is
+/// 200 ms of work, beyond which an overload error is more useful than queueing.
+const NEW_WORK_MAX: usize = 4096;
+
+/// The mailbox capacity per shard. The rest is for the commands of granted claims: if new claims
+/// could crowd out a renewal or a completion, overload would make its key indeterminate.
+const MAILBOX_MAX: usize = 4 * NEW_WORK_MAX;
 
 /// The memory limit, in KiB, for the names and responses of a node's in-flight commands.
 const WEIGHT_MAX_KIB: usize = 128 << 10;
+
+/// The part of that memory which new work cannot take.
+const RESERVED_KIB: usize = WEIGHT_MAX_KIB / 4;
 
 /// The result of submitting a command.
 pub(crate) type SubmitResult = Result<CommandOutput, SubmitError>;
@@ -134,6 +142,11 @@ impl ShardHandle {
         }
         if !self.replica.leads() {
             return respond.send(Err(SubmitError::NoLeader));
+        }
+        let is_crowded = MAILBOX_MAX - self.mailbox.capacity() >= NEW_WORK_MAX
+            || self.admission.0.available_permits() < RESERVED_KIB;
+        if is_crowded && matches!(command, Command::Claim(_) | Command::Import(_)) {
+            return respond.send(Err(overloaded()));
         }
         let weight = self.admission.0.clone().try_acquire_many_owned(weight_kib(&command));
         let Ok(weight) = weight else {

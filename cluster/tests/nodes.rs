@@ -30,6 +30,8 @@ mod members;
 mod metadata;
 #[path = "nodes/object_backup.rs"]
 mod object_backup;
+#[path = "nodes/overload.rs"]
+mod overload;
 #[path = "nodes/quota.rs"]
 mod quota;
 #[path = "nodes/remote.rs"]

@@ -20,11 +20,27 @@ const EVENT_INTERVAL: u32 = 256;
 
 thread_local! {
     static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
+    static IS_YIELD_WANTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether the caller runs on an engine thread, which must never wait for the disk.
 pub(crate) fn is_current() -> bool {
     IS_ENGINE.get()
+}
+
+/// Lets the threads that wait for this engine's core run, and then polls its sockets. The callers
+/// of one pass over the ready tasks share a yield, so the delay does not grow with the shard count.
+pub(crate) async fn yield_core() {
+    if !is_current() {
+        return;
+    }
+    IS_YIELD_WANTED.set(true);
+    // The ready tasks first send what other threads are waiting for.
+    tokio::task::yield_now().await;
+    if IS_YIELD_WANTED.replace(false) {
+        thread::yield_now();
+    }
+    tokio::task::yield_now().await;
 }
 
 /// Spawns tasks on one engine thread. The default spawns them on the caller's runtime.

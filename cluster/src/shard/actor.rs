@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
 use super::Submit;
+use super::gather::Gatherer;
 use super::inflight::{InflightEntries, ProposalPermit};
 #[cfg(feature = "testing")]
 use super::injected_bugs;
@@ -36,6 +37,9 @@ const BATCH_MAX: usize = 512;
 
 /// A batch is closed once its stored responses reach this size.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Fits the encoding of most commands, without their content.
+const COMMAND_BYTES: usize = 256;
 
 /// How long commands wait for a newly elected leader to be confirmed by a quorum.
 const BEGIN_MAX: Duration = Duration::from_secs(1);
@@ -104,6 +108,7 @@ impl Actor {
     pub(super) async fn run(mut self) {
         let mut taken = Vec::with_capacity(BATCH_MAX);
         let mut expiry_is_next = false;
+        let mut gatherer = Gatherer::default();
         loop {
             // Get the permit first, so that commands arriving meanwhile join the next batch.
             let permit = self.entries.permit().await;
@@ -137,6 +142,7 @@ impl Actor {
                 // and sockets deliver their commands. An idle thread returns at once.
                 tokio::task::yield_now().await;
             }
+            gatherer.gather(|| self.waiting.len() + self.mailbox.len()).await;
             while self.waiting.len() < BATCH_MAX
                 && let Ok(submit) = self.mailbox.try_recv()
             {
@@ -187,8 +193,8 @@ impl Actor {
         }
         self.refuse_over_quota(stamp.at, &permit).await;
         let now = clock::now();
-        let (mut commands, mut waiters, mut bytes) = (Vec::new(), Waiters::default(), 0);
-        let mut qualifiers = Vec::new();
+        let mut commands = Vec::with_capacity(self.waiting.len());
+        let (mut waiters, mut qualifiers, mut bytes) = (Waiters::default(), Vec::new(), 0);
         while bytes < BATCH_BYTES_MAX
             && let Some(submit) = self.waiting.pop_front()
         {
@@ -368,7 +374,9 @@ impl Actor {
     /// append the entry.
     async fn propose(&mut self, entry: LogEntry, waiters: Waiters, permit: ProposalPermit) {
         metrics::histogram!(metric_names::ENTRY_COMMANDS).record(entry.batch.commands.len() as f64);
-        let encoded = entry.encode(Encoding::at(self.version.get())).into();
+        let sizes = entry.batch.commands.iter().map(|it| COMMAND_BYTES + it.content_bytes());
+        let mut encoded = Vec::with_capacity(sizes.sum());
+        entry.encode_into(&mut encoded, Encoding::at(self.version.get()));
         let in_flight = self.proposals.begin();
         self.entries.begin();
         #[cfg(feature = "testing")]
@@ -378,7 +386,7 @@ impl Actor {
             crate::runtime::failpoint::hit("decided-before-reply");
             waiters.respond(decided);
         };
-        if self.replica.propose(encoded, response).await.is_err() {
+        if self.replica.propose(encoded.into(), response).await.is_err() {
             tracing::debug!("proposal dropped: raft has stopped");
         }
     }
