@@ -42,6 +42,7 @@ pub(crate) use routes::Routes;
 pub(crate) use rules::ClientTimeouts;
 use rules::Rules;
 use slots::{Slot, Slots};
+pub(crate) use target_escape::escape_target;
 pub(crate) use tunnel::Tunnel;
 
 mod body_timeout;

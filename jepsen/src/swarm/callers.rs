@@ -65,11 +65,13 @@ impl Call {
         request.headers.push(("content-type", request.content_type.to_owned()));
         let mut claim = request.to_json();
         claim.as_object_mut()?.remove("content_type");
+        let latin1 = |text: &str| String::from_iter(text.bytes().map(char::from));
+        claim["target"] = latin1(&request.target).into();
         claim["caller"] = self.intent.user.into();
         claim["attempt"] = self.attempt.to_string().into();
         let mut target = "/http".to_owned();
         if self.intent.under_root_path {
-            let path = self.intent.path();
+            let path = latin1(&self.intent.path());
             target += &format!("?path={}", utf8_percent_encode(&path, NON_ALPHANUMERIC));
         }
         let sent = Instant::now();

@@ -69,9 +69,6 @@ impl Intent {
         let mut spell = |plain, others| [plain, pick(others, random)][usize::from(odd)];
         let (segment, host) = (spell("7", &SEGMENTS), spell("shop.example", &HOSTS));
         let suffix = spell("", &KEY_SUFFIXES);
-        // The middleware calls refuse a target that is not ASCII.
-        let segment =
-            if caller == Caller::Middleware && !segment.is_ascii() { "%E6%97%A5" } else { segment };
         let mishap = pick(&Vec::from_iter(every()), random);
         let strikes = random.random_bool(0.7) && plan.has(Feature::Mishap(mishap));
         Self {

@@ -117,7 +117,7 @@ impl World {
 /// an upgrade tests what the new release makes of the old one's records.
 fn avoid_known_faults(intent: &mut Intent) {
     intent.odd_field = false;
-    if intent.caller == Caller::Import && !intent.segment.is_ascii() {
+    if matches!(intent.caller, Caller::Import | Caller::Middleware) && !intent.segment.is_ascii() {
         intent.segment = "7";
     }
     if intent.route == Route::Lookup {

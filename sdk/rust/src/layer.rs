@@ -61,10 +61,11 @@ impl IdempotencyLayer {
         let Ok((content, body)) = message::describe(&head.headers, body).await else {
             return Ok(message::problem(StatusCode::BAD_REQUEST));
         };
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         let name = json!({
             "caller": (self.caller)(&head),
             "method": head.method.as_str(),
-            "target": head.uri.path_and_query().map_or("/", |target| target.as_str()),
+            "target": message::latin1(target.as_bytes()),
         });
         let mut tag = DefaultHasher::new();
         match head.headers.get("idempotency-key") {

@@ -37,10 +37,9 @@ pub(crate) async fn describe(
             Err(frame) => trailers = frame.into_trailers().ok(),
         }
     }
-    let latin1 =
-        |value: &HeaderValue| String::from_iter(value.as_bytes().iter().map(|&it| char::from(it)));
-    let headers =
-        Vec::from_iter(headers.iter().map(|(name, value)| (name.as_str(), latin1(value))));
+    let headers = Vec::from_iter(
+        headers.iter().map(|(name, value)| (name.as_str(), latin1(value.as_bytes()))),
+    );
     let mut description = json!({ "headers": headers });
     let bytes = Bytes::from(bytes);
     if bytes.len() > BODY_MAX {
@@ -92,4 +91,9 @@ pub(crate) fn problem(status: StatusCode) -> Response<Body> {
         response = response.header("retry-after", 1);
     }
     response.body(boxed(Full::from(body.to_string()))).expect("the headers are valid")
+}
+
+/// Writes each byte as one character, because JSON cannot hold arbitrary bytes.
+pub(crate) fn latin1(bytes: &[u8]) -> String {
+    bytes.iter().map(|&it| char::from(it)).collect()
 }

@@ -3,6 +3,13 @@
 
 use bytes::Bytes;
 
+/// Encodes a target that another server has received, as this listener would have.
+pub(crate) fn escape_target(target: &[u8]) -> Vec<u8> {
+    let mut escaper = TargetEscaper::default();
+    escaper.scan(target);
+    escaper.escape(target, target.len()).map_or_else(|| target.to_vec(), Vec::from)
+}
+
 /// Finds the bytes to encode in each read from a connection.
 #[derive(Debug, Default)]
 pub(super) struct TargetEscaper {

@@ -20,6 +20,7 @@ use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::config::storage::RequestShape;
 use crate::net::json::short_list;
 use crate::net::json_rpc::Call;
+use crate::net::listener::escape_target;
 use crate::problem::{Code, Problem};
 
 /// The header limits of the gateway's listener and upstream client.
@@ -39,7 +40,7 @@ pub(super) struct HttpClaimBody {
     /// A unique ID for this execution, 1 to 128 bytes.
     pub(super) attempt: String,
     method: String,
-    /// The path and query.
+    /// The path and query as received, with one Latin-1 character for each byte.
     target: String,
     headers: HeaderLines,
     /// Absent if the body exceeds 1 MiB.
@@ -189,16 +190,23 @@ impl HeaderLines {
             return None;
         }
         let line = |(name, value): &(String, String)| {
-            let value: Option<Vec<u8>> = value.chars().map(|it| it.try_into().ok()).collect();
-            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value?).ok()?))
+            Some((
+                HeaderName::try_from(name).ok()?,
+                HeaderValue::try_from(from_latin1(value)?).ok()?,
+            ))
         };
         self.0.iter().map(line).collect()
     }
 }
 
+/// The bytes that middleware has sent as Latin-1 characters.
+pub(super) fn from_latin1(text: &str) -> Option<Vec<u8>> {
+    text.chars().map(|it| it.try_into().ok()).collect()
+}
+
 impl HttpClaimBody {
     pub(super) fn head(&self) -> Option<request::Parts> {
-        let target = Some(&self.target).filter(|it| it.is_ascii())?;
+        let target = escape_target(&from_latin1(&self.target)?);
         let request = http::Request::builder().method(self.method.as_str()).uri(target).body(());
         let (mut head, ()) = request.ok()?.into_parts();
         head.headers = self.headers.parse()?;

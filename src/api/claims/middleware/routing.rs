@@ -15,9 +15,11 @@ use protocol::internal::Record;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::messages::from_latin1;
 use crate::api::Api;
 use crate::api::claims::Call;
 use crate::gateway::embedded::Incoming;
+use crate::net::listener::escape_target;
 use crate::problem::Problem;
 use crate::service::naming::{Framework, Spellings};
 
@@ -65,6 +67,7 @@ impl Routing {
             return Ok(());
         }
         let Self { path, ignore_case, ignore_trailing_slash, .. } = self.clone();
+        let path = path.map(|it| decoded(&it, &incoming.head.uri).unwrap_or(it));
         let (head, received) = (&incoming.head, incoming.head.uri.clone());
         let framework = Arc::new(Framework { received, path, ignore_case, ignore_trailing_slash });
         let Spellings { listed, outranked } =
@@ -120,6 +123,12 @@ async fn candidates(
         return Ok((unrenamed, vec![listed]));
     }
     Ok((listed, vec![sent, unrenamed]))
+}
+
+/// Reads a path that the middleware has cut from `target`, and so is encoded like it.
+fn decoded(path: &str, target: &Uri) -> Option<String> {
+    let path = String::from_utf8(escape_target(&from_latin1(path)?)).ok()?;
+    target.path().ends_with(&path).then_some(path)
 }
 
 fn with_target(incoming: &Incoming, uri: Uri) -> Incoming {

@@ -171,3 +171,16 @@ async fn json_rpc_replays_and_errors_carry_the_id_of_their_call() {
     let unknown = message(served.call("/http/complete", without_result).await);
     assert_eq!([&unknown["id"], &unknown["error"]["data"]["code"]], ["1", "outcome-unknown"]);
 }
+
+#[tokio::test]
+async fn targets_that_the_gateway_accepts_are_protected() {
+    for target in ["/users/josé", "/日本?q=é", r#"/search?filter={"a":1}"#] {
+        let served = serve();
+        let latin1 = String::from_iter(target.bytes().map(char::from));
+        let sent = |attempt| with(request("alice", attempt), "target", json!(latin1));
+        served
+            .call("/http/complete", completion(&served.call("/http", sent("1")).await, 201))
+            .await;
+        assert_eq!(served.call("/http", sent("2")).await.body["response"]["body_base64"], "b2s=");
+    }
+}
