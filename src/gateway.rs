@@ -12,6 +12,7 @@ mod driver;
 pub(crate) mod dry_run;
 pub(crate) mod embedded;
 mod exchange;
+mod execution_slots;
 pub(crate) mod grant_proof;
 mod headers;
 mod key_search;
@@ -46,6 +47,7 @@ use axum::response::IntoResponse;
 use http::HeaderMap;
 use tokio::sync::Semaphore;
 
+use execution_slots::{EXECUTIONS_MAX, ExecutionSlots};
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
@@ -54,7 +56,6 @@ use crate::config::process::upstream::GatewayOptions;
 use crate::config::terms::TermsPage;
 use crate::config::{GatewaySettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
-use crate::net::fair_share::FairShares;
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
 use crate::service::backend::Store;
@@ -62,10 +63,6 @@ use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::policy::retry::Next;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
-
-/// Maximum concurrent executions; body memory is limited separately. During a long shard outage,
-/// outcomes waiting to commit can fill this limit, but new claims would fail then anyway.
-const EXECUTIONS_MAX: u32 = 2048;
 
 /// Warns when execution latency approaches `max_execution`, beyond which outcomes become unknown.
 const EXECUTIONS: LatencyLimit = LatencyLimit {
@@ -78,8 +75,7 @@ const EXECUTIONS: LatencyLimit = LatencyLimit {
 #[derive(Clone)]
 struct Resources {
     upstreams: Arc<Upstreams>,
-    executions: Arc<Semaphore>,
-    execution_shares: FairShares,
+    executions: Arc<ExecutionSlots>,
     memory: BodyMemory,
     shadow: Arc<shadow::Shadow>,
     waiters: waiting::Waiters,
@@ -130,11 +126,9 @@ impl<B> Gateway<B> {
         memory: BodyMemory,
         upstreams: Arc<Upstreams>,
     ) -> Self {
-        let executions = Arc::new(Semaphore::new(EXECUTIONS_MAX as usize));
         let resources = Resources {
             upstreams,
-            executions,
-            execution_shares: FairShares::default(),
+            executions: Arc::new(ExecutionSlots::new()),
             memory,
             shadow: Arc::default(),
             waiters: waiting::Waiters::default(),
@@ -197,7 +191,7 @@ impl<B> Gateway<B> {
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this
     /// after the listener stops. Abandoned executions are handled by lease expiry.
     pub async fn drain(&self, within: Duration) -> bool {
-        let all = self.shared.resources.executions.acquire_many(EXECUTIONS_MAX);
+        let all = self.shared.resources.executions.free.acquire_many(EXECUTIONS_MAX);
         tokio::time::timeout(within, all).await.is_ok()
     }
 }

@@ -7,9 +7,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Gateway;
+use super::execution_slots::Refusal;
 use super::metrics::InFlight;
 use crate::auth::tenant::{Identity, Use};
 use crate::config::{OperationSettings, RouteMatch};
@@ -17,14 +18,13 @@ use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
-use crate::telemetry::metrics::process::executions_exhausted;
 
 /// Unprotected requests do not wait longer than this for an issuer's keys.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Delays the rejection of a tenant that is over its share. Clients that retry at once would
+/// Delays a refusal for lack of body memory. Clients that upload their bodies again at once would
 /// otherwise take the CPU from other tenants.
-const OVER_SHARE_DELAY: Duration = Duration::from_millis(500);
+const OUT_OF_MEMORY_DELAY: Duration = Duration::from_millis(500);
 
 impl Gateway {
     /// Identifies the caller of a protected request.
@@ -65,33 +65,22 @@ impl Gateway {
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let reserve = async {
             let limit = self.shared.settings.max_request_body.as_u64();
-            let body = buffer::read(body, limit, memory.for_new_work()).await?;
-            let slot = self.execution_slot(tenant)?;
+            let body =
+                buffer::read(body, limit, memory.for_new_work()).await.map_err(unbuffered)?;
+            let slot = self.shared.resources.executions.acquire(tenant).await?;
             let mut response = memory.for_new_work();
-            response.grow(operation.max_snapshot.as_u64() as usize)?;
-            Ok::<_, Problem>((body, slot, response))
+            response.grow(operation.max_snapshot.as_u64() as usize).map_err(unbuffered)?;
+            Ok((body, slot, response))
         };
-        let reserved = reserve.await;
-        if reserved.as_ref().is_err_and(|it| it.status() == StatusCode::SERVICE_UNAVAILABLE) {
-            sleep(OVER_SHARE_DELAY).await;
+        match reserve.await {
+            Ok(reserved) => Ok(reserved),
+            Err(refusal) => Err(self.shared.resources.executions.pace(refusal).await),
         }
-        reserved
     }
+}
 
-    /// Takes an execution slot from the tenant's share.
-    fn execution_slot(&self, tenant: &Arc<str>) -> Result<InFlight, Problem> {
-        let resources = &self.shared.resources;
-        let permit = Arc::clone(&resources.executions).try_acquire_owned().map_err(|_| {
-            executions_exhausted();
-            Problem::unavailable("too many executions in flight; nothing was executed, retry later")
-        })?;
-        let mut share = resources.execution_shares.of(tenant);
-        if share.try_grow(1, resources.executions.available_permits()) {
-            return Ok(InFlight::new(permit).charged_to(share));
-        }
-        executions_exhausted();
-        Err(Problem::unavailable(
-            "the tenant has too many executions in flight; nothing was executed, retry later",
-        ))
-    }
+fn unbuffered(error: impl Into<Problem>) -> Refusal {
+    let problem = error.into();
+    let is_exhausted = problem.status() == StatusCode::SERVICE_UNAVAILABLE;
+    Refusal { problem, delay: if is_exhausted { OUT_OF_MEMORY_DELAY } else { Duration::ZERO } }
 }

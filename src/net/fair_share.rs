@@ -41,6 +41,11 @@ impl Share {
         fits
     }
 
+    /// What all shares of this tenant hold together.
+    pub(crate) fn tenant_total(&self) -> usize {
+        self.shares.0.lock().expect("no holder panics").get(&self.tenant).copied().unwrap_or(0)
+    }
+
     /// Releases everything beyond `amount`.
     pub(crate) fn shrink_to(&mut self, amount: usize) {
         if self.amount <= amount {

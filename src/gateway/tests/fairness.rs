@@ -44,7 +44,7 @@ async fn assert_flood_is_contained(served: &Served, stub: &Stub, limit: &str) {
 async fn one_tenant_cannot_take_all_execution_slots() {
     let stub = stalling_upstream().await;
     let served = Served::new(&stub, TRUSTED).await;
-    let slots = &served.gateway.shared.resources.executions;
+    let slots = &served.gateway.shared.resources.executions.free;
     let _excess = slots.acquire_many(EXECUTIONS_MAX - CAPACITY).await.unwrap();
     assert_flood_is_contained(&served, &stub, "too many executions").await;
 }

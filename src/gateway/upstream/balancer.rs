@@ -108,7 +108,9 @@ impl Upstream {
         let deadline = Instant::now() + self.pool.timeouts.connect;
         let permit = self.pool.checkout_permit(deadline).await?;
         let started = Instant::now();
-        self.pool.remove_closed();
+        if self.can_fail_over() {
+            self.pool.remove_closed();
+        }
         let mut ranked = self.replicas.to_vec();
         ranked.sort_by_cached_key(|replica| replica.health.rank());
         if let Some(avoided) = &self.avoided {

@@ -30,8 +30,12 @@ use crate::gateway::headers::elements;
 use crate::net::listener::Tunnel;
 use crate::service::backend::BootClock;
 
-/// Maximum idle connections. Each costs a file descriptor at both ends and a few kilobytes.
-const IDLE_MAX: usize = 256;
+/// Maximum idle connections: one for each execution slot. Requests leave the cluster in batches, so
+/// a smaller pool would close and reopen connections just when the gateway is busiest.
+const IDLE_MAX: usize = 2048;
+
+/// How many of the newest idle connections [`Pool::remove_closed`] checks.
+const CHECKED_MAX: usize = 256;
 
 /// How long to wait for a pooled connection to be ready. Only a closing connection is not.
 const READY_WAIT: Duration = Duration::from_millis(100);
@@ -194,13 +198,14 @@ impl Pool {
 
     /// Removes the idle connections that replicas have closed, and updates their health.
     pub(super) fn remove_closed(&self) {
-        self.idle().entries.retain(|Idle { connection, .. }| {
-            let is_closed = connection.sender.is_closed();
-            if is_closed {
+        let entries = &mut self.idle().entries;
+        for index in (0..entries.len()).rev().take(CHECKED_MAX) {
+            let connection = &entries[index].connection;
+            if connection.sender.is_closed() {
                 connection.replica.health.closed_idle();
+                entries.remove(index);
             }
-            !is_closed
-        });
+        }
     }
 
     pub(super) fn close_idle(&self, replica: &Arc<Replica>) {
