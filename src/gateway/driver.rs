@@ -389,6 +389,9 @@ impl Driver {
 
     /// Arranges to record the length and digest of a streamed body when it ends.
     fn measure(&self, upstream_reply: &mut UpstreamResponse) {
+        if !matches!(upstream_reply.body, UpstreamBody::Flowing(_)) {
+            return;
+        }
         let Disposition::Store(marker) = self.job.store_policy.disposition(upstream_reply) else {
             return;
         };

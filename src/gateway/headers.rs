@@ -45,7 +45,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 
 /// Hop-by-hop headers, removed even if `Connection` does not list them. Proxy authentication
 /// headers concern only the previous proxy.
-const HOP_BY_HOP: [HeaderName; 9] = [
+static HOP_BY_HOP: [HeaderName; 9] = [
     CONNECTION,
     TRANSFER_ENCODING,
     http::header::TE,
@@ -56,6 +56,13 @@ const HOP_BY_HOP: [HeaderName; 9] = [
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
 ];
+
+/// Request headers that the gateway sets or answers itself.
+static NOT_FROM_CLIENTS: [HeaderName; 5] = [FENCE, ATTEMPT, GRANT, JOURNAL, EXPECT];
+
+/// Response headers that the gateway sets, or that are meant for it.
+static NOT_FOR_CLIENTS: [HeaderName; 7] =
+    [REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM, JOURNAL];
 
 /// The gateway's `Via` entry.
 const VIA_US: &str = "1.1 oncegate";
@@ -113,7 +120,7 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     // Room for the headers added below.
     headers.reserve(8);
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &[FENCE, ATTEMPT, GRANT, JOURNAL, EXPECT]);
+    remove_all(&mut headers, &NOT_FROM_CLIENTS);
     if !caller.authorization {
         caller.tenants.remove_credentials(&mut headers);
     }
@@ -181,7 +188,7 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
         headers.remove(CONTENT_LENGTH);
     }
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &[REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM, JOURNAL]);
+    remove_all(&mut headers, &NOT_FOR_CLIENTS);
     drop_unclear_length(&mut headers);
     headers
 }
@@ -228,7 +235,9 @@ pub(crate) fn connection_options(headers: &HeaderMap) -> impl Iterator<Item = He
 }
 
 fn drop_connection_fields(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = connection_options(headers).collect();
+    // Most messages list only `keep-alive`, which is removed below without parsing its name.
+    let others = elements(headers, &CONNECTION).filter(|option| *option != b"keep-alive");
+    let named = Vec::from_iter(others.filter_map(|option| HeaderName::from_bytes(option).ok()));
     for name in named {
         headers.remove(name);
     }
@@ -250,7 +259,7 @@ fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a Header
     }
     let own = [KEY, FENCE, ATTEMPT, GRANT, JOURNAL, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO];
     let of_body = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, ACCEPT_ENCODING];
-    let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP);
+    let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP.clone());
     let own: Vec<HeaderName> = own.chain(more.cloned()).collect();
     let folded = |name: &HeaderName| name.as_str().replace('_', "-");
     let is_twin = |name: &&HeaderName| {
@@ -279,12 +288,10 @@ fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
     append(headers, FORWARDED, &forwarded);
     append(headers, VIA, VIA_US);
     // Values from an earlier proxy are closer to what the client used.
-    if let Some(host) = host.filter(|_| !headers.contains_key(FORWARDED_HOST)) {
-        headers.insert(FORWARDED_HOST, host);
+    if let Some(host) = host {
+        headers.entry(FORWARDED_HOST).or_insert(host);
     }
-    if !headers.contains_key(FORWARDED_PROTO) {
-        headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
-    }
+    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(scheme));
 }
 
 /// Appends to a list header and joins it into one line, since some servers read only the first.

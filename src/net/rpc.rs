@@ -27,6 +27,8 @@ pub(crate) const DETAILS: HeaderName = HeaderName::from_static("grpc-status-deta
 /// Milliseconds to wait before a retry. A negative value forbids retries.
 pub(crate) const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
+const CONNECT_VERSION: HeaderName = HeaderName::from_static("connect-protocol-version");
+
 /// The headers that name the compression of frames.
 pub(crate) const ENCODINGS: [HeaderName; 2] =
     [HeaderName::from_static("grpc-encoding"), HeaderName::from_static("connect-content-encoding")];
@@ -47,7 +49,7 @@ pub(crate) enum RpcProtocol {
 
 impl RpcProtocol {
     pub(crate) fn of_request(headers: &HeaderMap) -> Option<Self> {
-        let is_connect = || headers.contains_key("connect-protocol-version");
+        let is_connect = || headers.contains_key(CONNECT_VERSION);
         Self::of_body(headers).or_else(|| is_connect().then_some(Self::ConnectUnary))
     }
 

@@ -154,6 +154,9 @@ fn host(head: &Parts) -> Result<(), Problem> {
     if lines.next().is_some() {
         return Err(Problem::invalid("more than one Host header"));
     }
+    if head.uri.authority().is_none() && is_simple_host(line.as_bytes()) {
+        return Ok(());
+    }
     let host = line
         .to_str()
         .ok()
@@ -169,6 +172,16 @@ fn host(head: &Parts) -> Result<(), Problem> {
             Err(Problem::invalid("the request target does not match the Host header"))
         }
         _ => Ok(()),
+    }
+}
+
+/// Recognizes the usual `Host`, a name or IPv4 address with an optional port, without allocating.
+fn is_simple_host(host: &[u8]) -> bool {
+    let is_in_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"-.".contains(byte);
+    match host.split_at(host.iter().take_while(is_in_name).count()) {
+        ([], _) => false,
+        (_, [b':', port @ ..]) => str::from_utf8(port).is_ok_and(|it| it.parse::<u16>().is_ok()),
+        (_, rest) => rest.is_empty(),
     }
 }
 
