@@ -18,6 +18,7 @@ use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
+use crate::service::journal;
 
 /// Unprotected requests do not wait longer than this for an issuer's keys.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
@@ -34,6 +35,13 @@ impl Gateway {
         matched: &RouteMatch<'_>,
     ) -> Result<Identity, Problem> {
         let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
+        if backend.client().is_some_and(|it| journal::may_be_lost(it, matched.settings)) {
+            self.shared.tenants.refuse_removed_key(
+                head,
+                callers,
+                &self.shared.policy.precedents,
+            )?;
+        }
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
     }
 

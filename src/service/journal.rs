@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 
+use cluster::Client;
 use cluster::features::ENVELOPES;
 use metrics::counter;
 use protocol::internal::Command;
@@ -10,7 +11,7 @@ use protocol::internal::journal::{JournalClaim, Marker, Progress};
 use protocol::{Millis, RecordName, Timestamp};
 
 use super::backend::Store;
-use crate::config::{Policy, RouteMatch};
+use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, RESENDS};
 
@@ -52,6 +53,15 @@ pub(super) fn claim(
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
     }
     Ok(Some(Box::new(claim)))
+}
+
+/// Whether the operation may have journals whose records were lost before a restore.
+pub(crate) fn may_be_lost(client: &Client, operation: &OperationSettings) -> bool {
+    let is_retained = |restored_at| {
+        let end = operation.retention.until(restored_at);
+        end.is_none_or(|end| client.cluster_time().earliest() < end)
+    };
+    operation.resume.is_some() && client.with_quarantine(|it, _| it.since).is_some_and(is_retained)
 }
 
 /// Whether the operation's handler seems to keep no journal, so that a resend would run it again.

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use super::forward::Forwarder;
 use super::jwt::TokenVerifier;
 use super::{Identity, KEY_BYTES_MAX, Registry, Tenants, unauthenticated};
-use crate::config::naming::{ApiKeyOwner, identifies_alike};
+use crate::config::naming::{ApiKeyOwner, Precedents, identifies_alike};
 use crate::config::{Callers, ForwardAuth, Policy, TrustedHeader};
 use crate::net::listener::Client;
 use crate::problem::Problem;
@@ -42,19 +42,44 @@ impl Tenants {
         callers: &Callers,
     ) -> Result<(), Problem> {
         let suspended = &self.shared.suspended_keys;
-        if suspended.is_empty()
-            || callers.ignores_credentials
-            || self.trusted(&head.headers, Client::names_in(&head.extensions))?.is_some()
-        {
+        if suspended.is_empty() {
             return Ok(());
         }
-        match self.api_key_digest(&head.headers).filter(|digest| suspended.contains(digest)) {
+        match self.identifying_key(head, callers)?.filter(|digest| suspended.contains(digest)) {
             None => Ok(()),
             Some(digest) if self.api_key_owner(&digest).is_some() => Err(Problem::unavailable(
                 "this API key is new, and works once every shard is available; retry later",
             )),
             Some(_) => Err(unauthenticated("this API key has been revoked")),
         }
+    }
+
+    /// Refuses an API key that was removed since a restored backup. Its holder would be a new
+    /// caller, whose retry starts a new journal and repeats the steps of the lost one.
+    pub(crate) fn refuse_removed_key(
+        &self,
+        head: &Parts,
+        callers: &Callers,
+        precedents: &Precedents,
+    ) -> Result<(), Problem> {
+        match self.identifying_key(head, callers)?.filter(|it| self.api_key_owner(it).is_none()) {
+            Some(_) if precedents.is_pending => Err(Problem::policy_missing()),
+            Some(digest) if precedents.removed_keys.contains(&digest) => {
+                Err(unauthenticated("this API key has been revoked"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The digest of the request's API key, unless something else identifies its caller.
+    fn identifying_key(
+        &self,
+        head: &Parts,
+        callers: &Callers,
+    ) -> Result<Option<[u8; 32]>, Problem> {
+        let is_ignored = callers.ignores_credentials
+            || self.trusted(&head.headers, Client::names_in(&head.extensions))?.is_some();
+        Ok(self.api_key_digest(&head.headers).filter(|_| !is_ignored))
     }
 
     /// The credential that has the API key with this digest.

@@ -181,6 +181,23 @@ fn passthrough_credential_cannot_become_an_api_key_after_a_restore() {
 }
 
 #[test]
+fn revoked_api_key_does_not_become_a_passthrough_caller_after_a_restore() {
+    run(async {
+        let passthrough = "[auth.passthrough]\ntenant = 'guests'\ncredentials = 'rotating'\n";
+        let (mut cluster, upstream) = restored(passthrough).await;
+        script(&upstream, &[(201, "complete")]);
+        let revoked = rules(passthrough).replace(&policy(&["a"], ""), "");
+        assert_eq!(cluster.apply(0, &revoked, false).await.status, 200);
+        cluster.kill(0);
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        assert_eq!(Order::new("lost").deliver(cluster.gateway(0)).await.status, 401);
+        assert_eq!(upstream.executions("lost"), 0);
+        assert_eq!(Order::new("new").tenant("b").deliver(cluster.gateway(0)).await.status, 201);
+    });
+}
+
+#[test]
 fn unmarked_final_error_of_a_worker_is_not_stored_after_a_restore() {
     run(async {
         let (cluster, _upstream) = restored("").await;
