@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds oncegate with profile-guided optimization, and prints the binary's path.
+# Makes the tuned build, with profile-guided and link-time optimization, and prints its path.
 # It builds twice: the first binary serves a load on loopback and records the profile.
 #
 # usage: scripts/optimize.sh
 # Environment: LLVM_PROFDATA names the llvm-profdata of rustc's LLVM version. The default is the one
-# that `rustup component add llvm-tools` installs.
+# that `rustup component add llvm-tools` installs. LTO is fat, thin or off [fat].
 set -euo pipefail
 (($# == 0)) || { echo "usage: $0" >&2 && exit 2; }
 cd "$(dirname "$0")/.."
@@ -13,8 +13,8 @@ profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-pr
 command -v "$profdata" >/dev/null ||
     { echo "llvm-profdata not found: run 'rustup component add llvm-tools' or set LLVM_PROFDATA" >&2 && exit 1; }
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}/optimized")
-binary=$target/dist/oncegate
-mkdir -p "$target"
+binary=$target/dist/oncegate profile=$target/oncegate.profdata
+mkdir -p "$target/dist"
 
 work=$(mktemp -d) upstream=''
 cleanup() {
@@ -24,28 +24,25 @@ cleanup() {
 }
 trap cleanup EXIT
 
-# Only the workspace's crates get the flag. They hold the instances of tokio, hyper and openraft
-# generics too, and the dependencies are compiled once.
-build() { # RUSTC_FLAG
-    local wrapper=$target/rustc-with-profile
-    printf '#!/usr/bin/env bash\nexec "$@" %q\n' "$1" >"$wrapper"
-    chmod +x "$wrapper"
-    # Cargo does not notice that the wrapper has changed.
-    cargo clean --profile dist --quiet --target-dir "$target" --package=oncegate{,-cluster,-protocol}
-    LLVM_PROFILE_FILE=/dev/null RUSTC_WORKSPACE_WRAPPER=$wrapper \
-        cargo build --profile dist --locked --package oncegate --target-dir "$target"
+# With --target, the flags do not apply to build scripts. Link-time optimization is a flag of the
+# last step, because a Cargo profile that differs between the builds would rename their functions.
+build() { # LTO RUSTC_FLAG...
+    local IFS=$'\x1f'
+    CARGO_ENCODED_RUSTFLAGS="${*:2}" cargo rustc --profile dist --locked --package oncegate --bin oncegate \
+        --target "$host" --target-dir "$target" -- "-Clto=$1"
+    install "$target/$host/dist/oncegate" "$binary"
 }
 
 # Only the nodes' profiles are kept, not the load generator's.
 bench() { LLVM_PROFILE_FILE=/dev/null "$binary" bench "$@"; }
 
 train() {
-    local port=$((20000 + RANDOM % 10000)) load=(--connections 32 --seconds 4 --warm-up 0)
+    local port=$((20000 + RANDOM % 10000)) load=(--connections 64 --seconds 6 --warm-up 0)
     local api=127.0.0.1:$((port + 101)),127.0.0.1:$((port + 102)),127.0.0.1:$((port + 103))
     LLVM_PROFILE_FILE=/dev/null "$binary" bench upstream --listen "127.0.0.1:$port" &
     upstream=$!
-    ONCEGATE_BIN=$binary scripts/cluster-up.sh --dir "$work/cluster" --port "$port" --shards 3 \
-        --upstream "http://127.0.0.1:$port"
+    LLVM_PROFILE_FILE=$work/%p.profraw ONCEGATE_BIN=$binary scripts/cluster-up.sh --dir "$work/cluster" \
+        --port "$port" --shards 3 --upstream "http://127.0.0.1:$port"
     bench claims --api "$api" "${load[@]}"
     bench claims --api "$api" "${load[@]}" --complete
     bench gateway --gateway "127.0.0.1:$((port + 201))" "${load[@]}"
@@ -54,8 +51,8 @@ train() {
     scripts/cluster-down.sh --dir "$work/cluster"
 }
 
-build "-Cprofile-generate=$work/profiles"
+build off -Cprofile-generate
 train >&2
-"$profdata" merge -o "$work/oncegate.profdata" "$work"/profiles/*.profraw
-build "-Cprofile-use=$work/oncegate.profdata"
+"$profdata" merge -o "$profile" "$work"/*.profraw
+build "${LTO:-fat}" "-Cprofile-use=$profile" -Cembed-bitcode=yes
 echo "$binary"
