@@ -27,10 +27,12 @@ impl Call {
         route: &RouteMatch<'_>,
         credential: &str,
     ) -> Result<(), Problem> {
-        let is_encoded = (route.listed || route.name.is_ascii())
-            && self.request().is_none_or(|it| it.target.is_ascii());
-        if credential.starts_with(CALLER_PREFIX) && !is_encoded {
-            return Err(Problem::invalid("percent-encode the path and query, as middleware does"));
+        // Applications usually store the decoded path, but few clients send it so.
+        let may_be_decoded = !route.listed && !route.name.is_ascii() && self.request().is_none();
+        if credential.starts_with(CALLER_PREFIX) && may_be_decoded {
+            return Err(Problem::invalid(
+                "percent-encode the path, or add the \"request\" if its client did not",
+            ));
         }
         let is_parameter = |segment: &str| segment.starts_with('{') && segment.ends_with('}');
         if !route.listed && self.request().is_none() && route.name.split('/').any(is_parameter) {

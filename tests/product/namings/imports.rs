@@ -149,6 +149,9 @@ fn import_with_a_value_that_no_request_gives_is_rejected() {
             let rejected = import(&cluster, members).await;
             assert!(rejected.status == 400 && rejected.text().contains(reason), "{rejected:?}");
         }
+        let request = json!({ "method": "POST", "target": "/é" });
+        let raw = json!({ "operation": "POST /é", "credential": "caller:a", "request": request });
+        assert_eq!(import(&cluster, raw).await.status, 200);
         let host = cluster.gateway(0).ip().to_string();
         let members = json!({ "sub_account": [host, ""], "any_request": true });
         assert_eq!(import(&cluster, members).await.status, 200);
