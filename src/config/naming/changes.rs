@@ -100,12 +100,6 @@ impl PolicyChange<'_> {
             || self.api_keys().iter().any(|key| delegates || key.after.is_some())
     }
 
-    /// The removed API keys that the new policy would accept as the credentials of other callers.
-    pub(super) fn delegated_api_keys(&self) -> impl Iterator<Item = [u8; 32]> {
-        let keys = self.new.auth_options.delegates().then(|| self.api_keys());
-        keys.into_iter().flatten().filter(|key| key.after.is_none()).map(|key| key.digest)
-    }
-
     fn rules(&self, text: &str) -> Option<FormerRules> {
         let (old, new) = (self.old, self.new);
         let is_same_everywhere = identifies_alike(old, new)

@@ -4,7 +4,7 @@
 //! received it with the values that the active policy would send. Such a request has no record, so
 //! a former naming cannot supply the old values.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 use protocol::internal::record::Retention;
 use protocol::lease::DRAIN_MARGIN;
@@ -41,16 +41,9 @@ pub(crate) struct Precedent {
     pub(crate) former_names: Vec<(Vec<String>, Timestamp)>,
 }
 
-/// The result of the comparison. It is empty until the policies have been compared.
+/// The precedent of each operation, by name. It is empty until the policies have been compared.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Precedents {
-    operations: HashMap<String, Precedent>,
-    /// Digests of the API keys that were removed since the backup, and that passthrough or forward
-    /// authentication would take for new callers.
-    pub(crate) removed_keys: HashSet<[u8; 32]>,
-    /// Whether the earlier policies could not be read yet.
-    pub(crate) is_pending: bool,
-}
+pub(crate) struct Precedents(HashMap<String, Precedent>);
 
 impl Precedents {
     /// The precedents if `active` has been the only policy.
@@ -63,21 +56,19 @@ impl Precedents {
             retention: operation.retention,
             former_names: Vec::new(),
         };
-        let operations = active.with_unlisted().map(|it| (it.name.clone(), own(it))).collect();
-        Self { operations, ..Self::default() }
+        Self(active.with_unlisted().map(|it| (it.name.clone(), own(it))).collect())
     }
 
     pub(crate) fn of(&self, operation: &OperationSettings) -> Option<&Precedent> {
-        self.operations.get(&operation.name)
+        self.0.get(&operation.name)
     }
 
     /// Accounts for an earlier policy, which was replaced at `until`. Add the oldest first.
     pub(crate) fn add(&mut self, change: &PolicyChange<'_>, until: Timestamp) {
         let (renamed, has_same_callers) = (change.renamed(), !change.changes_callers());
-        self.removed_keys.extend(change.delegated_api_keys());
         let comparison = Comparison { change, renamed, has_same_callers };
         for new in change.new.with_unlisted() {
-            let Some(precedent) = self.operations.get_mut(&new.name) else { continue };
+            let Some(precedent) = self.0.get_mut(&new.name) else { continue };
             let sources = change.sources(new);
             sources.iter().for_each(|old| comparison.narrow(precedent, old, new));
             let names = match sources.iter().find(|old| has_same_route(old, new)) {
@@ -93,9 +84,7 @@ impl Precedents {
     pub(crate) fn add_initial(&mut self, change: &PolicyChange<'_>) {
         for new in change.new.listed() {
             let old = change.old.listed().find(|old| has_same_route(old, new));
-            let Some((old, precedent)) = old.zip(self.operations.get_mut(&new.name)) else {
-                continue;
-            };
+            let Some((old, precedent)) = old.zip(self.0.get_mut(&new.name)) else { continue };
             precedent.drain = precedent.drain.max(drain(old));
             precedent.keeps_journal &= old.resume.is_some() && old.name == new.name;
             if !old.forwards_key_like(new) || (new.is_key_scoped && old.name != new.name) {
@@ -107,7 +96,7 @@ impl Precedents {
 
     /// Accounts for a policy that cannot be read any more.
     pub(crate) fn add_unknown(&mut self) {
-        for precedent in self.operations.values_mut() {
+        for precedent in self.0.values_mut() {
             (precedent.keeps_journal, precedent.keeps_key) = (false, false);
             precedent.lookup = LookupReach::MayMistake;
         }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use http::{HeaderMap, Method, Uri};
 
-use crate::config::{KeyScope, Policy, Route};
+use crate::config::{Policy, Route};
 use crate::service::claim_input::HttpRequest;
 
 /// How an application routes one request, as its middleware reports it.
@@ -62,8 +62,7 @@ impl Framework {
         }
     }
 
-    /// Every form in which `policy` may have stored `request`. If two of them name the same record,
-    /// the policy used the earlier one.
+    /// Every form in which `policy` may have stored `request`.
     pub(super) fn readings(&self, policy: &Policy, request: &HttpRequest) -> Vec<HttpRequest> {
         let reading = |uri: &Uri, routed: Option<&Uri>| HttpRequest {
             target: uri.path_and_query().map_or("/", |it| it.as_str()).to_owned(),
@@ -74,13 +73,8 @@ impl Framework {
         let (received, mut readings) = (reading(&self.received, None), Vec::new());
         if let Some(uri) = &spellings.listed {
             readings.push(reading(uri, None));
-            let (own, listed) =
-                (received.route(policy).settings, readings[0].route(policy).settings);
-            if self.path.is_some() && listed.keys.natural.is_empty() {
-                let is_first = own.scope == KeyScope::Account
-                    && own.scope_by == listed.scope_by
-                    && listed.reconcile.is_none();
-                readings.insert(usize::from(!is_first), reading(&self.received, Some(uri)));
+            if self.path.is_some() && readings[0].route(policy).settings.keys.natural.is_empty() {
+                readings.push(reading(&self.received, Some(uri)));
             }
         }
         readings.insert(if self.is_guess() { 0 } else { readings.len() }, received);

@@ -2,8 +2,9 @@
 
 use cluster::failpoint::is_armed;
 use futures_util::future::try_join_all;
-use protocol::Fence;
+use protocol::internal::Record;
 use protocol::naming::{NameStatus, Qualifier};
+use protocol::{Fence, RecordName};
 
 use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};
@@ -45,7 +46,9 @@ impl Search<'_> {
         let rank =
             |(it, ..): &Hit<'_>| (it.is_current(), it.predates_owner, it.ends, it.is_revoked);
         let newest = found.iter().map(|(.., generation)| *generation).max();
-        if let Some(oldest) = found.into_iter().min_by_key(rank) {
+        if let Some(oldest) = found.iter().min_by_key(|it| rank(it)) {
+            let equals = Vec::from_iter(found.iter().filter(|it| rank(it) == rank(oldest)));
+            let oldest = self.as_stored(oldest, equals).await?.clone();
             // Shards are backed up one by one, so a restored record may hide its own successor.
             let is_restored = floor.is_some_and(|it| oldest.2.epoch() < it.epoch());
             let is_superseded = is_restored
@@ -61,6 +64,32 @@ impl Search<'_> {
             None => self.store.clone(),
         };
         Ok(current.map(|record| Located { record, store, subject, is_former: false }))
+    }
+
+    /// Chooses among the readings of a request that give `hit`'s name to different operations, as
+    /// those under a root path do with `scope = "account"`. Only the record shows which one it has.
+    async fn as_stored<'h, 'a>(
+        &self,
+        hit: &'h Hit<'a>,
+        mut readings: Vec<&'h Hit<'a>>,
+    ) -> Result<&'h Hit<'a>, Problem> {
+        let (Candidate { record, policy, .. }, set, _) = hit;
+        readings.retain(|(it, its_set, _)| it.record.name == record.name && its_set == set);
+        if readings.iter().all(|(it, ..)| it.record.operation == record.operation) {
+            return Ok(hit);
+        }
+        let name = self.name_in(record, set.as_deref());
+        let found = self.store.under_policy(policy).read(&name, self.deadline).await?;
+        let stored = found.record.as_ref().and_then(Record::occupant).map(|it| &it.operation);
+        Ok(readings
+            .into_iter()
+            .find(|(it, ..)| Some(&it.record.operation) == stored)
+            .unwrap_or(hit))
+    }
+
+    fn name_in(&self, record: &NamedRecord, set: Option<&str>) -> RecordName {
+        let name = record.name.with_home(set);
+        if self.mode == Mode::Shadow { name.observed() } else { name }
     }
 
     fn is_current(&self, candidate: &Candidate, current: Option<&NamedRecord>) -> bool {
@@ -100,8 +129,7 @@ impl Search<'_> {
         candidate: &Candidate,
         set: Option<&str>,
     ) -> Result<NameStatus, Problem> {
-        let name = candidate.record.name.with_home(set);
-        let name = if self.mode == Mode::Shadow { name.observed() } else { name };
+        let name = self.name_in(&candidate.record, set);
         if name.is_too_long() {
             return Ok(NameStatus::of(None, Fence::new(0, 0)));
         }

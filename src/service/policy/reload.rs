@@ -57,8 +57,8 @@ pub(crate) async fn watch_policy(
             let (copy, folder) = (document.clone(), folder.clone());
             let parse = move || load(&copy, &namings, &folder).with_sets(sets);
             let mut policy = offload::run_unqueued(bytes, parse).await;
-            policy = since_backup::with_precedents(backend.client(), document, policy).await;
-            is_incomplete = policy.precedents.is_pending;
+            (policy, is_incomplete) =
+                since_backup::with_precedents(backend.client(), document, policy).await;
             take = offload::run_unqueued(bytes, move || {
                 take(Arc::new(policy), version);
                 metrics::gauge!(POLICY_VERSION).set(version as f64);

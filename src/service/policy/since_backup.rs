@@ -18,7 +18,6 @@ use super::restore::AUTHOR;
 use crate::config::naming::{PolicyChange, Precedents};
 use crate::config::{OperationSettings, Policy};
 use crate::net::offload;
-use crate::service::journal;
 
 /// How long loading a policy may wait for earlier ones.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,39 +96,32 @@ impl EarlierPolicies {
 }
 
 /// Gives `policy`, which was read from `document`, its precedents if a restore makes them matter.
-/// If they are left pending, the caller must try again.
+/// Also returns whether they are still missing, so that the caller must try again.
 pub(super) async fn with_precedents(
     client: Option<&Client>,
     document: &PolicyDocument,
     mut policy: Policy,
-) -> Policy {
-    let Some(client) = client else { return policy };
+) -> (Policy, bool) {
+    let Some(client) = client else { return (policy, false) };
     let lookups = policy.listed().filter_map(|it| it.reconcile.as_ref());
     let (max_age, now) = (lookups.map(|it| it.max_age).max(), client.time());
     let matters = |it: &Quarantine| it.ended.is_none() || Some(now.since(it.since)) <= max_age;
-    let decides_keys = client.with_quarantine(|it, _| matters(it)) == Some(true);
-    let has_journals = policy.listed().any(|it| journal::may_be_lost(client, it));
-    if !(decides_keys || (has_journals && policy.auth_options.delegates())) {
-        return policy;
+    if client.with_quarantine(|it, _| matters(it)) != Some(true) {
+        return (policy, false);
     }
     match EarlierPolicies::read(client, document).await {
-        Ok(None) => policy,
+        Ok(None) => (policy, false),
         Ok(Some(earlier)) => {
             let bytes = earlier.documents.iter().flatten().map(|it| it.text.len()).sum();
             let compare = move || {
-                let compared = earlier.compare(&policy);
-                match decides_keys {
-                    true => policy.precedents = compared,
-                    false => policy.precedents.removed_keys = compared.removed_keys,
-                }
-                policy
+                policy.precedents = earlier.compare(&policy);
+                (policy, false)
             };
             offload::run_unqueued(bytes, compare).await
         }
         Err(error) => {
             tracing::warn!(%error, "cannot read the backup's policy; unknown keys are held");
-            policy.precedents.is_pending = true;
-            policy
+            (policy, true)
         }
     }
 }

@@ -52,6 +52,32 @@ fn retry_is_replayed_after_another_route_takes_the_request() {
 }
 
 #[test]
+fn retry_keeps_its_operation_when_keys_are_scoped_by_account() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let lookup = format!(
+            "reconcile = {{ url = 'http://{}/{{upstream_key}}', found = {{ '/paid' = true }} }}",
+            upstream.address
+        );
+        let policy = |defaults: &str, settings: &str| {
+            let defaults = format!("[defaults]\nscope = 'account'\n{defaults}");
+            listed("orders", &format!("forward.key = 'scoped'\n{settings}\n{defaults}"))
+        };
+        let (plain, isolated) = (policy("", ""), policy("isolate = 'credential'", ""));
+        let cluster = start(1, &plain, &upstream).await;
+        for after in [policy("", &lookup), isolated] {
+            for (before, after) in [(&plain, &after), (&after, &plain)] {
+                let key = fresh_key();
+                apply(&cluster, before).await;
+                execute(&cluster, &key, Some(201)).await;
+                apply(&cluster, after).await;
+                assert_eq!(claim(&cluster, &key).await["response"]["status"], 201, "{after}");
+            }
+        }
+    });
+}
+
+#[test]
 fn record_under_the_received_path_needs_a_second_approval() {
     run(async {
         let upstream = Upstream::start().await;

@@ -41,6 +41,8 @@ pub(super) struct Routing {
 struct Candidate {
     incoming: Arc<Incoming>,
     name: Option<RecordName>,
+    /// The operation, if the name omits it.
+    operation: Option<String>,
 }
 
 impl Candidate {
@@ -51,7 +53,12 @@ impl Candidate {
             located => located.ok().and_then(|(_, located)| located),
         };
         Arc::make_mut(&mut incoming).is_former = located.as_ref().is_some_and(|it| it.is_former);
-        Ok(Self { incoming, name: located.map(|it| it.record.name) })
+        let (name, operation) = located.map(|it| (it.record.name, it.record.operation)).unzip();
+        Ok(Self { incoming, name, operation: operation.flatten() })
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        self.name == other.name && self.operation == other.operation
     }
 }
 
@@ -81,14 +88,18 @@ impl Routing {
         for uri in outranked {
             others.push(Candidate::of(api, call, with_target(incoming, uri)).await?);
         }
-        *incoming = preferred.incoming;
-        others.retain(|other| other.name != preferred.name);
-        others.dedup_by(|left, right| left.name == right.name);
-        let reads = others.iter().map(|other| async {
-            let Some(name) = &other.name else { return Ok(false) };
-            let found = api.backend.read(name, call.deadline).await?;
-            Ok::<_, Problem>(found.record.as_ref().and_then(Record::generation).is_some())
-        });
+        *incoming = Arc::clone(&preferred.incoming);
+        others.retain(|other| !other.is_like(&preferred));
+        others.dedup_by(|left, right| left.is_like(right));
+        let reads =
+            others.iter().map(|other| async {
+                let Some(name) = &other.name else { return Ok(false) };
+                let found = api.backend.read(name, call.deadline).await?;
+                let stored = found.record.as_ref().and_then(Record::generation);
+                Ok::<_, Problem>(stored.is_some_and(|it| {
+                    other.name != preferred.name || it.operation == other.operation
+                }))
+            });
         if let Some(index) = try_join_all(reads).await?.iter().position(|exists| *exists) {
             *incoming = others.swap_remove(index).incoming;
         }
