@@ -12,6 +12,7 @@ use super::Call;
 use super::key::header_key;
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Field, RouteMatch, Source};
+use crate::net::listener::escape_target;
 use crate::problem::Problem;
 use crate::service::record_key::RecordKey;
 use crate::service::sub_account::FieldSource;
@@ -32,6 +33,14 @@ impl Call {
         if credential.starts_with(CALLER_PREFIX) && may_be_decoded {
             return Err(Problem::invalid(
                 "percent-encode the path, or add the \"request\" if its client did not",
+            ));
+        }
+        let target =
+            self.request().map(|it| &*it.target).or((!route.listed).then_some(&route.name));
+        if target.is_some_and(|it| escape_target(it.as_bytes()) != it.as_bytes()) {
+            return Err(Problem::invalid(
+                "percent-encode < and >, quotes in the query and backticks in the path, as the \
+                 gateway and middleware do",
             ));
         }
         let is_parameter = |segment: &str| segment.starts_with('{') && segment.ends_with('}');

@@ -129,6 +129,7 @@ fn import_with_a_value_that_no_request_gives_is_rejected() {
         let cluster = start(1, &policy, &upstream).await;
         let sent = |headers| json!({ "method": "POST", "target": "/orders", "headers": headers });
         let other_key = json!([["host", "a.test"], ["idempotency-key", "other"]]);
+        let quoted = json!({ "method": "POST", "target": "/orders?q=\"", "headers": [] });
         for (members, reason) in [
             (json!({ "sub_account": ["A.test", ""] }), "a.test"),
             (json!({ "sub_account": ["a.test:443", ""] }), "import that value"),
@@ -143,6 +144,8 @@ fn import_with_a_value_that_no_request_gives_is_rejected() {
             (json!({ "request": sent(json!([])) }), "the header host"),
             (json!({ "request": sent(other_key) }), "does not match"),
             (json!({ "operation": "POST /é", "credential": "caller:a" }), "percent-encode"),
+            (json!({ "request": quoted }), "percent-encode"),
+            (json!({ "operation": "POST /<a>" }), "percent-encode"),
             (json!({ "operation": "pay", "key": "[7]" }), "must be a string"),
             (json!({ "operation": "pay", "key": "[\"jos%C3%A9\"]" }), "josé"),
         ] {
