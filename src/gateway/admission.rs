@@ -36,11 +36,7 @@ impl Gateway {
     ) -> Result<Identity, Problem> {
         let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
         if backend.client().is_some_and(|it| journal::may_be_lost(it, matched.settings)) {
-            self.shared.tenants.refuse_removed_key(
-                head,
-                callers,
-                &self.shared.policy.precedents,
-            )?;
+            self.shared.tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
         }
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
     }

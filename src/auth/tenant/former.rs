@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use super::forward::Forwarder;
 use super::jwt::TokenVerifier;
 use super::{Identity, KEY_BYTES_MAX, Registry, Tenants, unauthenticated};
-use crate::config::naming::{ApiKeyOwner, Precedents, identifies_alike};
+use crate::config::naming::{ApiKeyOwner, identifies_alike};
 use crate::config::{Callers, ForwardAuth, Policy, TrustedHeader};
 use crate::net::listener::Client;
 use crate::problem::Problem;
@@ -54,17 +54,16 @@ impl Tenants {
         }
     }
 
-    /// Refuses an API key that was removed since a restored backup. Its holder would be a new
+    /// Refuses an API key that was revoked around a restore. Its holder would be a new
     /// caller, whose retry starts a new journal and repeats the steps of the lost one.
-    pub(crate) fn refuse_removed_key(
+    pub(crate) fn refuse_revoked_key(
         &self,
         head: &Parts,
         callers: &Callers,
-        precedents: &Precedents,
+        policy: &Policy,
     ) -> Result<(), Problem> {
         match self.identifying_key(head, callers)?.filter(|it| self.api_key_owner(it).is_none()) {
-            Some(_) if precedents.is_pending => Err(Problem::policy_missing()),
-            Some(digest) if precedents.removed_keys.contains(&digest) => {
+            Some(digest) if policy.former.has_revoked(&digest) => {
                 Err(unauthenticated("this API key has been revoked"))
             }
             _ => Ok(()),

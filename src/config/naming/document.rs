@@ -68,7 +68,7 @@ pub(crate) struct ApiKeyChange {
     pub(super) before: Option<ApiKeyOwner>,
     pub(super) after: Option<ApiKeyOwner>,
     /// Whether the key lost its access, as opposed to moving to another authentication method.
-    pub(super) is_revoked: bool,
+    pub(crate) is_revoked: bool,
     /// The tenant of its former records; `None` if an auth endpoint chose it.
     pub(crate) tenant: Option<String>,
 }

@@ -111,6 +111,12 @@ impl FormerNamings {
         &self.policies
     }
 
+    /// Whether the latest change of the API key with this digest was its revocation.
+    pub(crate) fn has_revoked(&self, digest: &[u8; 32]) -> bool {
+        let latest = self.keys_by_digest.get(digest).and_then(|changes| changes.first());
+        latest.is_some_and(|index| self.keys[*index].1.is_revoked)
+    }
+
     /// The former homes of a tenant.
     pub(crate) fn homes(&self, tenant: &str) -> impl Iterator<Item = (Option<&str>, NamingEnd)> {
         self.homes.get(tenant).into_iter().flatten().map(|(home, at)| (home.as_deref(), *at))

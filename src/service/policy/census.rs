@@ -9,6 +9,7 @@ use protocol::{Fence, Timestamp};
 
 use crate::config::naming::{FormerNaming, NO_BOUNDARY, NamingHistory};
 use crate::config::{Mode, Operation, Policy};
+use crate::service::journal;
 
 /// The timeout for one page, including the retention changes in it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,6 +38,9 @@ pub(super) struct Census<'a> {
     tenants: HashMap<Option<String>, BTreeMap<Fence, RecordCount>>,
     /// The latest boundary of those tenants.
     latest: HashMap<Option<String>, Fence>,
+    /// Whether revoked API keys are kept without records. After a restore, they may own journals
+    /// whose records were lost, and the gateway must not take their holders for new callers.
+    keeps_revoked_keys: bool,
     /// The records of any naming.
     pub(super) total: RecordCount,
 }
@@ -57,6 +61,8 @@ impl<'a> Census<'a> {
         mut visit: impl FnMut(&CensusGroup),
     ) -> Result<Self, SubmitError> {
         let mut census = Self::new(policy, history);
+        census.keeps_revoked_keys = policy.auth_options.delegates()
+            && policy.listed().any(|it| journal::may_be_lost(client, it));
         let mut request = CensusRequest::default();
         let boundaries: BTreeSet<_> = history.0.iter().map(boundary).collect();
         (request.naming, request.boundaries) = (naming, boundaries.into_iter().collect());
@@ -99,7 +105,15 @@ impl<'a> Census<'a> {
             naming.tenants().into_iter().map(|it| (it.map(str::to_owned), boundary(naming)))
         });
         let (rules, total) = (HashMap::new(), RecordCount::default());
-        Self { policy, history, rules, tenants: HashMap::new(), latest: tenants.collect(), total }
+        Self {
+            policy,
+            history,
+            rules,
+            tenants: HashMap::new(),
+            latest: tenants.collect(),
+            keeps_revoked_keys: false,
+            total,
+        }
     }
 
     /// The retention that a group's records should have, if it is longer than theirs.
@@ -196,7 +210,9 @@ impl<'a> Census<'a> {
             let tenants = counted.tenants().into_iter();
             let live: BTreeSet<_> =
                 tenants.filter(|it| self.of_tenant(counted, *it).records > 0).collect();
-            naming.api_keys.retain(|key| live.contains(&key.tenant.as_deref()));
+            naming.api_keys.retain(|key| {
+                live.contains(&key.tenant.as_deref()) || (key.is_revoked && self.keeps_revoked_keys)
+            });
             naming.homes.retain(|home| live.contains(&Some(home.tenant.as_str())));
         }
         history

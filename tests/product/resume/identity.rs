@@ -188,9 +188,14 @@ fn revoked_api_key_does_not_become_a_passthrough_caller_after_a_restore() {
         script(&upstream, &[(201, "complete")]);
         let revoked = rules(passthrough).replace(&policy(&["a"], ""), "");
         assert_eq!(cluster.apply(0, &revoked, false).await.status, 200);
+        // A second restore loses the policies that listed the key.
+        cluster.cli("cluster backup second --config 1.toml").await.unwrap();
         cluster.kill(0);
+        std::fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
+        std::fs::write(cluster.folder.path().join("policy.toml"), revoked).unwrap();
         cluster.start(0, &[]);
         cluster.ready().await;
+        cluster.cli("cluster restore second --config 1.toml --policy policy.toml").await.unwrap();
         assert_eq!(Order::new("lost").deliver(cluster.gateway(0)).await.status, 401);
         assert_eq!(upstream.executions("lost"), 0);
         assert_eq!(Order::new("new").tenant("b").deliver(cluster.gateway(0)).await.status, 201);
