@@ -75,7 +75,7 @@ pub(super) async fn obstacle_to_takeover(
                  ends; use an empty location to back up now",
             ))
         }
-        _ if client.hold().is_none() => Ok(Some("give this cluster an empty location")),
+        _ if client.hold().is_none() => Ok(Some("use an empty location")),
         _ => Ok(Some("restore it first")),
     }
 }
