@@ -154,6 +154,15 @@ fn show(seed: u64) {
     assert!(violations.is_empty(), "seed {seed} breaks {} rules", violations.len());
 }
 
+/// In these runs, cluster time is set back while a leader has an uncommitted entry.
+#[test]
+fn entry_of_an_abandoned_era_does_not_block_its_shard() {
+    for seed in [2457, 2543, 2879] {
+        let violations = checks::check(&run::simulate(seed));
+        assert!(violations.is_empty(), "seed {seed}: {}", violations[0]);
+    }
+}
+
 #[test]
 fn a_seed_gives_the_same_history_twice() {
     for seed in [1, 2, 3] {

@@ -189,6 +189,11 @@ impl ClockGuard {
         (ahead > MAX_CLOCK_SKEW.times(2)).then_some(ahead)
     }
 
+    /// Whether this process is in an era, and in another one than `era`.
+    pub(crate) fn is_other_era(&self, era: u64) -> bool {
+        self.lock().timeline.report(self.read()).era().is_some_and(|own| own != era)
+    }
+
     /// The clock status reported to operators.
     pub(crate) fn reading(&self) -> Reading {
         let mut state = self.lock();

@@ -264,7 +264,9 @@ impl Inbound {
     }
 
     /// Decodes and validates an append. Refuses uncommitted entries stamped far ahead of the local
-    /// clock, so that a jump of a leader's clocks cannot expire records.
+    /// clock, so that a jump of a leader's clocks cannot expire records. Times of another era are
+    /// not comparable: cluster time may have been set back since, and the leader cannot withdraw
+    /// its entry.
     fn decode_append(&self, body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, ServeError> {
         let request = wire::decode_append(body)?;
         self.check_leader(&request.vote, request.prev_log_id, &request.entries)?;
@@ -284,7 +286,9 @@ impl Inbound {
                     continue;
                 }
                 let at = log_entry::timestamp(&batch.0)?;
-                if let Some(ahead) = self.guard.too_far_ahead(at) {
+                if let Some(ahead) = self.guard.too_far_ahead(at)
+                    && !log_entry::era(&batch.0).is_some_and(|era| self.guard.is_other_era(era))
+                {
                     return Err(ServeError::TooFarAhead { ahead_ms: ahead.get() });
                 }
             }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::internal::machine::LogEntry;
+use protocol::internal::machine::{Directive, LogEntry};
 
 use crate::codec::{self, CodecError, Enveloped};
 
@@ -13,6 +13,14 @@ pub(super) fn timestamp(bytes: &Bytes) -> Result<Timestamp, CodecError> {
 
 pub(super) fn has_directives(bytes: &[u8]) -> bool {
     LogEntry::decode(bytes).is_ok_and(|entry| !entry.directives.is_empty())
+}
+
+/// The era of the clock that stamped an entry.
+pub(super) fn era(bytes: &[u8]) -> Option<u64> {
+    LogEntry::decode(bytes).ok()?.directives.iter().find_map(|directive| match directive {
+        Directive::Clock(reading) => Some(reading.era),
+        _ => None,
+    })
 }
 
 fn format(bytes: &[u8]) -> u8 {
