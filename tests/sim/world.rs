@@ -206,8 +206,9 @@ impl World {
 
     fn terms(&self, node: usize, number: u64, process: &Client) {
         for status in process.status().shards {
+            // A node without a replica repeats its peers' hint, which can name the node itself.
+            let leads = status.leader == Some(id(node)) && status.replica.is_some();
             let (shard, term) = (status.shard.0, status.replica.map_or(0, |replica| replica.term));
-            let leads = status.leader == Some(id(node));
             let known = self.running.lock().unwrap()[node].known.insert(shard, (term, leads));
             if known == Some((term, leads)) {
                 continue;
