@@ -27,7 +27,7 @@ awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$proc
 function up(x) { return x == int(x) ? x : int(x) + 1 }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
-function claim(n) { return (n <= 5 ? 283 + (n - 3) * (404 - 283) / 2 : n <= 9 ? 404 + (n - 5) * (565 - 404) / 4 : 565) / 1e6 }
+function claim(n) { return (n <= 5 ? 84 + (n - 3) * (106 - 84) / 2 : n <= 9 ? 106 + (n - 5) * (158 - 106) / 4 : 158) / 1e6 }
 BEGIN {
     replicas = 3
     record = 445       # bytes on disk for a key, without its response
