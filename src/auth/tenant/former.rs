@@ -64,7 +64,7 @@ impl Tenants {
     ) -> Result<(), Problem> {
         match self.identifying_key(head, callers)?.filter(|it| self.api_key_owner(it).is_none()) {
             Some(digest) if policy.former.has_revoked(&digest) => {
-                Err(unauthenticated("this API key has been revoked"))
+                Err(unauthenticated("this API key has been revoked").may_have_executed())
             }
             _ => Ok(()),
         }

@@ -196,7 +196,9 @@ fn revoked_api_key_does_not_become_a_passthrough_caller_after_a_restore() {
         cluster.start(0, &[]);
         cluster.ready().await;
         cluster.cli("cluster restore second --config 1.toml --policy policy.toml").await.unwrap();
-        assert_eq!(Order::new("lost").deliver(cluster.gateway(0)).await.status, 401);
+        let refused = Order::new("lost").deliver(cluster.gateway(0)).await;
+        assert_eq!(refused.status, 401);
+        assert_eq!(refused.json()["executed"], "unknown");
         assert_eq!(upstream.executions("lost"), 0);
         assert_eq!(Order::new("new").tenant("b").deliver(cluster.gateway(0)).await.status, 201);
     });
