@@ -161,6 +161,17 @@ async fn a_name_that_is_too_long_is_refused_before_anything_is_proposed() {
 }
 
 #[tokio::test]
+async fn claim_that_would_outlive_a_tombstone_is_refused() {
+    let cluster = Cluster::started(1, 1).await;
+    let node = cluster.node(0);
+    let mut seen = node.seen(&name("early")).unwrap();
+    seen.time = seen.time.plus(Millis::from_secs(3600));
+    let reply = node.submit(claim_as(seen, "early", "one"), Instant::now() + TIMEOUT).await;
+    assert_eq!(reply, Err(SubmitError::ClockNotTrusted));
+    granted(node, "early").await;
+}
+
+#[tokio::test]
 async fn one_node_alone_decides_and_remembers_after_a_restart() {
     let mut cluster = Cluster::started(1, 4).await;
     for number in 0..20 {

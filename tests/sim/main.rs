@@ -154,10 +154,11 @@ fn show(seed: u64) {
     assert!(violations.is_empty(), "seed {seed} breaks {} rules", violations.len());
 }
 
-/// In these runs, cluster time is set back while a leader has an uncommitted entry.
+/// In these runs, cluster time is set back while a leader has an uncommitted entry, or a claim is
+/// dated by a clock that is days ahead of the leader's.
 #[test]
-fn entry_of_an_abandoned_era_does_not_block_its_shard() {
-    for seed in [2457, 2543, 2879] {
+fn conflicting_cluster_times_block_no_shard_or_key() {
+    for seed in [2457, 2543, 2879, 4926] {
         let violations = checks::check(&run::simulate(seed));
         assert!(violations.is_empty(), "seed {seed}: {}", violations[0]);
     }

@@ -200,6 +200,8 @@ impl Actor {
         {
             if submit.respond.is_closed() || submit.deadline <= now {
                 submit.respond.send(Err(SubmitError::Expired));
+            } else if self.stamper.is_postdated(&stamp, &submit.command) {
+                submit.respond.send(Err(SubmitError::ClockNotTrusted));
             } else {
                 bytes += submit.command.content_bytes();
                 if submit.qualifier.is_some() {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use protocol::internal::machine::{ClockReading, Directive, LogEntry};
 use protocol::internal::{Batch, Command, Record};
-use protocol::lease::MAX_CLOCK_SKEW;
+use protocol::lease::{CLAIM_TTL_MAX, MAX_CLOCK_SKEW, TOMBSTONE_LIFE};
 use protocol::record::State;
 use protocol::{RecordName, Timestamp};
 use tokio::time::timeout;
@@ -92,6 +92,14 @@ impl Stamper {
                 is_urgent: is_step && is_used && now.era.is_some(),
             });
         }
+    }
+
+    /// Whether `command` is a claim that is dated so far ahead that a delayed copy of it would
+    /// outlive a tombstone. That copy could be granted after its sender has released the key.
+    pub(super) fn is_postdated(&self, stamp: &Stamp, command: &Command) -> bool {
+        let Command::Claim(claim) = command else { return false };
+        let outlives = |now| claim.seen.time.plus(CLAIM_TTL_MAX).since(now) >= TOMBSTONE_LIFE;
+        outlives(stamp.at) && outlives(self.replica.shard_position().time)
     }
 
     /// Whether [`Self::withholds`] can be true.
