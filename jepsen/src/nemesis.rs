@@ -94,7 +94,7 @@ pub enum Fault {
     ClockFast,
     /// A node loses power and its unsynced writes.
     PowerOne,
-    /// Every node loses power.
+    /// Every node loses power while its disk is slow.
     PowerAll,
     /// A node's fsync fails.
     FsyncFails,
@@ -207,8 +207,8 @@ impl Fault {
 
     /// Whether nodes need the fsync library.
     pub fn needs_fsync(self) -> bool {
-        use Fault::{FsyncFails, FsyncLies, FsyncLiesAll, FsyncSlow};
-        matches!(self, FsyncFails | FsyncLies | FsyncLiesAll | FsyncSlow)
+        use Fault::{FsyncFails, FsyncLies, FsyncLiesAll, FsyncSlow, PowerAll};
+        matches!(self, FsyncFails | FsyncLies | FsyncLiesAll | FsyncSlow | PowerAll)
     }
 }
 
@@ -421,7 +421,7 @@ pub(crate) async fn inject(
         Fault::ClockAhead | Fault::ClockBehind | Fault::ClockJumps | Fault::ClockFast => {
             clock::inject(context, fault, span, healing).await
         }
-        Fault::PowerOne | Fault::PowerAll => disk::inject(context, fault).await,
+        Fault::PowerOne => disk::inject(context, fault).await,
         fault if fault.needs_fsync() => disk::inject(context, fault).await,
         Fault::TornTail | Fault::BitFlip => files::inject(context, fault, healing).await,
         Fault::DiskFull => space::inject(context).await,

@@ -24,6 +24,9 @@ use crate::nemesis::{Context, Fault, RECOVERY_TIMEOUT};
 /// How long fsync is a no-op before the power is cut.
 const LIE: Duration = Duration::from_secs(2);
 
+/// How long an fsync takes just before every node loses power.
+const STALL: Duration = Duration::from_millis(500);
+
 /// Compiles the fsync library into `folder`.
 ///
 /// # Errors
@@ -78,7 +81,13 @@ pub(super) async fn inject(
     let victim = context.any();
     match fault {
         Fault::PowerOne => cut(context, &[victim]).await,
-        Fault::PowerAll => cut(context, &[1, 2, 3]).await,
+        Fault::PowerAll => {
+            // A fast disk syncs a write that was acknowledged too early before the cut can lose it.
+            let slow = format!("slow {}", STALL.as_millis());
+            (1..=NODES).try_for_each(|node| arm(&context.cluster, node, &slow))?;
+            tokio::time::sleep(context.random.random_range(Duration::ZERO..STALL)).await;
+            cut(context, &[1, 2, 3]).await
+        }
         Fault::FsyncSlow => {
             let millis: u32 = context.random.random_range(50..400);
             arm(&context.cluster, victim, &format!("slow {millis}"))?;
