@@ -1,10 +1,10 @@
-//! Limits and paces a gateway's executions, so that overload does not reduce its throughput.
+//! Limits and paces a gateway's executions, so that it keeps serving requests under overload.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::metrics::InFlight;
 use crate::net::fair_share::FairShares;
@@ -19,11 +19,17 @@ pub(super) const EXECUTIONS_MAX: u32 = 2048;
 const UNPACED_MAX: usize = 256;
 
 /// How many paced executions start in one pass over the runtime's ready tasks.
-const STARTS_PER_PASS: usize = 64;
+const STARTS_PER_PASS: usize = 128;
 
-/// How many refusals are sent in one pass. A refusal costs about an eighth of an execution, so
+/// How many refusals are sent in one pass. A refusal costs about a quarter of an execution, so
 /// without this bound, enough excess requests would leave no CPU for the admitted ones.
 const REFUSALS_PER_PASS: usize = 64;
+
+/// How long a refusal waits for its turn at most.
+const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long the gateway counts as overloaded after a refusal.
+const OVERLOADED_FOR: Duration = Duration::from_millis(300);
 
 /// Delays a refusal while tenants share the gateway. Clients that retry at once would otherwise
 /// take the CPU from the other tenants.
@@ -38,6 +44,7 @@ pub(super) struct ExecutionSlots {
     starts: Semaphore,
     refusals: Semaphore,
     recent: Mutex<RecentTenants>,
+    refused_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -60,6 +67,7 @@ impl ExecutionSlots {
             starts: Semaphore::new(STARTS_PER_PASS),
             refusals: Semaphore::new(REFUSALS_PER_PASS),
             recent: Mutex::default(),
+            refused_at: Mutex::default(),
         }
     }
 
@@ -68,10 +76,13 @@ impl ExecutionSlots {
     /// When the CPU is saturated, new executions queue here instead of in the runtime. They then
     /// delay neither completions nor refusals, and their claims and leases have not begun to age.
     /// With CPU to spare, a turn takes microseconds, however slow the upstream or the cluster is.
+    /// The queue absorbs bursts. Once it has overflowed, it would only add latency, so a request
+    /// that cannot start in this pass is refused.
     pub(super) async fn acquire(&self, tenant: &Arc<str>) -> Result<InFlight, Refusal> {
         let changed_at = self.note(tenant);
         let refuse = |detail: &str| {
             executions_exhausted();
+            *self.refused_at.lock().expect("no holder panics") = Some(Instant::now());
             let is_shared = changed_at.is_some_and(|at| at.elapsed() < SHARED_FOR);
             let delay = if is_shared { SHARED_REFUSAL_DELAY } else { Duration::ZERO };
             Refusal { problem: Problem::unavailable(detail), delay }
@@ -88,6 +99,9 @@ impl ExecutionSlots {
         // A tenant with few requests does not queue behind the flood of another.
         let is_paced =
             EXECUTIONS_MAX as usize - free > UNPACED_MAX && share.tenant_total() > STARTS_PER_PASS;
+        if is_paced && self.starts.available_permits() == 0 && self.is_overloaded() {
+            return Err(refuse("the gateway is overloaded; nothing was executed, retry later"));
+        }
         let slot = InFlight::new(permit).charged_to(share);
         if is_paced {
             take_turn(&self.starts).await;
@@ -100,8 +114,13 @@ impl ExecutionSlots {
         if !delay.is_zero() {
             sleep(delay).await;
         }
-        take_turn(&self.refusals).await;
+        timeout(REFUSAL_WAIT_MAX, take_turn(&self.refusals)).await.ok();
         problem
+    }
+
+    fn is_overloaded(&self) -> bool {
+        let refused_at = *self.refused_at.lock().expect("no holder panics");
+        refused_at.is_some_and(|at| at.elapsed() < OVERLOADED_FOR)
     }
 
     /// Returns when a request last followed that of another tenant.
@@ -145,6 +164,26 @@ mod tests {
         assert_eq!(fill(&slots, &busy).await.1.delay, SHARED_REFUSAL_DELAY);
         tokio::time::advance(SHARED_FOR).await;
         assert_eq!(fill(&slots, &busy).await.1.delay, Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_queues_unless_the_gateway_has_just_overflowed() {
+        let (slots, busy) = (ExecutionSlots::new(), "busy".into());
+        let (mut held, _) = fill(&slots, &busy).await;
+        held.truncate(UNPACED_MAX);
+        let _turns = slots.starts.acquire_many(STARTS_PER_PASS as u32).await.unwrap();
+        assert!(slots.acquire(&busy).now_or_never().unwrap().is_err());
+        assert!(slots.acquire(&"other".into()).now_or_never().unwrap().is_ok());
+        tokio::time::advance(OVERLOADED_FOR).await;
+        assert!(slots.acquire(&busy).now_or_never().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_is_sent_even_if_it_gets_no_turn() {
+        let slots = ExecutionSlots::new();
+        let (_held, refusal) = fill(&slots, &"busy".into()).await;
+        let _turns = slots.refusals.acquire_many(REFUSALS_PER_PASS as u32).await.unwrap();
+        assert!(timeout(2 * REFUSAL_WAIT_MAX, slots.pace(refusal)).await.is_ok());
     }
 
     #[tokio::test]

@@ -408,6 +408,9 @@ async fn run_node(
 pub(crate) fn http_runtime(threads: usize) -> Result<Runtime, ServerError> {
     Builder::new_multi_thread()
         .worker_threads(threads)
+        // A shard's reply wakes its task through the global queue. By default, dozens of new
+        // requests would be read for each reply, which starves admitted requests under overload.
+        .global_queue_interval(2)
         .thread_name("http")
         .enable_all()
         .build()
