@@ -1,11 +1,14 @@
 //! Imports a key's outcome from another store.
 
+mod spellings;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::join_all;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::command::Import;
 use protocol::internal::{Command, Outcome};
@@ -109,10 +112,24 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
     // While cluster time is ahead of the wall clocks, the record must outlast the date on both.
     let until = until.map(|until| until.plus(now.since(clock.earliest())));
     let tenant = body.tenant.clone();
-    let (import, store) = build_import(api, &call.admin, body, until, now).await?;
+    let encoded = spellings::encoded(&api.policy, &body.operation, &call.body)?;
+    let mut imports = vec![build_import(api, &call.admin, body, until, now).await?];
+    for body in encoded {
+        match build_import(api, &call.admin, body, until, now).await {
+            // No request with this spelling is protected.
+            Err(problem) if problem.code() == Code::InvalidRequest => {}
+            built => imports.push(built?),
+        }
+    }
     let (by, user_id) = (call.admin.name.clone(), call.admin.user_id().map(str::to_owned));
     let batch = api.imports.join(call.audit_log, ImportKey { by, user_id, tenant, reason }).await?;
-    let result = commit(&store, import, now, call.deadline).await;
+    // A conflict under one spelling must not leave another one unprotected.
+    let commits = imports.into_iter().map(|it| commit(it, now, call.deadline));
+    let problems = join_all(commits).await.into_iter().filter_map(Result::err);
+    let result = match problems.min_by_key(|it| it.code() == Code::StateConflict) {
+        Some(problem) => Err(problem),
+        None => Ok(rendered(&StateResponse { state: "completed" })),
+    };
     batch.count(match &result {
         Ok(_) => AuditOutcome::Succeeded,
         Err(problem) => AuditOutcome::of(problem.code()),
@@ -121,13 +138,12 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
 }
 
 async fn commit(
-    store: &Store,
-    import: Import,
+    (import, store): (Import, Store),
     now: Timestamp,
     deadline: Instant,
-) -> Result<Response, Problem> {
-    match submit::command(store, Command::Import(Box::new(import)), deadline).await?.outcome {
-        Outcome::Kept => Ok(rendered(&StateResponse { state: "completed" })),
+) -> Result<(), Problem> {
+    match submit::command(&store, Command::Import(Box::new(import)), deadline).await?.outcome {
+        Outcome::Kept => Ok(()),
         Outcome::Conflict => {
             let detail = "this key already has a record with a different or pending outcome; it \
                           was not changed";
@@ -172,7 +188,7 @@ async fn build_import(
         && matched.has_route()
         && !is_former
     {
-        call.check_reachable(&matched, &identity.credential)?;
+        call.check_reachable(&matched)?;
     }
     if record.name.is_too_long() {
         return Err(not_an_id());

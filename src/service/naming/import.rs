@@ -10,7 +10,6 @@ use protocol::IdempotencyKey;
 
 use super::Call;
 use super::key::header_key;
-use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Field, RouteMatch, Source};
 use crate::net::listener::escape_target;
 use crate::problem::Problem;
@@ -18,23 +17,12 @@ use crate::service::record_key::RecordKey;
 use crate::service::sub_account::FieldSource;
 
 impl Call {
-    /// Checks that a request of `credential` to `route` can have this call's key and sub-account.
+    /// Checks that a request to `route` can have this call's key and sub-account.
     ///
     /// # Errors
     ///
     /// With the value to use instead, if there is one.
-    pub(crate) fn check_reachable(
-        &self,
-        route: &RouteMatch<'_>,
-        credential: &str,
-    ) -> Result<(), Problem> {
-        // Applications usually store the decoded path, but few clients send it so.
-        let may_be_decoded = !route.listed && !route.name.is_ascii() && self.request().is_none();
-        if credential.starts_with(CALLER_PREFIX) && may_be_decoded {
-            return Err(Problem::invalid(
-                "percent-encode the path, or add the \"request\" if its client did not",
-            ));
-        }
+    pub(crate) fn check_reachable(&self, route: &RouteMatch<'_>) -> Result<(), Problem> {
         let target =
             self.request().map(|it| &*it.target).or((!route.listed).then_some(&route.name));
         if target.is_some_and(|it| escape_target(it.as_bytes()) != it.as_bytes()) {

@@ -121,6 +121,24 @@ fn import_in_shadow_mode_is_replayed_once_its_route_is_enforced() {
 }
 
 #[test]
+fn import_of_a_decoded_path_is_replayed_to_its_encoded_forms() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with(""), &upstream).await;
+        let mut request = request("POST");
+        request["target"] = "/users/josé@a.test?to=é".into();
+        let members = json!({ "operation": "POST /users/josé@a.test", "request": request });
+        for _ in 0..2 {
+            assert_eq!(import(&cluster, members.clone()).await.status, 200);
+        }
+        for path in ["/users/jos%C3%A9@a.test?to=%C3%A9", "/users/jos%C3%A9%40a.test?to=%C3%A9"] {
+            let retry = Order::new("k").path(path).post(cluster.gateway(0)).await;
+            assert_eq!(retry.json(), "imported", "{path}");
+        }
+    });
+}
+
+#[test]
 fn import_with_a_value_that_no_request_gives_is_rejected() {
     run(async {
         let upstream = Upstream::start().await;
@@ -143,7 +161,6 @@ fn import_with_a_value_that_no_request_gives_is_rejected() {
             (json!({ "sub_account": ["a.test", ""], "key": "\"k\"" }), "quotes or spaces"),
             (json!({ "request": sent(json!([])) }), "the header host"),
             (json!({ "request": sent(other_key) }), "does not match"),
-            (json!({ "operation": "POST /é", "credential": "caller:a" }), "percent-encode"),
             (json!({ "request": quoted }), "percent-encode"),
             (json!({ "operation": "POST /<a>" }), "percent-encode"),
             (json!({ "operation": "pay", "key": "[7]" }), "must be a string"),
