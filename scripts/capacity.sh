@@ -13,14 +13,14 @@ set -euo pipefail
 keys=1000000000 rate=100000 response=500 processors=1 disk=1000 spare=0.5
 while (($#)); do
     case $1 in
-    --keys) keys=$2 && shift 2 ;;
-    --rate) rate=$2 && shift 2 ;;
-    --response) response=$2 && shift 2 ;;
-    --processors) processors=$2 && shift 2 ;;
-    --disk) disk=$2 && shift 2 ;;
-    --spare) spare=$2 && shift 2 ;;
+    --keys | --rate | --response | --disk) valid='^[0-9]*\.?[0-9]+([eE][0-9]{1,2})?$' wanted="a number without a unit" ;;
+    --processors) valid='^([1-9][0-9]*(\.[0-9]+)?|0?\.0*[1-9][0-9]*)$' wanted="a positive number of cores" ;;
+    --spare) valid='^(0|0?\.[0-9]+)$' wanted="a share below 1, such as 0.5" ;;
     *) sed -n '2,10p' "$0" | cut -c3- >&2 && exit 2 ;;
     esac
+    [[ ${2-} =~ $valid ]] || { echo "$1 needs $wanted" >&2 && exit 2; }
+    printf -v "${1#--}" %s "$2"
+    shift 2
 done
 
 awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$processors" -v disk="$disk" -v spare="$spare" '
@@ -43,7 +43,7 @@ BEGIN {
     if (disk <= other + reserve) { printf "a disk must be larger than %.0f GB\n", other + reserve > "/dev/stderr"; exit 2 }
     for_disk = up(replicas * bytes * merging / 1e9 / ((disk - other - reserve) * (1 - spare)))
     engines = most(1, int(processors / 2))
-    usable = engines / 0.57 < processors ? engines / 0.57 : processors  # engine threads do 57% of the work
+    usable = engines / 0.41 < processors ? engines / 0.41 : processors  # engine threads do 41% of the work
     demand = rate * request / (usable * (1 - spare))
     for_processors = 3
     while (for_processors < 9 && for_processors < demand * claim(for_processors)) for_processors++
