@@ -118,6 +118,8 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
         match build_import(api, &call.admin, body, until, now).await {
             // No request with this spelling is protected.
             Err(problem) if problem.code() == Code::InvalidRequest => {}
+            // Where keys are shared between operations, the spellings have one record.
+            Ok((import, _)) if imports.iter().any(|(it, _)| it.name == import.name) => {}
             built => imports.push(built?),
         }
     }

@@ -139,6 +139,18 @@ fn import_of_a_decoded_path_is_replayed_to_its_encoded_forms() {
 }
 
 #[test]
+fn spellings_of_a_path_do_not_conflict_when_operations_share_keys() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with("[defaults]\nscope = 'account'\n"), &upstream).await;
+        let members = json!({ "operation": "POST /jobs:run", "any_request": true });
+        assert_eq!(import(&cluster, members).await.status, 200);
+        let retry = Order::new("k").path("/jobs:run").post(cluster.gateway(0)).await;
+        assert_eq!(retry.json(), "imported");
+    });
+}
+
+#[test]
 fn import_with_a_value_that_no_request_gives_is_rejected() {
     run(async {
         let upstream = Upstream::start().await;
