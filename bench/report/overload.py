@@ -19,7 +19,9 @@ COLUMNS = {
 
 def step_row(runs: list[Row], index: int) -> list[str]:
     steps = [run["steps"][index] for run in runs]
-    shares = [step["goodput"] / step["capacity"] for step in steps]
+    # Compaction can lower the capacity that is measured before one step, which would flatter it.
+    peaks = [max(step["capacity"] for step in run["steps"]) for run in runs]
+    shares = [step["goodput"] / peak for step, peak in zip(steps, peaks, strict=True)]
     verdict = "met" if median(shares) >= GOODPUT_TARGET else "missed"
     return [
         f"{steps[0]['load']:.0%}",
@@ -43,7 +45,7 @@ def summary(runs: list[Row]) -> str:
 
 def render(rows: list[Row]) -> list[str]:
     parts = []
-    header = ["Load", *COLUMNS, "Errors", f"Goodput ÷ capacity (target {GOODPUT_TARGET})"]
+    header = ["Load", *COLUMNS, "Errors", f"Goodput ÷ peak (target {GOODPUT_TARGET})"]
     for server in dict.fromkeys(row["server"] for row in rows):
         runs = [row for row in rows if row["server"] == server]
         steps = (step_row(runs, index) for index in range(len(runs[0]["steps"])))
