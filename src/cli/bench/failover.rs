@@ -10,8 +10,8 @@ use super::claims::claim_body;
 use super::{FailoverArgs, fresh_key, latency, print, record};
 use crate::net::client::Client;
 
-/// The timeout after which a claim is retried.
-const TIMEOUT: Duration = Duration::from_millis(250);
+/// The pause before a claim that has failed is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A cluster that has not recovered by then has failed the measurement.
 const GIVE_UP: Duration = Duration::from_secs(30);
@@ -41,7 +41,8 @@ pub(super) async fn run(args: &FailoverArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// How long after `begin` a fresh key is granted.
+/// How long after `begin` a fresh key is granted. The probe waits for each response, because a
+/// fixed timeout would abandon every claim of a cluster whose regions are far enough apart.
 async fn time_to_response(
     api: std::net::SocketAddr,
     api_key: String,
@@ -50,17 +51,48 @@ async fn time_to_response(
     let authorization = format!("Bearer {api_key}");
     let headers = [("authorization", authorization.as_str()), ("content-type", "application/json")];
     let (key, attempt) = (fresh_key(), fresh_key());
-    while begin.elapsed() < GIVE_UP {
+    let mut last = "no response".to_owned();
+    while let Some(left) = GIVE_UP.checked_sub(begin.elapsed()) {
         let claim = async {
             let mut client = Client::connect(api).await?;
             client.post("/v1/claims", &headers, claim_body(&key, &attempt)).await
         };
-        match tokio::time::timeout(TIMEOUT, claim).await {
+        last = match tokio::time::timeout(left, claim).await {
             Ok(Ok((StatusCode::CREATED, _))) => return Ok(begin.elapsed()),
-            // Retrying the same attempt is safe.
-            Ok(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            Err(_) => {}
-        }
+            Ok(Ok((status, _))) => status.to_string(),
+            Ok(Err(error)) => error,
+            Err(_) => break,
+        };
+        // Retrying the same attempt is safe.
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
-    Err(format!("a shard did not respond within {} s", GIVE_UP.as_secs()))
+    Err(format!("a claim was not granted within {} s: {last}", GIVE_UP.as_secs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn probe_retries_a_refusal_and_waits_for_a_slow_grant() {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&calls);
+        let api = axum::Router::new().fallback(move || async move {
+            if counted.fetch_add(1, Ordering::Relaxed) == 0 {
+                return StatusCode::SERVICE_UNAVAILABLE;
+            }
+            tokio::time::sleep(Duration::from_millis(400)).await;
+            StatusCode::CREATED
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(axum::serve(listener, api).into_future());
+        time_to_response(address, "key".into(), Instant::now()).await.unwrap();
+        assert_eq!(calls.load(Ordering::Relaxed), 2);
+    }
 }
