@@ -268,6 +268,8 @@ fn operation<'p>(
         let detail = if unrouted {
             "\"operation\" has a route or is not protected: set \"unrouted\" only for operations \
              used solely through the claims API"
+        } else if name.split_once(" /").is_some_and(|(_, path)| path.contains([' ', '?', '#'])) {
+            "the path in \"operation\" must be percent-encoded, and must not have a query"
         } else {
             "\"operation\" is neither listed in the policy nor the method and path of a protected \
              route; set \"unrouted\" if it is used solely through the claims API"

@@ -151,6 +151,28 @@ fn spellings_of_a_path_do_not_conflict_when_operations_share_keys() {
 }
 
 #[test]
+fn import_is_replayed_whichever_library_encoded_its_path() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with(""), &upstream).await;
+        for (stored, sent) in [
+            ("/A/éA", "/A/%c3%a9A"),
+            ("/b/%C3%A9", "/b/%c3%a9"),
+            ("/c/a%2fb", "/c/a%2Fb"),
+            ("/d/o'neil@a.test", "/d/o%27neil%40a.test"),
+            ("/e/é|1", "/e/%C3%A9|1"),
+        ] {
+            let mut request = request("POST");
+            request["target"] = stored.into();
+            let members = json!({ "operation": format!("POST {stored}"), "request": request });
+            assert_eq!(import(&cluster, members).await.status, 200, "{stored}");
+            let retry = Order::new("k").path(sent).post(cluster.gateway(0)).await;
+            assert_eq!(retry.json(), "imported", "{sent}");
+        }
+    });
+}
+
+#[test]
 fn import_with_a_value_that_no_request_gives_is_rejected() {
     run(async {
         let upstream = Upstream::start().await;
@@ -175,6 +197,7 @@ fn import_with_a_value_that_no_request_gives_is_rejected() {
             (json!({ "request": sent(other_key) }), "does not match"),
             (json!({ "request": quoted }), "percent-encode"),
             (json!({ "operation": "POST /<a>" }), "percent-encode"),
+            (json!({ "operation": "POST /a?b=1" }), "must not have a query"),
             (json!({ "operation": "pay", "key": "[7]" }), "must be a string"),
             (json!({ "operation": "pay", "key": "[\"jos%C3%A9\"]" }), "josé"),
         ] {
