@@ -27,12 +27,12 @@ awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$proc
 function up(x) { return x == int(x) ? x : int(x) + 1 }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
-function claim(n) { return (n <= 5 ? 84 + (n - 3) * (106 - 84) / 2 : n <= 9 ? 106 + (n - 5) * (158 - 106) / 4 : 158) / 1e6 }
+function claim(n) { return (n <= 5 ? 69 + (n - 3) * (93 - 69) / 2 : n <= 9 ? 93 + (n - 5) * (127 - 93) / 4 : 127) / 1e6 }
 BEGIN {
     replicas = 3
-    record = 445       # bytes on disk for a key, without its response
+    record = 474       # bytes on disk for a key, without its response
     request = 2        # the cost of a claim and its completion, in claims
-    shard = 8000       # commands a second that one shard was seen to take
+    shard = 24000      # commands a second that one shard was seen to take
     merging = 2        # disk per byte of live data, with its garbage
     size = 8 * 2 ^ 30  # bytes of records in a shard
     other = 1          # GB of a node for the Raft log
