@@ -25,9 +25,12 @@ done
 
 awk -v keys="$keys" -v rate="$rate" -v response="$response" -v processors="$processors" -v disk="$disk" -v spare="$spare" '
 function up(x) { return x == int(x) ? x : int(x) + 1 }
+function least(a, b) { return a < b ? a : b }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
 function claim(n) { return (n <= 5 ? 69 + (n - 3) * (93 - 69) / 2 : n <= 9 ? 93 + (n - 5) * (127 - 93) / 4 : 127) / 1e6 }
+# The same with s shards, interpolated between the measurements with 3 and 16 shards on three nodes.
+function cost(n, s) { return claim(n) * (1 + (107 / 69 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
 BEGIN {
     replicas = 3
     record = 474       # bytes on disk for a key, without its response
@@ -45,11 +48,12 @@ BEGIN {
     engines = most(1, int(processors / 2))
     usable = engines / 0.41 < processors ? engines / 0.41 : processors  # engine threads do 41% of the work
     demand = rate * request / (usable * (1 - spare))
+    shards = most(up(bytes / size), up(2 * commands / shard))
     for_processors = 3
-    while (for_processors < 9 && for_processors < demand * claim(for_processors)) for_processors++
-    for_processors = most(for_processors, up(demand * claim(for_processors)))
+    while (for_processors < 100 && for_processors < demand * cost(for_processors, shards)) for_processors++
+    for_processors = most(for_processors, up(demand * cost(for_processors, shards)))
     nodes = most(3, most(for_disk, for_processors))
-    shards = most(nodes, most(up(bytes / size), up(2 * commands / shard)))
+    shards = most(nodes, shards)
     printf "records on disk, all replicas   %.0f GB\n", replicas * keys * (record + response) / 1e9
     printf "nodes for their disks           %d\n", for_disk
     printf "nodes for their processors      %d\n", for_processors
