@@ -63,7 +63,7 @@ fn http_request(
     let method = method.map_err(|_| Problem::invalid("\"request.method\" is not a method"))?;
     let target = Some(&request.target).filter(|target| is_target(target));
     let target = target.ok_or_else(|| {
-        Problem::invalid("\"request.target\" must be a path, with its query if any")
+        Problem::invalid("\"request.target\" must be a path, with its query if any and no spaces")
     })?;
     if target.len() > TARGET_BYTES_MAX {
         let detail = format!("\"request.target\" must have at most {TARGET_BYTES_MAX} bytes");

@@ -161,6 +161,9 @@ fn import_is_replayed_whichever_library_encoded_its_path() {
             ("/c/a%2fb", "/c/a%2Fb"),
             ("/d/o'neil@a.test", "/d/o%27neil%40a.test"),
             ("/e/é|1", "/e/%C3%A9|1"),
+            ("/f/50%", "/f/50%25"),
+            ("/@me/a@b.test:cancel", "/@me/a%40b.test:cancel"),
+            ("/g/(1,2,3)", "/g/(1%2c2%2c3)"),
         ] {
             let mut request = request("POST");
             request["target"] = stored.into();

@@ -3,25 +3,22 @@
 //! An unlisted route is named by its path as sent, but applications usually store the decoded path.
 //! A record under that name alone would let the retry execute again.
 
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 use super::ImportBody;
 use crate::api::extract;
 use crate::config::Policy;
 use crate::problem::Problem;
 
-/// What a client encodes in a whole URL, besides the characters outside ASCII.
-const IN_URL: &AsciiSet =
-    &CONTROLS.add(b'"').add(b'[').add(b'\\').add(b']').add(b'^').add(b'{').add(b'|').add(b'}');
+/// The characters that only some clients encode. Most libraries encode the first group in a URL,
+/// the first two in a value that they insert into a path, or all three.
+const OPTIONAL: [&[u8]; 3] = [b"\"%[\\]^{|}", b"$&+,:;=@", b"!'()*"];
 
-/// What a client encodes in a value that it inserts into a path.
-const IN_SEGMENT: &AsciiSet =
-    &IN_URL.add(b'$').add(b'&').add(b'+').add(b',').add(b':').add(b';').add(b'=').add(b'@');
+/// A path with up to this many optional characters is spelled with every combination of them,
+/// because a URL template mixes encoded values with literal text, as in `/a%40b:cancel`.
+const COMBINED_MAX: usize = 3;
 
-/// What a client encodes if it keeps only the unreserved characters of RFC 3986.
-const RESERVED: &AsciiSet = &IN_SEGMENT.add(b'!').add(b'\'').add(b'(').add(b')').add(b'*');
-
-/// Converts the hexadecimal digits of an escape to upper or lower case.
+/// Converts a hexadecimal digit to upper or lower case.
 type Case = fn(&char) -> char;
 
 const CASES: [Case; 2] = [char::to_ascii_uppercase, char::to_ascii_lowercase];
@@ -36,12 +33,9 @@ pub(super) fn encoded<'a>(
     let Some((method, path)) = operation.split_once(" /").filter(|_| is_unlisted) else {
         return Ok(Vec::new());
     };
-    // A path with an escape has not been decoded, but its case may have been normalised.
-    let sets: &[&AsciiSet] =
-        if path.contains('%') { &[CONTROLS] } else { &[CONTROLS, IN_URL, IN_SEGMENT, RESERVED] };
     let mut bodies = Vec::<ImportBody<'a>>::new();
-    for (set, case) in sets.iter().flat_map(|set| CASES.map(|case| (*set, case))) {
-        let name = format!("{method} /{}", encode(path, set, case));
+    for (choice, case) in choices(path).iter().flat_map(|it| CASES.map(|case| (it, case))) {
+        let name = format!("{method} /{}", encode(path, choice, case));
         if name == operation || bodies.iter().any(|body| body.operation == name) {
             continue;
         }
@@ -49,20 +43,43 @@ pub(super) fn encoded<'a>(
         if let Some(request) = &mut body.request {
             let target = &request.target;
             let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
-            request.target = (encode(path, set, case) + &encode(query, CONTROLS, case)).into();
+            request.target = (encode(path, choice, case) + &encode(query, &[], case)).into();
         }
         bodies.push(body);
     }
     Ok(bodies)
 }
 
-/// Percent-encodes `text`, and writes all of its escapes in one case.
-fn encode(text: &str, set: &'static AsciiSet, case: Case) -> String {
-    let mut digits_left = 0_u8;
-    let convert = |character: char| {
-        let is_digit = digits_left > 0 && character.is_ascii_hexdigit();
-        digits_left = if character == '%' { 2 } else { digits_left.saturating_sub(1) };
-        if is_digit { case(&character) } else { character }
-    };
-    utf8_percent_encode(text, set).flat_map(str::chars).map(convert).collect()
+fn group_of(byte: u8) -> Option<usize> {
+    OPTIONAL.iter().position(|group| group.contains(&byte))
+}
+
+/// Each choice says, for every optional character of `path` in turn, whether a client encoded it.
+fn choices(path: &str) -> Vec<Vec<bool>> {
+    // A path with an escape has not been decoded, but its case may have been normalised.
+    if percent_decode_str(path).count() < path.len() {
+        return vec![Vec::new()];
+    }
+    let groups: Vec<usize> = path.bytes().filter_map(group_of).collect();
+    if groups.len() <= COMBINED_MAX {
+        let subset = |bits: usize| (0..groups.len()).map(|it| (bits >> it) & 1 == 1).collect();
+        return (0..1 << groups.len()).map(subset).collect();
+    }
+    (0..=OPTIONAL.len()).map(|end| groups.iter().map(|group| *group < end).collect()).collect()
+}
+
+/// Percent-encodes the chosen characters and those outside ASCII. All escapes get the same case.
+fn encode(text: &str, choice: &[bool], case: Case) -> String {
+    let (mut encoded, mut choice, mut digits_left) = (String::new(), choice.iter(), 0_u8);
+    for byte in text.bytes() {
+        if !byte.is_ascii() || (group_of(byte).is_some() && choice.next() == Some(&true)) {
+            encoded.extend(percent_encode_byte(byte).chars().map(|it| case(&it)));
+            digits_left = 0;
+        } else {
+            let is_digit = digits_left > 0 && byte.is_ascii_hexdigit();
+            encoded.push(if is_digit { case(&byte.into()) } else { byte.into() });
+            digits_left = if byte == b'%' { 2 } else { digits_left.saturating_sub(1) };
+        }
+    }
+    encoded
 }
