@@ -21,12 +21,17 @@ def with_range(value: float, values: list[float]) -> str:
     return number(value) + spread
 
 
+def paired_ratios(ours: Runs, theirs: Runs, name: str) -> list[float]:
+    """The ratio within each run, in which a drift of the machine's speed cancels out."""
+    return [a / b for a, b in zip(ours.values(name), theirs.values(name))]
+
+
 def ratio(ours: Runs, theirs: Runs, name: str) -> str:
-    """The ratio of the medians, and the range of the ratios within each run."""
+    """The median and the range of the ratios within each run."""
     if not (ours.has_data() and theirs.has_data()):
         return ""
-    by_run = [a / b for a, b in zip(ours.values(name), theirs.values(name))]
-    return with_range(ours.median(name) / theirs.median(name), by_run)
+    by_run = paired_ratios(ours, theirs, name)
+    return with_range(median(by_run), by_run)
 
 
 def labels(case: Case, runs: Runs) -> list[str]:

@@ -1,9 +1,10 @@
 """oncegate's performance targets."""
 
+from statistics import median
 from typing import NamedTuple
 
 from results import Case, Results
-from tables import ratio, table
+from tables import paired_ratios, ratio, table
 
 MEMORY_LIMIT_MIB = 512
 
@@ -61,7 +62,7 @@ def evaluate(target: Target, results: Results) -> list[str]:
         return [*row, "", "not measured"]
     if not (ours.has_data() and theirs.has_data()):
         return [*row, "", "a run failed"]
-    value = ours.median(target.metric) / theirs.median(target.metric)
+    value = median(paired_ratios(ours, theirs, target.metric))
     met = value >= target.bound if at_least else value <= target.bound
     note = ", with errors" if ours.failures() or theirs.failures() else ""
     return [*row, ratio(ours, theirs, target.metric), ("met" if met else "missed") + note]
