@@ -46,7 +46,7 @@ BEGIN {
     if (disk <= other + reserve) { printf "a disk must be larger than %.0f GB\n", other + reserve > "/dev/stderr"; exit 2 }
     for_disk = up(replicas * bytes * merging / 1e9 / ((disk - other - reserve) * (1 - spare)))
     engines = most(1, int(processors / 2))
-    usable = engines / 0.41 < processors ? engines / 0.41 : processors  # engine threads do 41% of the work
+    usable = engines / 0.4 < processors ? engines / 0.4 : processors  # engine threads do 40% of the work
     demand = rate * request / (usable * (1 - spare))
     shards = most(up(bytes / size), up(2 * commands / shard))
     for_processors = 3
