@@ -131,6 +131,8 @@ _MYSQL = {
     .replace("INSERT", "INSERT IGNORE")
     .replace("WHERE", "FROM DUAL WHERE")
     .replace("ON CONFLICT DO NOTHING", ""),
+    # With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal.
+    "discard": STATEMENTS["discard"].replace("FOR UPDATE", "LOCK IN SHARE MODE"),
     "limit": "SET @oncegate_wait = @@SESSION.wait_timeout, SESSION wait_timeout = :idle_seconds",
     "restore_limit": "SET SESSION wait_timeout = @oncegate_wait",
 }
