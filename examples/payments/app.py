@@ -14,9 +14,10 @@ from sqlalchemy.ext.asyncio import AsyncConnection, create_async_engine
 
 engine = create_async_engine(os.environ["DATABASE_URL"])
 journal = AsyncJournal(engine)
-# The demonstration uses this header to find the process that is in mid-payment.
 provider = httpx.AsyncClient(
-    base_url=os.environ["PROVIDER_URL"], headers={"x-process": str(os.getpid())}, trust_env=False
+    base_url=os.environ["PROVIDER_URL"],
+    headers={"authorization": os.environ["STRIPE_API_KEY"]},
+    trust_env=False,
 )
 payments = Table(
     "payments",
@@ -72,7 +73,11 @@ async def find(reference: str) -> list[Payment]:
 async def charge_card(order: Order, key: str) -> str | None:
     """Return the charge's ID. A decline is a result too; an exception means "try again"."""
     headers = {"idempotency-key": key}
-    response = await provider.post("/charges", json=order.model_dump(), headers=headers)
+    response = await provider.post(
+        "/v1/payment_intents",
+        data={"amount": order.cents, "metadata[order]": order.reference},
+        headers=headers,
+    )
     return None if response.status_code == 402 else str(response.raise_for_status().json()["id"])
 
 

@@ -17,18 +17,21 @@ from provider import Provider
 
 HERE = Path(__file__).resolve().parent
 POLICY = (HERE / "policy.toml").read_text()
+# Starts one replica. `{port}` is replaced, and the port is also in the variable PORT.
+APPLICATION = [sys.executable, "-m", "uvicorn", "app:app", f"--app-dir={HERE}", "--workers=1"]
+APPLICATION += ["--host=127.0.0.1", "--port={port}", "--no-access-log"]
 http = httpx.Client(timeout=90, trust_env=False)
 
 
 class Process:
     def __init__(self, command: list[str], probe: str, log: Path, env: dict[str, str]) -> None:
-        self._command, self._probe, self._log, self._env = command, probe, log, os.environ | env
+        self._command, self._probe, self._log, self.env = command, probe, log, os.environ | env
         self.killed_at = 0.0
         self.start()
 
     def start(self) -> None:
         with self._log.open("a") as log:
-            self.child = subprocess.Popen(self._command, env=self._env, stdout=log, stderr=log)
+            self.child = subprocess.Popen(self._command, env=self.env, stdout=log, stderr=log)
 
     def wait_until_ready(self) -> None:
         deadline = time.monotonic() + 90
@@ -46,7 +49,9 @@ class Process:
 
 
 class Stack:
-    def __init__(self, cleanup: ExitStack, binary: str, database: str | None, policy: str) -> None:
+    def __init__(
+        self, cleanup: ExitStack, binary: str, database: str | None, policy: str, command: list[str]
+    ) -> None:
         self._cleanup, self._ports = cleanup, _free_ports()
         self._directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.provider = cleanup.enter_context(Provider())
@@ -55,7 +60,7 @@ class Stack:
         self.gateways = [f"127.0.0.1:{next(self._ports)}" for _ in range(3)]
         self.nodes = list(self._nodes(binary, policy, [f"http://127.0.0.1:{it}" for it in ports]))
         database = database or f"sqlite+aiosqlite:///{self._directory}/payments.db"
-        self.replicas = [self._replica(port, database) for port in ports]
+        self.replicas = [self._replica(command, port, database) for port in ports]
         for node in self.nodes:
             node.wait_until_ready()
 
@@ -66,8 +71,8 @@ class Stack:
 
     def pay_and_kill(self, reference: str) -> tuple[httpx.Response, Process]:
         """Kill the replica that handles this payment, as soon as the card has been charged."""
-        replicas = {it.child.pid: it for it in self.replicas}
-        self.provider.after_charge[reference] = lambda process: replicas[process].kill()
+        replicas = {it.env["STRIPE_API_KEY"]: it for it in self.replicas}
+        self.provider.after_charge[reference] = lambda api_key: replicas[api_key].kill()
         response = self.pay(reference)
         if reference in self.provider.after_charge:
             sys.exit(f"the payment did not reach the provider: {response.text}")
@@ -78,13 +83,15 @@ class Stack:
         rows = http.get(f"http://{self.gateways[2]}/payments", params={"reference": reference})
         return self.provider.charges[reference], len(rows.raise_for_status().json())
 
-    def _replica(self, port: int, database: str) -> Process:
-        command = [sys.executable, "-m", "uvicorn", "app:app", f"--app-dir={HERE}"]
+    def _replica(self, command: list[str], port: int, database: str) -> Process:
         replica = self._spawn(
-            [*command, "--host=127.0.0.1", f"--port={port}", "--workers=1", "--no-access-log"],
+            [it.replace("{port}", str(port)) for it in command],
             f"http://127.0.0.1:{port}/payments?reference=",
             DATABASE_URL=database,
-            PROVIDER_URL=f"http://127.0.0.1:{self.provider.server_port}",
+            PROVIDER_URL=self.provider.url,
+            PORT=str(port),
+            # The key tells the provider which replica is in mid-payment.
+            STRIPE_API_KEY=f"sk_test_{port}",
         )
         replica.wait_until_ready()
         return replica
@@ -113,9 +120,11 @@ class Stack:
 
 
 @contextmanager
-def running(binary: str, database: str | None = None, policy: str = POLICY) -> Iterator[Stack]:
+def running(
+    binary: str, database: str | None = None, policy: str = POLICY, command: list[str] = APPLICATION
+) -> Iterator[Stack]:
     with ExitStack() as cleanup:
-        yield Stack(cleanup, binary, database, policy)
+        yield Stack(cleanup, binary, database, policy, command)
 
 
 def _free_ports() -> Iterator[int]:
