@@ -1,22 +1,28 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
 # sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
-# MariaDB and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and Java
-# that .ci/install lists.
+# MariaDB, MySQL and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and
+# Java that .ci/install lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
+#              LANGUAGES selects the clients [python typescript rust go java].
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
-tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/sdk
+export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
+export LANGUAGES=${LANGUAGES:-python typescript rust go java}
+tools=$ONCEGATE_TOOLS/sdk
 work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 cd "$root"
-git ls-files -z --cached --others --exclude-standard sdk examples docs/{reference/journal,guides/webhooks}.md |
+git ls-files -z --cached --others --exclude-standard sdk examples docs/{reference/journal,guides/{resume,webhooks}}.md |
     xargs -0 cp --parents -t "$work"
 export PYTHONPATH=$work/site-packages
 
+is_selected() { [[ " $LANGUAGES " == *" $1 "* ]]; }
+
+# The tests of every client import this package.
 python_package() (
     scripts/test-tools.sh sdk
     cd "$work/sdk"
@@ -24,6 +30,7 @@ python_package() (
     "$tools/bin/pip" install --quiet --disable-pip-version-check --no-deps --target "$PYTHONPATH" "$work"/*.whl
     "$tools/bin/ruff" check --quiet --config ruff.toml . ../examples
     "$tools/bin/ruff" format --check --quiet --config ruff.toml . ../examples
+    is_selected python || return 0
     "$tools/bin/mypy" --strict python/src examples tests/driver.py
     "$tools/bin/mypy" --strict ../examples/payments tests/databases.py
 )
@@ -85,9 +92,11 @@ java_package() (
     echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
 )
 
-{ rust_package; go_package; java_package; } &
+for language in rust go java; do
+    if is_selected $language; then ${language}_package; fi
+done &
 python_package
-typescript_package
+if is_selected typescript; then typescript_package; fi
 wait $!
 
 cd "$work/sdk/tests"

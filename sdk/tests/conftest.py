@@ -1,11 +1,39 @@
+import os
+import re
 import subprocess
 import uuid
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 
 import pytest
-from databases import Servers
+from databases import Relay, Servers
 from harness import Cluster, Driver, LossyProxy, Upstream
-from journal_harness import Control
+from journal_harness import (
+    COMPACT_VARIANTS,
+    FULL_VARIANTS,
+    Application,
+    Control,
+    Request,
+    create_database,
+)
+
+# The words in a test's ID that tell which client it needs.
+CLIENTS = {it: it for it in ("python", "typescript", "rust", "go", "java")}
+CLIENTS |= {"asyncio": "python", "bullmq": "typescript"}
+
+
+def is_selected(item: pytest.Item) -> bool:
+    variant = item.callspec.params.get("app") if hasattr(item, "callspec") else None
+    if variant in COMPACT_VARIANTS and not item.get_closest_marker("compact"):
+        return False
+    for text in (item.name.partition("[")[2], item.nodeid, "python"):
+        if needed := {CLIENTS[it] for it in re.findall("[a-z]+", text) if it in CLIENTS}:
+            break
+    return needed <= set(os.environ.get("LANGUAGES", "").split() or CLIENTS)
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items[:] = filter(is_selected, items)
 
 
 @pytest.fixture(scope="session")
@@ -51,6 +79,30 @@ def databases():
 def control():
     with closing(Control()) as server:
         yield server
+
+
+@pytest.fixture(scope="session", params=FULL_VARIANTS + COMPACT_VARIANTS)
+def app(
+    request: pytest.FixtureRequest, databases: Servers, control: Control
+) -> Iterator[Application]:
+    """A journal application, with a relay in front of its database."""
+    database = create_database(databases, request.param)
+    with (
+        closing(Relay()) as relay,
+        closing(Application(request.param, relay.in_front_of(database), control)) as app,
+    ):
+        app.variant, app.database, app.relay = request.param, database, relay
+        yield app
+
+
+@pytest.fixture
+def new(app: Application, control: Control) -> Callable[[], Request]:
+    return lambda: Request(app, control)
+
+
+@pytest.fixture
+def it(new: Callable[[], Request]) -> Request:
+    return new()
 
 
 @pytest.fixture

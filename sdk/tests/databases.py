@@ -1,4 +1,4 @@
-"""Throwaway PostgreSQL and MariaDB servers on loopback, and a relay that watches their traffic."""
+"""Throwaway database servers on loopback, and a relay that watches their traffic."""
 
 import os
 import shutil
@@ -48,7 +48,7 @@ class Servers(ExitStack):
         self._urls: dict[str, str] = {}
 
     def create(self, kind: str) -> str:
-        """Return the URL of an empty "postgresql", "mysql" or "sqlite" database."""
+        """Return the URL of an empty "postgresql", "mysql", "mariadb" or "sqlite" database."""
         name = f"test_{uuid.uuid4().hex}"
         if kind == "sqlite":
             return f"sqlite:///{self.enter_context(tempfile.TemporaryDirectory())}/{name}"
@@ -61,7 +61,7 @@ class Servers(ExitStack):
         directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
         log = self.enter_context((directory / "log").open("w"))
         options: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log}
-        if os.geteuid() == 0:  # Both servers refuse to run as root.
+        if os.geteuid() == 0:  # The servers refuse to run as root.
             options["user"] = "nobody"
             shutil.chown(directory, "nobody")
         if kind == "postgresql":
@@ -70,6 +70,17 @@ class Servers(ExitStack):
             subprocess.run(setup.split(), check=True, **options)
             command = f"{programs}/postgres -D data -h 127.0.0.1 -N 200 --fsync={self._is_durable}"
             command += " --unix_socket_directories="
+        elif kind == "mysql":
+            options.pop("user", None)  # The tools may be in a directory that only root can read.
+            command = f"{os.environ['ONCEGATE_TOOLS']}/mysql/bin/mysqld --no-defaults --user=root"
+            command += f" --datadir={directory}/data --innodb-redo-log-capacity=8M --skip-log-bin"
+            command += f" --innodb-flush-log-at-trx-commit={self._is_durable:d} --tls-version="
+            command += "" if self._is_durable else " --innodb-flush-method=nosync"
+            command += " --performance-schema=0 --innodb-doublewrite=0 --auto-generate-certs=0"
+            subprocess.run([*command.split(), "--initialize-insecure"], check=True, **options)
+            (directory / "init").write_text("CREATE USER test;\nGRANT ALL ON *.* TO test;\n")
+            command += f" --init-file={directory}/init --bind-address=127.0.0.1 --socket=socket"
+            command += " --mysqlx=0 --skip-name-resolve"
         else:
             command = f"/usr/sbin/mariadbd --no-defaults --datadir={directory} --socket=socket"
             command += " --bind-address=127.0.0.1 --skip-grant-tables --innodb-log-file-size=8M"
@@ -78,8 +89,9 @@ class Servers(ExitStack):
             port = probe.getsockname()[1]
         server = subprocess.Popen([*command.split(), f"--port={port}"], **options)
         self.callback(server.wait)
-        self.callback(server.send_signal, signal.SIGKILL if kind == "mysql" else signal.SIGQUIT)
-        url = f"{kind}://test@127.0.0.1:{port}/{'' if kind == 'mysql' else 'postgres'}"
+        is_mysql, address = kind != "postgresql", f"test@127.0.0.1:{port}"
+        self.callback(server.send_signal, signal.SIGKILL if is_mysql else signal.SIGQUIT)
+        url = f"mysql://{address}/" if is_mysql else f"postgresql://{address}/postgres"
         deadline = time.monotonic() + 90
         while server.poll() is None and time.monotonic() < deadline:
             with suppress(psycopg.OperationalError, pymysql.OperationalError):

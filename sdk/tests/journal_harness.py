@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 import httpx
+import pytest
 from databases import query
 from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 
@@ -22,6 +23,11 @@ NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
 CHARGE, RECEIPT, SAVE = ("call", "charge"), ("call_once", "receipt"), ("transaction", "save")
 STEPS = [CHARGE, RECEIPT, SAVE]
+REFUND = ("call", "refund")
+# With `REFUSED`, the transaction has a final error after its insert, and the handler refunds.
+REFUNDING = [CHARGE, (*SAVE, {"final": True, "undo": [REFUND]})]
+REFUSED = {"sent:save": 402}
+REFUND_POINTS = ["sent:charge", "before:save", "sent:save", "sending:refund", "sent:refund", "end"]
 # At "sending", a step has started but its provider knows nothing. At "sent", it has taken effect.
 INSIDE = [f"{stage}:{name}" for _, name in STEPS for stage in ("before", "sending", "sent")]
 POINTS = ["plan", *INSIDE, "end"]
@@ -31,6 +37,25 @@ COMMANDS = {
     "go": [*DRIVERS["go"], "journal"],
     "java": [*DRIVERS["java"], "journal"],
 }
+# A variant is LANGUAGE-ADAPTER-DATABASE. The adapter may be empty, and a language alone has its
+# default driver and PostgreSQL. Python has a framework in the place of the language.
+FULL_VARIANTS = [*COMMANDS, "threads-sqlalchemy-mysql", "asyncio-asyncpg-postgresql"]
+# These run only the tests that are marked `compact`.
+COMPACT_VARIANTS = [
+    # Python
+    "threads-psycopg-postgresql",
+    "asyncio-psycopg-postgresql",
+    "flask-function-mariadb",
+    "flask-function-sqlite",
+    "threads-sqlalchemy-postgresql",
+    "asyncio-sqlalchemy-postgresql",
+    "asyncio-sqlalchemy-sqlite",
+    "django-django-postgresql",
+    "django-django-mysql",
+    # TypeScript
+    # Go
+    # Java
+]
 
 
 def fetch(method: str, url: str, **options: Any) -> httpx.Response:
@@ -45,14 +70,20 @@ def background(function: Callable[..., Any], *args: object, **kwargs: object) ->
     return future
 
 
+def _planned(kind: str, name: str, options: dict[str, Any] | None = None) -> dict[str, Any]:
+    step: dict[str, Any] = {"kind": kind, "name": name} | (options or {})
+    return step | {"undo": [_planned(*it) for it in step["undo"]]} if "undo" in step else step
+
+
 class Run:
     """The script of one attempt. `fails` maps points to the statuses that are returned there."""
 
     def __init__(self, hold: str = "", fails: dict[str, int] | None = None, **plan: Any) -> None:
         defaults = {"status": 201, "catch": False, "throw": False, "reject": 0}
-        steps = [{"kind": kind, "name": name} for kind, name in plan.pop("steps", STEPS)]
+        steps = [_planned(*it) for it in plan.pop("steps", STEPS)]
+        self.results: dict[str, object] = plan.pop("results", {})
         self.plan = defaults | plan | {"steps": steps}
-        self.hold, self.fails = hold, fails or {}
+        self.hold, self.fails = hold, dict(fails or {})
         self.arrived, self.released = threading.Event(), threading.Event()
 
     def reach(self, point: str) -> int | None:
@@ -70,6 +101,8 @@ class Payment:
         self.script: list[Run] = []
         self.default = Run()
         self.keys: list[str] = []
+        self.refunds: set[str] = set()
+        self.calls: list[str] = []
         self.receipts = 0
         self.observe: Callable[[str], object] = lambda point: None
         control.payments[self.id] = self
@@ -85,6 +118,14 @@ class Payment:
         """The numbers of charges, receipts and rows."""
         return len(set(self.keys)), self.receipts, len(self.rows(database))
 
+    def balance(self, database: str) -> tuple[int, int, int]:
+        """The numbers of charges, refunds and rows."""
+        return len(set(self.keys)), len(self.refunds), len(self.rows(database))
+
+    def assert_refunded_once(self, database: str, response: httpx.Response) -> None:
+        assert self.balance(database) == (1, 1, 0), response.text
+        assert response.json()["save"] == {"declined": Control.CODE}
+
     def assert_paid_once(self, database: str, response: httpx.Response) -> None:
         assert response.is_success, response.text
         rows, results = self.rows(database), response.json()
@@ -94,6 +135,7 @@ class Payment:
 
 
 class Control(Server):
+    CODE = "insufficient_funds"
     NOTE = "Zoë's 💳 \\ \0 %s :key $1 ?"
 
     def __init__(self) -> None:
@@ -116,7 +158,7 @@ class Control(Server):
         self._last_call = time.monotonic()
         status, answer = self._answer(request.path, json.loads(body))
         headers = [("content-type", "application/json"), ("connection", "close")]
-        return status or 200, headers, json.dumps(answer)
+        return status or 200, headers, json.dumps({"code": self.CODE} if status == 402 else answer)
 
     def _answer(self, path: str, call: dict[str, Any]) -> tuple[int | None, object]:
         if path == "/plan":
@@ -129,22 +171,28 @@ class Control(Server):
         if path == "/at":
             payment.observe(call["point"])
             return run.reach(call["point"]), {}
+        payment.calls.append(call["name"])
         if status := run.reach(f"sending:{call['name']}"):
             return status, {}
         result = call["run"]
         with self._lock:
-            if key := call.get("key"):
+            if call["name"] == "refund":
+                payment.refunds.add(result := call["key"])
+            elif key := call.get("key"):
                 payment.keys.append(key)
                 result = {"id": key, "call": len(payment.keys), "note": self.NOTE}
             elif call["name"] == "receipt":
                 payment.receipts += 1
                 result = None
-        return run.reach(f"sent:{call['name']}"), result
+        return run.reach(f"sent:{call['name']}"), run.results.get(call["name"], result)
+
+
+def parts_of(variant: str) -> list[str]:
+    return variant.split("-") if "-" in variant else [variant, "", "postgresql"]
 
 
 def create_database(databases: Any, variant: str) -> str:
-    """A variant is a language, or Python's FRAMEWORK-DRIVER-DATABASE."""
-    url = databases.create("postgresql" if variant in COMMANDS else variant.split("-")[2])
+    url = databases.create(parts_of(variant)[2])
     # No unique index hides a second execution.
     query(url, "CREATE TABLE payments (id text, run text)")
     return url
@@ -154,10 +202,11 @@ class Application:
     def __init__(
         self, variant: str, database: str, control: Control, cluster: str = "", idle: int = 2
     ) -> None:
-        python = [sys.executable, HERE / "journal_app.py", *variant.split("-")[:2]]
+        language, adapter, _ = parts_of(variant)
+        python = [sys.executable, HERE / "journal_app.py", language, adapter]
         settings = {"DATABASE_URL": database, "CONTROL_URL": control.url, "IDLE_SECONDS": str(idle)}
-        env = os.environ | settings | {"ONCEGATE_URL": cluster or control.url}
-        command = COMMANDS.get(variant, python)
+        env = os.environ | settings | {"ONCEGATE_URL": cluster or control.url, "ADAPTER": adapter}
+        command = COMMANDS.get(language, python)
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env
         )
@@ -170,3 +219,55 @@ class Application:
     def close(self) -> None:
         self.process.kill()
         self.process.communicate()
+
+
+class Request(Payment):
+    """Plays the gateway for one payment. The header False stands for none."""
+
+    def __init__(self, app: Any, control: Control) -> None:
+        super().__init__(control)
+        self.app, self.url = app, app.url
+
+    def post(self, header: str | bool | None = None) -> httpx.Response:
+        headers = {} if header is False else {"idempotency-journal": header or self.header()}
+        return fetch("POST", f"{self.url}/plain/pay", json={"id": self.id}, headers=headers)
+
+    def send(self, header: str | bool | None = None, **run: Any) -> str | None:
+        """Makes an attempt, and returns its marker."""
+        self.script = [Run(**run)]
+        self.response = self.post(header)
+        return marker(self.response)
+
+    def hold(self, point: str, **plan: Any) -> Callable[[], httpx.Response]:
+        """Makes an attempt up to a point. The returned function lets it go on to its response."""
+        self.script = [run := Run(point, **plan)]
+        response = background(self.post)
+        wait_for(lambda: run.arrived.wait(1) or response.done())
+        assert run.arrived.is_set(), (point, response.result().text)
+        return lambda: run.released.set() or response.result()
+
+    def finish(self, header: str | None = None) -> None:
+        assert self.send(header) == "complete"
+        self.assert_paid_once(self.app.database, self.response)
+
+    def count(self) -> tuple[int, int, int]:
+        return self.effects(self.app.database)
+
+    def sql(self, statement: str) -> list[tuple[Any, ...]]:
+        return query(self.app.database, f"{statement} WHERE journal_key = '{self.id}'")
+
+    def admin(self, action: str, **arguments: object) -> bool:
+        return self.app.admin(action, **{"journal": self.id} | arguments)
+
+
+def marker(response: httpx.Response) -> str | None:
+    return response.headers.get("idempotency-journal")
+
+
+def blocked(step: str) -> str:
+    return f'blocked; step="{step}"'
+
+
+def needs_server(app: Any) -> None:
+    if app.variant.endswith("sqlite"):
+        pytest.skip("SQLite has no server")

@@ -5,113 +5,25 @@ import statistics
 from contextlib import closing
 
 import pytest
-from databases import Relay, connect, query
-from harness import TIMEOUT, wait_for
+from databases import connect, query
+from harness import wait_for
 from journal_harness import (
     CHARGE,
-    COMMANDS,
     DAY,
     IN_RECEIPT,
     POINTS,
     RECEIPT,
     SAVE,
-    Application,
-    Payment,
-    Run,
     background,
-    create_database,
-    fetch,
+    blocked,
+    marker,
+    needs_server,
 )
 
-VARIANTS = [
-    *COMMANDS,
-    "threads-psycopg-postgresql",
-    "asyncio-psycopg-postgresql",
-    "asyncio-asyncpg-postgresql",
-    "flask-function-mysql",
-    "flask-function-sqlite",
-    "threads-sqlalchemy-postgresql",
-    "threads-sqlalchemy-mysql",
-    "asyncio-sqlalchemy-postgresql",
-    "asyncio-sqlalchemy-sqlite",
-    "django-django-postgresql",
-    "django-django-mysql",
-]
 RESTORED = "; restored"
 
 
-@pytest.fixture(scope="module", params=VARIANTS)
-def app(request, databases, control):
-    database = create_database(databases, request.param)
-    with (
-        closing(Relay()) as relay,
-        closing(Application(request.param, relay.in_front_of(database), control)) as app,
-    ):
-        app.variant, app.database, app.relay = request.param, database, relay
-        yield app
-
-
-class Request(Payment):
-    """Plays the gateway for one payment."""
-
-    def __init__(self, app, control):
-        super().__init__(control)
-        self.app = app
-
-    def post(self, header=None):
-        headers = {} if header is False else {"idempotency-journal": header or self.header()}
-        return fetch("POST", f"{self.app.url}/plain/pay", json={"id": self.id}, headers=headers)
-
-    def send(self, header=None, **run):
-        """Makes an attempt, and returns its marker."""
-        self.script = [Run(**run)]
-        self.response = self.post(header)
-        return marker(self.response)
-
-    def hold(self, point, **plan):
-        """Makes an attempt up to a point. The returned function lets it go on to its response."""
-        self.script = [run := Run(point, **plan)]
-        response = background(self.post)
-        assert run.arrived.wait(TIMEOUT)
-        return lambda: run.released.set() or response.result()
-
-    def finish(self, header=None):
-        assert self.send(header) == "complete"
-        self.assert_paid_once(self.app.database, self.response)
-
-    def count(self):
-        return self.effects(self.app.database)
-
-    def sql(self, statement):
-        return query(self.app.database, f"{statement} WHERE journal_key = '{self.id}'")
-
-    def admin(self, action, **arguments):
-        return self.app.admin(action, **{"journal": self.id} | arguments)
-
-
-@pytest.fixture
-def new(app, control):
-    return lambda: Request(app, control)
-
-
-@pytest.fixture
-def it(new):
-    return new()
-
-
-def marker(response):
-    return response.headers.get("idempotency-journal")
-
-
-def blocked(step):
-    return f'blocked; step="{step}"'
-
-
-def needs_server(app):
-    if app.variant.endswith("sqlite"):
-        pytest.skip("SQLite has no server")
-
-
+@pytest.mark.compact
 def test_a_lost_response_is_rebuilt_without_any_call(it):
     it.finish()
     first = it.response.json()
@@ -124,6 +36,7 @@ def test_the_provider_key_matches_the_contract(it):
     assert it.keys == ["e67f2a7f-81ac-449d-81e7-aa6a741a7082"]
 
 
+@pytest.mark.compact
 def test_without_the_header_steps_run_and_nothing_is_recorded(it):
     before = query(it.app.database, "SELECT count(*) FROM oncegate_steps")
     assert [it.send(False), it.send(False, fails={"sent:save": 500})] == [None, None]
@@ -139,11 +52,13 @@ def test_bad_headers_and_names_run_nothing(it):
     assert it.keys == []
 
 
+@pytest.mark.compact
 def test_a_name_is_used_once_and_is_case_sensitive(it):
     assert (it.send(steps=[CHARGE, CHARGE], catch=True), len(it.keys)) == ("incomplete", 1)
     assert (it.send(steps=[CHARGE, ("call", "Charge")]), it.count()) == ("complete", (2, 0, 0))
 
 
+@pytest.mark.compact
 def test_a_later_since_continues_an_open_journal_and_replaces_a_finished_one(it):
     assert it.send(fails={"sent:charge": 500}) == "incomplete"
     it.finish(it.header(later=1))
@@ -172,6 +87,7 @@ def test_another_request_never_continues_a_journal(it):
     assert it.keys[0] not in it.response.text
 
 
+@pytest.mark.compact
 def test_pruning_keeps_open_and_recent_journals(new):
     old, unfinished, recent = new(), new(), new()
     old.finish()
@@ -201,10 +117,11 @@ def test_the_attempt_that_began_last_holds_the_journal(new):
         assert (marker(response), len(it.keys)) == ("complete", 1), point
 
 
+@pytest.mark.compact
 def test_a_step_waits_for_a_takeover_that_is_committing(it):
     needs_server(it.app)
     stalled, waiting = it.hold("before:charge"), "SELECT 1 FROM pg_locks WHERE NOT granted"
-    if it.app.variant.endswith("mysql"):
+    if it.app.database.startswith("mysql"):
         waiting = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'INSERT%'"
     with closing(connect(it.app.database)) as db, db.cursor() as cursor:
         cursor.execute("BEGIN")
@@ -215,12 +132,14 @@ def test_a_step_waits_for_a_takeover_that_is_committing(it):
     assert (marker(response.result()), it.keys) == ("incomplete", [])
 
 
+@pytest.mark.compact
 def test_the_first_recorded_result_counts(it):
     first, second = it.hold("sent:charge"), it.hold("sent:charge")
     first()
     assert (second().json()["charge"]["call"], len(it.keys)) == (1, 2)
 
 
+@pytest.mark.compact
 @pytest.mark.parametrize("point", IN_RECEIPT)
 def test_a_keyless_call_blocks_until_an_operator_resolves_it(it, point):
     assert it.send(fails={point: 500}) == "incomplete"
@@ -243,6 +162,7 @@ def test_only_a_keyless_call_that_sent_nothing_is_withdrawn(it):
     it.finish()
 
 
+@pytest.mark.compact
 def test_a_call_that_the_provider_may_have_forgotten_blocks(it):
     for _ in range(2):  # Repeating the call does not make it younger.
         assert it.send(fails={"sent:charge": 500}) == "incomplete"
@@ -250,6 +170,7 @@ def test_a_call_that_the_provider_may_have_forgotten_blocks(it):
     assert (it.send(), len(it.keys)) == (blocked("charge"), 2)
 
 
+@pytest.mark.compact
 def test_a_failed_transaction_leaves_neither_its_effects_nor_its_step(it):
     assert (it.send(fails={"sent:save": 500}, catch=True), it.count()) == ("incomplete", (1, 1, 0))
     it.finish()
@@ -274,6 +195,7 @@ def test_a_finished_journal_starts_no_step(it):
     assert (it.send(), it.count()) == (blocked("receipt"), (1, 0, 0))
 
 
+@pytest.mark.compact
 def test_failures_and_transient_statuses_do_not_finish(it):
     assert (it.send(steps=[], throw=True), it.response.status_code) == ("incomplete", 500)
     for status in (307, 308, 401, 407, 408, 421, 425, 429, 500, 503):
@@ -290,6 +212,7 @@ def test_closing_stops_a_stalled_handler(it, point):
     assert (it.send(), it.count()) == ("blocked", before)
 
 
+@pytest.mark.compact
 def test_simultaneous_attempts_pay_once(new):
     for _ in range(3):
         it = new()
@@ -302,8 +225,6 @@ def test_simultaneous_attempts_pay_once(new):
 
 def test_a_call_step_takes_at_most_three_round_trips(it):
     needs_server(it.app)
-    if "function" in it.app.variant:
-        pytest.skip("without a pool, each statement opens a connection")
     counts = []
     it.observe = lambda point: counts.append(it.app.relay.round_trips)
     assert it.send(steps=[("call", f"charge-{n}") for n in range(25)]) == "complete"
@@ -318,6 +239,7 @@ def test_the_database_ends_a_stalled_transaction(it):
     assert (marker(stalled()), it.count()) == ("incomplete", (1, 1, 1))
 
 
+@pytest.mark.compact
 def test_losing_any_reply_from_the_database_repeats_nothing(app, new):
     needs_server(app)
     for number in itertools.count(1):
