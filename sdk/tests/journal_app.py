@@ -9,6 +9,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any
@@ -88,10 +89,25 @@ def question(path: str, body: Json) -> bytes:
     return f"POST {path} HTTP/1.0\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
 
 
+class Declined(Exception):
+    def __init__(self, code: str) -> None:
+        super().__init__("declined")
+        self.code = code
+
+
+def options(step: Json) -> Json:
+    rule = Declined if FRAMEWORK == "asyncio" else lambda error: isinstance(error, Declined)
+    key = {"key": step["key"]} if "key" in step else {}
+    return key | {"final_on": rule if step.get("final") else ()}
+
+
 def answer(response: bytes) -> Any:
-    if (status := int(response.split()[1])) != 200:
+    status, body = int(response.split()[1]), json.loads(response.partition(b"\r\n\r\n")[2])
+    if status == 402:
+        raise Declined(body["code"])
+    if status != 200:
         raise oncegate.NothingSent if status == 503 else RuntimeError(status)
-    return json.loads(response.partition(b"\r\n\r\n")[2])
+    return object() if body == "unrecordable" else body
 
 
 def administer(journal: Journal | AsyncJournal, body: Json) -> Any:
@@ -125,18 +141,35 @@ class Blocking:
             return {}, plan["reject"]
         attempt, run, results = self.journal.begin(source), plan["run"], {}
 
-        def work(argument: Any = None) -> Any:
+        def work(kind: str, name: str, argument: Any = None) -> Any:
             if kind == "transaction":
                 insert(argument, payment, run)
             key = argument if kind == "call" else None
             return self.control("/effect", run=run, name=name, key=key)
 
-        for step in plan["steps"]:
+        def is_undone(step: Json) -> bool:
             kind, name = step["kind"], step["name"]
             self.control("/at", run=run, point=f"before:{name}")
-            results[name] = None
+            results[name], method = None, getattr(attempt, kind)
             with suppress(*[Exception] * plan["catch"]):
-                results[name] = getattr(attempt, kind)(name, work)
+                try:
+                    results[name] = method(name, partial(work, kind, name), **options(step))
+                except Declined as error:
+                    if "undo" not in step:
+                        raise
+                    results[name] = {"declined": error.code}
+                    for other in step["undo"]:
+                        is_undone(other)
+                    return True
+            return False
+
+        if plan.get("together"):
+            with ThreadPoolExecutor(len(plan["steps"])) as executor:
+                list(executor.map(is_undone, plan["steps"]))
+        else:
+            for step in plan["steps"]:
+                if is_undone(step):
+                    break
         self.control("/at", run=run, point="end")
         if plan["throw"]:
             raise RuntimeError("the handler failed")
@@ -169,18 +202,34 @@ class Asynchronous:
             return {}, plan["reject"]
         attempt, run, results = await self.journal.begin(source), plan["run"], {}
 
-        async def work(argument: Any = None) -> Any:
+        async def work(kind: str, name: str, argument: Any = None) -> Any:
             if kind == "transaction":
                 await insert(argument, payment, run)
             key = argument if kind == "call" else None
             return await self.control("/effect", run=run, name=name, key=key)
 
-        for step in plan["steps"]:
+        async def is_undone(step: Json) -> bool:
             kind, name = step["kind"], step["name"]
             await self.control("/at", run=run, point=f"before:{name}")
-            results[name] = None
+            results[name], method = None, getattr(attempt, kind)
             with suppress(*[Exception] * plan["catch"]):
-                results[name] = await getattr(attempt, kind)(name, work)
+                try:
+                    results[name] = await method(name, partial(work, kind, name), **options(step))
+                except Declined as error:
+                    if "undo" not in step:
+                        raise
+                    results[name] = {"declined": error.code}
+                    for other in step["undo"]:
+                        await is_undone(other)
+                    return True
+            return False
+
+        if plan.get("together"):
+            await asyncio.gather(*map(is_undone, plan["steps"]))
+        else:
+            for step in plan["steps"]:
+                if await is_undone(step):
+                    break
         await self.control("/at", run=run, point="end")
         if plan["throw"]:
             raise RuntimeError("the handler failed")

@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
 from types import SimpleNamespace
@@ -18,9 +18,12 @@ from databases import Relay, connect
 from harness import ADMIN, HERE, TIMEOUT, free_ports, wait_for
 from journal_harness import (
     CHARGE,
-    COMMANDS,
+    FULL_VARIANTS,
     IN_RECEIPT,
     POINTS,
+    REFUND_POINTS,
+    REFUNDING,
+    REFUSED,
     Application,
     Payment,
     Run,
@@ -30,7 +33,6 @@ from journal_harness import (
 )
 from oncegate.journal import Journal
 
-VARIANTS = ["asyncio-asyncpg-postgresql", "threads-sqlalchemy-mysql", *COMMANDS]
 API_KEY = {"authorization": "Bearer alice"}
 # The gateway names this caller as the middleware does, so they share a record.
 SAME_CALLER = {"x-tenant": "dev", "x-user": "alice", "x-secret": "bob"}
@@ -78,7 +80,7 @@ class Site:
         balancer.target = self.survivor.port
 
 
-@pytest.fixture(scope="module", params=VARIANTS)
+@pytest.fixture(scope="module", params=FULL_VARIANTS)
 def site(request, databases, control, cluster, balancer):
     site = Site(
         request.param, create_database(databases, request.param), control, cluster, balancer
@@ -91,7 +93,7 @@ class Client(Payment):
     def __init__(self, site, entry, *script):
         super().__init__(site.control)
         self.site, self.entry, self.script = site, entry, list(script)
-        self.headers, self.point = {}, ""
+        self.headers, self.point, self.plan = {}, "", {}
         self.admin = f"{site.cluster.api}/v1/admin/records"
 
     def post(self):
@@ -165,11 +167,11 @@ def each(clients, function):
             raise error
 
 
-def stall(site, entry, point):
+def stall(site, entry, point, **plan):
     """Returns a client whose handler waits at a point."""
     it = Client(site, entry)
-    it.point = point
-    it.default = it.stalled = Run(point)
+    it.point, it.plan = point, plan
+    it.default = it.stalled = Run(point, **plan)
     it.original = background(it.retry, until=lambda: it.stalled.arrived.is_set() or it.is_stuck())
     return it.reaches(it.stalled) and it
 
@@ -178,6 +180,8 @@ def stall_everywhere(site, victim):
     site.balancer.switch(victim.port)
     each([Client(site, entry) for entry in ENTRIES], Client.assert_paid)  # Warms it up.
     stalls = [partial(stall, site, entry, point) for point in POINTS for entry in ENTRIES]
+    refund = {"steps": REFUNDING, "fails": REFUSED}
+    stalls += [partial(stall, site, "gateway", point, **refund) for point in REFUND_POINTS]
     with ThreadPoolExecutor(8) as executor:
         return list(executor.map(wait_for, stalls))
 
@@ -188,7 +192,7 @@ def test_a_fault_at_any_point_pays_once(site, fault):
         clients = stall_everywhere(site, victim)
         victim.process.send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
         for it in clients:
-            it.default = Run("before:charge" if fault == "race" else "")
+            it.default = Run("before:charge" if fault == "race" else "", **it.plan)
         site.balancer.target = site.survivor.port
         retries = background(each, clients, lambda it: it.retry(until=it.is_stuck))
         if fault == "race":
@@ -212,7 +216,7 @@ def test_a_fault_at_any_point_pays_once(site, fault):
             assert it.point in IN_RECEIPT or it.receipts
             it.unblock()
             it.retry()
-        it.assert_paid(it.response)
+        (it.assert_refunded_once if it.plan else it.assert_paid_once)(site.database, it.response)
         if (original := it.original.result()).is_success:
             assert original.json() == it.response.json()
 
@@ -266,17 +270,19 @@ def test_a_python_worker_stores_a_final_error_only_with_a_finished_journal(clust
     def decline(_):
         raise oncegate.FinalError("declined")
 
+    def after_a_failure(grant):
+        with suppress(ValueError):
+            journal.begin(grant).call("charge", int)
+        decline(grant)
+
     def inside_a_step(grant):
         journal.begin(grant).call("charge", decline)
 
-    def after_the_step(grant):
-        decline(journal.begin(grant).call("charge", str))
-
     with oncegate.Client(cluster.api, "dev") as client:
-        for work in (inside_a_step, decline):
+        for work in (after_a_failure, decline):
             with pytest.raises(oncegate.OncegateError):
                 client.run("resumed", key, 1, work)
         for is_replay in (False, True):
             with pytest.raises(oncegate.FinalError) as raised:
-                client.run("resumed", key, 1, after_the_step)
+                client.run("resumed", key, 1, inside_a_step)
             assert raised.value.replayed == is_replay

@@ -55,7 +55,8 @@ def test_the_published_statements_are_the_ones_that_run():
     assert _sql.STATEMENTS.keys() - published.keys() == {
         "now",
         "unfinished",
-        "has_tables",
+        "columns",
+        "limit_locks",
         "lock_schema",
     }
     for name, text in published.items():
@@ -81,10 +82,12 @@ def test_every_attempt_gets_the_same_types(journal):
         assert attempt.call_once("typed", lambda: {1}, serializer=as_set) == {1}
 
 
-def test_the_fallback_key_applies_only_without_a_journal(journal):
+def test_the_fallback_key_applies_only_without_a_journal(journal, caplog):
     assert journal.begin(None).call("charge", str, fallback_key="mine") == "mine"
     key = journal.begin(HEADER).call("charge", str, fallback_key="mine")
     assert [it.steps["charge"].provider_key for it in journal.unfinished()] == [key]
+    journal.begin(HEADER).call("charge", str, fallback_key="mine")
+    assert caplog.text.count("pass it as key=") == 1
 
 
 def test_without_middleware_a_refused_attempt_still_has_its_marker(journal):
@@ -96,15 +99,15 @@ def test_without_middleware_a_refused_attempt_still_has_its_marker(journal):
     assert (attempt.finish(500), journal.inspect("k").state) == ("blocked", "closed")
 
 
-def test_overlapping_and_cancelled_steps_do_not_finish(url):
+def test_nested_and_cancelled_steps_do_not_finish(url):
     async def main():
         journal = AsyncJournal(partial(psycopg.AsyncConnection.connect, url))
         attempt = await journal.begin(HEADER)
-        steps = (attempt.call(name, lambda _: asyncio.sleep(0)) for name in "ab")
-        _, second = await asyncio.gather(*steps, return_exceptions=True)
-        assert (type(second), await attempt.finish(200)) == (JournalError, "incomplete")
+        with pytest.raises(JournalError, match="inside another step"):
+            await attempt.call("a", lambda _: attempt.call("b", pytest.fail), final_on=Exception)
+        assert await attempt.finish(200) == "incomplete"
         attempt = await journal.begin(HEADER)
-        await attempt.call("a", pytest.fail)
+        await attempt.call("a", lambda _: asyncio.sleep(0))
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(attempt.call("b", lambda _: asyncio.Event().wait()), 0.2)
         assert await attempt.finish(200) == "incomplete"

@@ -19,7 +19,7 @@ _SHORT_MESSAGE = 256
 
 class Policy:
     def __init__(self, release_on: ExceptionTypes, final_on: ExceptionTypes) -> None:
-        self._released, self._final = _classes(release_on), _classes(final_on)
+        self._released, self._final = classes_of(release_on), classes_of(final_on)
         if self._released & self._final:
             raise ValueError("an exception class cannot be in both release_on and final_on")
 
@@ -42,8 +42,8 @@ class Policy:
                 generic.replayed = True
             case _:
                 raise ValueError("not a stored error")
-        named = [it for it in _family([FinalError, *self._final]) if _type_name(it) == name]
-        exact = [it for it in named if _qualified(it) == stored.get("class")]
+        named = [it for it in family([FinalError, *self._final]) if type_name(it) == name]
+        exact = [it for it in named if qualified(it) == stored.get("class")]
         if exact or len(set(named)) == 1:
             with suppress(Exception):
                 return _instantiate((exact or named)[-1], stored, generic)
@@ -66,7 +66,7 @@ def responses(error: BaseException) -> list[JsonObject]:
         details = {"data": attributes}
     name = str(error.type) if isinstance(error, FinalError) else type(error).__name__
     short = {"type": name, "message": message[:_SHORT_MESSAGE], "data": None}
-    short["class"] = _qualified(type(error))
+    short["class"] = qualified(type(error))
     args = [_or_none(it) for it in error.args]
     whole = short | details | {"message": message, "args": args if None not in args else None}
     bodies = (base64.b64encode(MARKER + encode(it) + b"\n").decode() for it in (whole, short))
@@ -94,24 +94,24 @@ def _instantiate(kind: type[Exception], stored: JsonObject, generic: FinalError)
     return error
 
 
-def _classes(types: ExceptionTypes) -> set[type[Exception]]:
+def classes_of(types: ExceptionTypes) -> set[type[Exception]]:
     classes = {types} if isinstance(types, type) else set(types)
     if not all(isinstance(it, type) and issubclass(it, Exception) for it in classes):
         raise TypeError("release_on and final_on take subclasses of Exception")
     return classes
 
 
-def _family(classes: Iterable[type[Exception]]) -> Iterator[type[Exception]]:
+def family(classes: Iterable[type[Exception]]) -> Iterator[type[Exception]]:
     for kind in classes:
         yield kind
-        yield from _family(kind.__subclasses__())
+        yield from family(kind.__subclasses__())
 
 
-def _type_name(kind: type[Exception]) -> str:
+def type_name(kind: type[Exception]) -> str:
     return kind.type if issubclass(kind, FinalError) else kind.__name__
 
 
-def _qualified(kind: type) -> str:
+def qualified(kind: type) -> str:
     return f"{kind.__module__}.{kind.__qualname__}"
 
 

@@ -23,7 +23,7 @@ from ._keys import Key, spellings
 from ._protocol import Lease, Protocol
 from ._recovery import log
 from ._serializer import Inferred, Serializer
-from .journal._core import Core
+from .journal._core import FINAL_ERROR, Core
 from .journal._errors import JournalError
 from .journal._slot import slot_of
 
@@ -78,7 +78,7 @@ class Job(Claim):
 
     def status(self, error: BaseException) -> int:
         """The status with which a journal's attempt ends. A final error is an outcome."""
-        return 200 if self._policy.classify(error) == "final" else 500
+        return FINAL_ERROR if self._policy.classify(error) == "final" else 500
 
     def complete(self, lease: Lease, result: object) -> Future[Outcome[Any] | Exception]:
         """Complete the key, without the result if that cannot be stored."""
@@ -148,7 +148,9 @@ def _marker(lease: Lease) -> JsonObject:
 
 def _unfinished(lease: Lease) -> Core | None:
     attempt = slot_of(lease.grant).core
-    return attempt if attempt and attempt.is_recorded and attempt.marker != "complete" else None
+    if not (attempt and attempt.is_recorded) or (attempt.marker or "").startswith("complete"):
+        return None
+    return attempt
 
 
 def _reason(attempt: Core) -> Exception:

@@ -3,7 +3,7 @@
 import base64
 import dataclasses
 import json
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
@@ -17,7 +17,7 @@ def encode(value: object) -> bytes:
         try:
             text = _dumps(value)
         except TypeError:
-            text = _dumps(_simplify(value))
+            text = _dumps(simplify(value))
     except RecursionError:
         raise ValueError("the value contains itself or is nested too deeply") from None
     return text.encode(errors="backslashreplace")  # A lone surrogate becomes a JSON escape.
@@ -44,10 +44,12 @@ def _dumps(value: object, sort_keys: bool = False) -> str:
     )
 
 
-def _simplify(value: Any) -> object:
+def simplify(value: Any, convert: Callable[[Any], object] = lambda it: it) -> object:
+    """Reduce a value to what the `json` module accepts. `convert` sees each part first."""
+    value = convert(value)
     match value:
         case Enum():
-            return _simplify(value.value)
+            return simplify(value.value, convert)
         case None | str() | int() | float():
             return value
         case Decimal() | UUID():
@@ -57,21 +59,23 @@ def _simplify(value: Any) -> object:
         case bytes() | bytearray():
             return base64.b64encode(value).decode()
         case list() | tuple():
-            return [_simplify(item) for item in value]
+            return [simplify(item, convert) for item in value]
         case Set():
             # The order of iteration differs between processes.
             return sorted(map(json_form, value), key=lambda item: _dumps(item, sort_keys=True))
         case Mapping():
-            return _members(value)
+            return _members(value, convert)
     if is_model(type(value)):
         return value.model_dump(mode="json", round_trip=True, by_alias=not validates_by_name(value))
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return _members({it.name: getattr(value, it.name) for it in dataclasses.fields(value)})
+        return _members(
+            {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}, convert
+        )
     raise TypeError(f"an object of type {type(value).__name__} has no JSON form")
 
 
-def _members(mapping: Mapping[Any, object]) -> object:
-    members = {_simplify(name): _simplify(value) for name, value in mapping.items()}
+def _members(mapping: Mapping[Any, object], convert: Callable[[Any], object]) -> object:
+    members = {simplify(name): simplify(value, convert) for name, value in mapping.items()}
     if len(members) < len(mapping):
         raise ValueError("two keys of a mapping have the same JSON form")
     return members

@@ -18,6 +18,7 @@ from ._grant import as_current
 from ._json import encode
 from ._protocol import BODY_MAX, Lease
 from ._recovery import log
+from .journal._sessions import tracking
 from .journal._slot import HEADER, SLOT, Slot, effective_status, slot_of
 
 __all__ = ["IdempotencyMiddleware", "JournalMiddleware"]
@@ -72,7 +73,8 @@ async def _call_marking(
         await send(message)
 
     try:
-        await app(scope, receive, mark)
+        with tracking():
+            await app(scope, receive, mark)
     except Exception:
         # An outer layer's error page would have no marker. The exception still reaches its log.
         if has_error_page and slot.is_recorded and not has_begun:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from .journal._sessions import tracking
 from .journal._slot import ENVIRON_HEADER, HEADER, SLOT, Slot, effective_status
 
 __all__ = ["JournalMiddleware"]
@@ -19,25 +20,32 @@ class JournalMiddleware:
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         slot = environ[SLOT] = Slot(environ.get(ENVIRON_HEADER))
-        if slot.header is None:
-            return self.app(environ, start_response)
-        return self._marked(slot, environ, start_response)
 
-    def _marked(
-        self, slot: Slot, environ: WSGIEnvironment, start_response: StartResponse
-    ) -> Iterator[bytes]:
         def start(
             status: str, headers: list[tuple[str, str]], exc_info: Any = None
         ) -> Callable[[bytes], object]:
             if marker := slot.finish_blocking(effective_status(int(status[:3]), headers)):
                 # An error page that replaces the real response must not be stored.
-                marker = "incomplete" if exc_info and marker == "complete" else marker
+                marker = "incomplete" if exc_info and marker.startswith("complete") else marker
                 headers = [*(it for it in headers if it[0].lower() != HEADER), (HEADER, marker)]
             return start_response(status, headers, exc_info)
 
+        def respond() -> Iterable[bytes]:
+            with tracking():
+                return self.app(environ, start)
+
+        return respond() if slot.header is None else self._marked(slot, environ, start, respond)
+
+    def _marked(
+        self,
+        slot: Slot,
+        environ: WSGIEnvironment,
+        start: StartResponse,
+        respond: Callable[[], Iterable[bytes]],
+    ) -> Iterator[bytes]:
         body: Iterable[bytes] = ()
         try:
-            for chunk in (body := self.app(environ, start)):  # noqa: UP028 (it would close twice)
+            for chunk in (body := respond()):  # noqa: UP028 (it would close twice)
                 yield chunk
         except Exception:
             if not slot.is_recorded:

@@ -2,10 +2,12 @@
 
 from ._admin import Entry, Step
 from ._api import AsyncAttempt, AsyncJournal, Attempt, Journal
+from ._connection import Adapter
 from ._errors import BlockedError, JournalError, SupersededError
 from ._sql import schema
 
 __all__ = [
+    "Adapter",
     "AsyncAttempt",
     "AsyncJournal",
     "Attempt",

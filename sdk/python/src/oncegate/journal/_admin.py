@@ -1,17 +1,18 @@
 """Reads, repairs and prunes journals."""
 
-import json
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
-from .._json import json_form
-from ._connection import Connect, run_alone
+from .._recovery import log
+from ._connection import Connect, Connection, run_alone
 from ._errors import JournalError
 from ._header import Header, provider_key
-from ._sql import schema
+from ._sql import ADDED_COLUMNS, MIGRATION_ADVICE, schema
 
-Kind = Literal["call", "call_once", "transaction"]
+Kind = Literal["call", "call_once", "transaction", "keyed_call", "failed"]
+
+_MIGRATION_TRIES = 3
 
 
 @dataclass(frozen=True)
@@ -20,10 +21,12 @@ class Step:
 
     kind: Kind
     result: str | None
-    """JSON text, or None if the step's outcome is unknown."""
+    """JSON text, or None if the step has failed or its outcome is unknown."""
     age_ms: int
     provider_key: str | None
     """The key that a `call` gave its provider."""
+    error: str | None = None
+    """The JSON text of a final error."""
 
 
 @dataclass(frozen=True)
@@ -39,11 +42,6 @@ class Entry:
     steps: dict[str, Step]
 
 
-def to_text(result: object) -> str:
-    """The text is ASCII, so that it survives any connection's character set."""
-    return json.dumps(json_form(result), separators=(",", ":"))
-
-
 async def load(connect: Connect, key: str) -> Entry | None:
     if not (rows := (await run_alone(connect, "load", {"key": key})).rows):
         return None
@@ -53,6 +51,11 @@ async def load(connect: Connect, key: str) -> Entry | None:
         for *_, name, kind, result, age in rows
         if name is not None
     }
+    if detailed := {name for name, it in steps.items() if it.kind in ("keyed_call", "failed")}:
+        details = await run_alone(connect, "details", {"key": key, "began": began})
+        for name, sent, error in details.rows:
+            if name in detailed:
+                steps[name] = replace(steps[name], provider_key=sent, error=error)
     return Entry(key, holder, state, began, since, digest, steps)
 
 
@@ -62,13 +65,42 @@ async def unfinished(connect: Connect, limit: int) -> list[Entry]:
 
 
 async def create_tables(connect: Connect) -> None:
+    await _create_tables(connect)
+    # A try fails if the table is busy, or if another replica has just added the column.
+    for _ in range(_MIGRATION_TRIES):
+        try:
+            present = (await run_alone(connect, "columns", {})).rows
+            if missing := [it for name, it in ADDED_COLUMNS.items() if (name,) not in present]:
+                async with connect() as connection:
+                    await _alter(connection, missing)
+            return
+        except Exception as error:
+            cause = error
+    log.warning("%s (%s)", MIGRATION_ADVICE, cause)
+
+
+async def _alter(connection: Connection, statements: list[str]) -> None:
+    """The wait for the table's lock is limited, because every step queues behind it."""
+    is_mysql = connection.dialect == "mysql"
+    async with connection.autocommit() if is_mysql else connection.transaction():
+        if connection.dialect != "sqlite":
+            await connection.run("limit_locks", {})
+        try:
+            for text in statements:
+                await connection.send(text.replace(" text", " longtext") if is_mysql else text, ())
+        finally:
+            if is_mysql:
+                await connection.run("restore_locks", {})
+
+
+async def _create_tables(connect: Connect) -> None:
     async with connect() as connection:
         is_postgresql = connection.dialect == "postgresql"
         async with connection.transaction() if is_postgresql else connection.autocommit():
+            # Even with IF NOT EXISTS, creation races, and waits for running transactions.
+            if connection.dialect != "sqlite" and (await connection.run("columns", {})).rows:
+                return
             if is_postgresql:
-                # Even with IF NOT EXISTS, creation races, and waits for running transactions.
-                if (await connection.run("has_tables", {})).rows:
-                    return
                 await connection.run("lock_schema", {})
             for statement in schema(connection.dialect):
                 await connection.send(statement, ())

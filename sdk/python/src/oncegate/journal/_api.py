@@ -9,7 +9,9 @@ from ._admin import Entry
 from ._connection import run_blocking
 from ._core import Core
 from ._drivers import connector
+from ._final import FinalOn
 from ._slot import slot_of
+from ._values import to_text
 
 T = TypeVar("T")
 
@@ -18,7 +20,10 @@ class Attempt:
     """One run of a handler. A step that an earlier attempt recorded returns its result at once.
 
     A result is stored as JSON, and restored by `serializer` or to the work's return annotation.
-    An exception from a step ends the attempt even if it is caught, so return a decline as a value.
+
+    `final_on` has the exceptions that prove that a step had no effect: a class, a tuple of classes
+    or a predicate. Those and `FinalError` are recorded, every attempt raises a copy, and the
+    handler can catch it and go on. Any other exception ends the attempt even if it is caught.
     """
 
     def __init__(self, core: Core) -> None:
@@ -29,30 +34,45 @@ class Attempt:
         name: str,
         work: Callable[[str], T],
         *,
+        final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        key: str | None = None,
         fallback_key: str | None = None,
     ) -> T:
         """Call a provider that deduplicates by the key that `work` receives.
 
-        Every attempt gets the same key. A request without a journal gets `fallback_key`, or a
-        random key.
+        Every attempt gets the key with which the step began: `key`, or one derived from the
+        request. Without `key` and without a journal, it is `fallback_key` or a random one.
         """
-        return cast(T, run_blocking(self._core.step("call", name, work, serializer, fallback_key)))
+        step = self._core.step("call", name, work, serializer, final_on, key, fallback_key)
+        return cast(T, run_blocking(step))
 
     def call_once(
-        self, name: str, work: Callable[[], T], *, serializer: Serializer | None = None
+        self,
+        name: str,
+        work: Callable[[], T],
+        *,
+        final_on: FinalOn = (),
+        serializer: Serializer | None = None,
     ) -> T:
         """Call a provider without keys. If the outcome is lost, the request is blocked.
 
         If `work` raises `NothingSent`, the next attempt calls it again.
         """
-        return cast(T, run_blocking(self._core.step("call_once", name, work, serializer)))
+        return cast(T, run_blocking(self._core.step("call_once", name, work, serializer, final_on)))
 
     def transaction(
-        self, name: str, work: Callable[[Any], T], *, serializer: Serializer | None = None
+        self,
+        name: str,
+        work: Callable[[Any], T],
+        *,
+        final_on: FinalOn = (),
+        serializer: Serializer | None = None,
     ) -> T:
         """Commit the step together with what `work` writes through the connection it receives."""
-        return cast(T, run_blocking(self._core.step("transaction", name, work, serializer)))
+        return cast(
+            T, run_blocking(self._core.step("transaction", name, work, serializer, final_on))
+        )
 
     def finish(self, status: int) -> str | None:
         """Return the response's `Idempotency-Journal` value. Middleware and `run` call this."""
@@ -60,7 +80,7 @@ class Attempt:
 
 
 class AsyncAttempt:
-    """Like `Attempt`, for asyncio. Await each step before you start the next."""
+    """Like `Attempt`, for asyncio. Independent steps can run together, as with `gather`."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -70,27 +90,36 @@ class AsyncAttempt:
         name: str,
         work: Callable[[str], Awaitable[T]],
         *,
+        final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        key: str | None = None,
         fallback_key: str | None = None,
     ) -> T:
         """Like `Attempt.call`."""
-        return cast(T, await self._core.step("call", name, work, serializer, fallback_key))
+        step = self._core.step("call", name, work, serializer, final_on, key, fallback_key)
+        return cast(T, await step)
 
     async def call_once(
-        self, name: str, work: Callable[[], Awaitable[T]], *, serializer: Serializer | None = None
+        self,
+        name: str,
+        work: Callable[[], Awaitable[T]],
+        *,
+        final_on: FinalOn = (),
+        serializer: Serializer | None = None,
     ) -> T:
         """Like `Attempt.call_once`."""
-        return cast(T, await self._core.step("call_once", name, work, serializer))
+        return cast(T, await self._core.step("call_once", name, work, serializer, final_on))
 
     async def transaction(
         self,
         name: str,
         work: Callable[[Any], Awaitable[T]],
         *,
+        final_on: FinalOn = (),
         serializer: Serializer | None = None,
     ) -> T:
         """Like `Attempt.transaction`."""
-        return cast(T, await self._core.step("transaction", name, work, serializer))
+        return cast(T, await self._core.step("transaction", name, work, serializer, final_on))
 
     async def finish(self, status: int) -> str | None:
         """Like `Attempt.finish`."""
@@ -107,7 +136,7 @@ class _Base:
 
     async def _begin(self, source: object) -> Core:
         slot = slot_of(source)
-        slot.fill(core := Core(self._connect, slot.header, self._idle_timeout, self._is_async))
+        slot.fill(core := Core(self._connect, slot.header, self._idle_timeout))
         try:
             await core.begin()
         except Exception:
@@ -122,7 +151,8 @@ class Journal(_Base):
 
     `database` is a psycopg pool, a SQLAlchemy engine or sessionmaker, `django.db.connection`, or a
     function. The function returns a new psycopg, PyMySQL or sqlite3 connection, or a context
-    manager that lends one. The database ends a transaction step that is idle for `idle_timeout`
+    manager that lends one or an `Adapter`. Do not share a pool with requests that hold a connection
+    while they run steps. The database ends a transaction step that is idle for `idle_timeout`
     seconds, so that a frozen handler cannot keep its locks.
 
     A `journal` argument is a journal key, or the whole value of the request header.
@@ -139,7 +169,7 @@ class Journal(_Base):
         return Attempt(run_blocking(self._begin(source)))
 
     def create_tables(self) -> None:
-        """Create the tables unless they exist. `schema` has the statements for a migration."""
+        """Create the tables, or add their missing columns. `schema` has the tables as SQL."""
         run_blocking(_admin.create_tables(self._connect))
 
     def prune(self) -> int:
@@ -160,7 +190,7 @@ class Journal(_Base):
 
     def resolve(self, journal: str, step: str, result: object) -> None:
         """In a closed journal, record the result of a started step that took effect."""
-        run_blocking(_admin.settle(self._connect, journal, step, _admin.to_text(result)))
+        run_blocking(_admin.settle(self._connect, journal, step, to_text(result)))
 
     def discard(self, journal: str, step: str) -> None:
         """In a closed journal, forget a started step that can no longer take effect."""
@@ -202,7 +232,7 @@ class AsyncJournal(_Base):
 
     async def resolve(self, journal: str, step: str, result: object) -> None:
         """Like `Journal.resolve`."""
-        await _admin.settle(self._connect, journal, step, _admin.to_text(result))
+        await _admin.settle(self._connect, journal, step, to_text(result))
 
     async def discard(self, journal: str, step: str) -> None:
         """Like `Journal.discard`."""

@@ -4,20 +4,44 @@ The journal's logic is written once, as coroutines. With a blocking driver they 
 `run_blocking` completes them on the caller's thread, without an event loop.
 """
 
+import asyncio
 import inspect
+import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from typing import Any, NamedTuple, TypeVar, cast
 
+from ._sessions import guarding
 from ._sql import Dialect, translate
 
 T = TypeVar("T")
+Reply = tuple[int, Sequence[Sequence[Any]]]
 
 
 class Result(NamedTuple):
     changed: int
     rows: list[tuple[Any, ...]]
+
+
+class Adapter(ABC):
+    """One connection of a library that the journal does not know.
+
+    Give the journal a function that returns a context manager, which lends an adapter. For
+    `AsyncJournal`, that manager and both methods are asynchronous.
+    """
+
+    dialect: Dialect
+    placeholder = "%s"
+    """How the library marks a parameter. `{}` stands for its position, as in `${}`."""
+
+    @abstractmethod
+    def execute(self, sql: str, parameters: tuple[object, ...]) -> Reply | Awaitable[Reply]:
+        """Return the number of changed rows, and the rows. Outside `transaction`, also commit."""
+
+    @abstractmethod
+    def transaction(self) -> AbstractContextManager[Any] | AbstractAsyncContextManager[Any]:
+        """Yield what the step's function receives. Then commit, or roll back after an error."""
 
 
 class Connection(ABC):
@@ -40,6 +64,10 @@ class Connection(ABC):
     def transaction(self) -> AbstractAsyncContextManager[Any]:
         """The block is one transaction. Yields the object that the application works with."""
 
+    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[None]:
+        """Surrounds the application's part of a transaction, and checks where it has written."""
+        return guarding(step, None)
+
 
 Connect = Callable[[], AbstractAsyncContextManager[Connection]]
 
@@ -57,6 +85,13 @@ def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
         return cast(T, done.value)
     coroutine.close()
     raise TypeError("an asynchronous database needs AsyncJournal")
+
+
+async def pause(seconds: float, is_async: bool) -> None:
+    if is_async:
+        await asyncio.sleep(seconds)
+    else:
+        time.sleep(seconds)
 
 
 async def resolved(value: Any) -> Any:

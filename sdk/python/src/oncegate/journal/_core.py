@@ -1,59 +1,59 @@
 """The rules of one attempt, for blocking and asynchronous handlers alike."""
 
-import inspect
-import json
-import math
-import secrets
 import threading
+import time
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from typing import Any
 
 from .._errors import NothingSent
 from .._failures import consume
 from .._recovery import log
-from .._serializer import Inferred, Serializer
-from ._admin import Entry, Kind, load, to_text
-from ._connection import Connect, Connection, Result, resolved, run_alone
-from ._errors import BlockedError, JournalError, SupersededError
+from .._serializer import Serializer
+from ._admin import Kind, Step
+from ._connection import pause
+from ._errors import BlockedError, JournalError, warn_once
+from ._final import FinalOn
 from ._header import NAME, Header, provider_key
+from ._pools import Pool
+from ._step import Work
+from ._store import Store
 
-Work = Callable[..., Awaitable[str]]
-
+# Takes the place of a status for a worker that ends with a final error.
+FINAL_ERROR = -1
 # These statuses invite a retry, which must find the journal open.
 _TRANSIENT = frozenset({307, 308, 401, 407, 408, 421, 425, 429})
+_REPEATABLE = frozenset({"call", "keyed_call"})
 # The rest of a provider's memory is left for the call to reach it.
 _REPEATABLE_SHARE = 0.9
-_SUPERSEDED = "a later attempt has taken over this request, or its journal was closed"
+_QUIET_SECONDS, _DRAIN_SECONDS, _POLL_SECONDS = 1, 5, 0.005
+_inside: ContextVar[tuple["Core", ...]] = ContextVar("oncegate_steps", default=())
 
 
 class Core:
-    _header: Header
-    _entry: Entry
-
-    def __init__(self, connect: Connect, header: str | None, idle: float, is_async: bool) -> None:
-        self.is_async, self.is_recorded = is_async, header is not None
+    def __init__(self, pool: Pool, header: str | None, idle: float) -> None:
+        self.is_async, self.is_recorded = pool.is_async, header is not None
         self.failure: BaseException | None = None
         self.marker: str | None = None
-        self._connect, self._text = connect, header
-        self._id = secrets.token_hex(16)
-        self._values: dict[str, object] = {
-            "attempt": self._id,
-            "idle_ms": str(math.ceil(1000 * idle)),
-            "idle_seconds": math.ceil(idle),
-        }
+        self._pool, self._text, self._idle = pool, header, idle
+        self._store: Store | None = None
+        self._failed_step: str | None = None
+        self._rejection: Exception | None = None
+        self._outcomes: list[Step] = []
         self._visited: set[str] = set()
-        # Nothing waits for this lock: it detects steps that overlap.
-        self._running = threading.Lock()
+        self._running: set[str] = set()
+        self._waiting: set[str] = set()
+        self._active_at, self._is_finishing = 0.0, False
+        # Orders threads' steps with each other and with the end. It is never held during I/O.
+        self._lock = threading.Lock()
 
     async def begin(self) -> None:
         if self._text is not None:
-            with self._turn():
-                self._header = Header.parse(self._text)
-                self._values |= self._header.parameters()
-                self._entry = await self._create() or await self._continue()
-                self._values["began"] = self._entry.began
+            with self._failing():
+                self._store = Store(self._pool, Header.parse(self._text), self._idle)
+                await self._store.begin()
 
     async def step(
         self,
@@ -61,178 +61,182 @@ class Core:
         name: str,
         function: Callable[..., object],
         serializer: Serializer | None,
+        final_on: FinalOn,
+        key: str | None = None,
         fallback_key: str | None = None,
     ) -> Any:
-        codec = serializer or Inferred(function)
-
-        async def work(*arguments: object) -> str:
-            result = function(*arguments)
-            if not self.is_async and inspect.iscoroutine(result):
-                result.close()
-                raise TypeError("the step returned a coroutine; use AsyncJournal")
-            return to_text(codec.encode(await resolved(result)))
-
-        with self._turn():
-            self._visit(name)
-            if not callable(function):
-                raise TypeError(f"step {name!r} needs a function, not its result")
-            if self.is_recorded:
-                text = await self._resume(kind, name, work) or await self._start(kind, name, work)
+        with self._visiting(name), self._failing(name):
+            work = Work(
+                self._pool, store := self._store, kind, name, function, serializer, final_on, key
+            )
+            if store:
+                if fallback_key and not key:
+                    warn_once(name, "has a journal, which overrides fallback_key; pass it as key=")
+                step = await self._resume(store, work) or await self._start(store, work)
             elif kind == "transaction":
-                text = await self._transact(name, work)
-            elif kind == "call":
-                text = await work(fallback_key or str(uuid.uuid4()))
+                step = await self._transact(work)
             else:
-                text = await work()
-            return codec.decode(json.loads(text))
+                step = await work.call(key or fallback_key or str(uuid.uuid4()))
+            self._outcomes.append(step)
+            if step.result is not None:
+                return work.decode(step.result)
+            error = work.rule.decode(step.error or "")
+        raise error
 
     async def finish(self, status: int) -> str | None:
+        if not self._store:
+            return self.abandon(status)
+        with self._lock:
+            self._is_finishing = True
+        # The next attempt would block on a keyless call that is about to record its result.
+        deadline = time.monotonic() + _DRAIN_SECONDS
+        while self._running and not self.marker and time.monotonic() < deadline:
+            await pause(_POLL_SECONDS, self.is_async)
+        if not self.marker and _is_final(status):
+            with suppress(Exception), self._failing():  # `failure` keeps the exception.
+                self._require_settled(status)
+                if self.failure and await self._store.reload():
+                    raise JournalError("the rejected step has committed its own transaction")
+                self._require_visited(self._store)
+                await self._store.hold("finish")
+                self.marker = "complete; effects" if self._has_effects(status) else "complete"
+        return self.abandon(status)
+
+    def abandon(self, status: int) -> str | None:
+        """Return the marker without the database, and log why the attempt is not complete."""
         if not self.is_recorded:
-            return None
-        if not self.marker and status < 500 and status not in _TRANSIENT:
-            with suppress(Exception), self._turn():  # `failure` keeps the exception.
-                self._require_visited()
-                self._require_held(await self._run("finish"))
-                self.marker = "complete"
-        if not self.marker:
-            self.marker = "incomplete"
+            self._warn_if_stuck(status)
+        elif not self.marker:
+            self.marker, self._is_finishing = "incomplete", True
             if isinstance(error := self.failure, BlockedError):
                 self.marker = f'blocked; step="{error.step}"' if error.step else "blocked"
             if error:
-                # Another library's message could quote the request.
-                cause = error if isinstance(error, JournalError) else type(error).__name__
-                log.warning("journal %s is %s: %s", self._values.get("key"), self.marker, cause)
+                key = self._store and self._store.header.key
+                log.warning("journal %s is %s: %s", key, self.marker, self._explanation())
         return self.marker
 
+    def _warn_if_stuck(self, status: int) -> None:
+        if _is_final(status):
+            try:
+                with self._failing():
+                    self._require_settled(status)
+            except JournalError:
+                log.warning(
+                    "with a journal, this request could not finish: %s", self._explanation()
+                )
+
+    def _explanation(self) -> str:
+        if isinstance(self.failure, JournalError):
+            return str(self.failure)
+        kind = type(self.failure).__name__  # Another library's message could quote the request.
+        remedy = "if that error proves that the step had no effect, add it to final_on"
+        return f"step {self._failed_step!r} raised {kind}; {remedy}" if self._failed_step else kind
+
     @contextmanager
-    def _turn(self) -> Iterator[None]:
-        """Run the block alone. If it fails, so does the attempt, whatever the handler catches."""
-        is_alone = self._running.acquire(blocking=False)
+    def _failing(self, step: str | None = None) -> Iterator[None]:
+        """If the block fails, so does the attempt, whatever the handler catches."""
         try:
-            if not is_alone:
-                raise JournalError("another step is still running; steps run one after the other")
-            if self.failure or self.marker:
-                raise JournalError("this attempt has failed or finished") from self.failure
             yield
         except BaseException as error:
-            self.failure = self.failure or error
+            with self._lock:
+                was_blocked = isinstance(self.failure, BlockedError)
+                if self.failure is None or (isinstance(error, BlockedError) and not was_blocked):
+                    self.failure, self._failed_step = error, step
             if isinstance(error, NothingSent) and len(self._visited) > 1:
                 consume([error])  # Earlier steps had effects, so the key must not be released.
             raise
-        finally:
-            if is_alone:
-                self._running.release()
 
-    async def _create(self) -> Entry | None:
-        if not (await self._run("create")).changed:
-            return None
-        header = self._header
-        return Entry(header.key, self._id, "open", header.since, header.since, header.digest, {})
-
-    async def _continue(self) -> Entry:
-        if not (await self._run("take_over")).changed and (await self._run("replace")).changed:
-            await self._run("clear")
-        entry = await load(self._connect, self._header.key) or await self._create()
-        if not entry:
-            raise BlockedError("the request is older than the retention and has no journal")
-        if entry.holder == self._id:
-            return entry
-        if entry.state == "closed":
-            raise BlockedError("an operator has closed the journal")
-        if entry.since > self._header.since or entry.digest != self._header.digest:
-            raise BlockedError("the journal belongs to another request with the same key")
-        raise SupersededError(_SUPERSEDED)
-
-    def _visit(self, name: str) -> None:
-        if not (isinstance(name, str) and NAME.fullmatch(name)):
-            raise JournalError(
-                "a step's name has 1 to 128 printable ASCII characters, "
-                f"without spaces, double quotes or backslashes: {name!r}"
-            )
-        if name in self._visited:
-            raise JournalError(f"step {name!r} is used twice; in a loop, put the index in the name")
-        self._visited.add(name)
-
-    async def _resume(self, kind: Kind, name: str, work: Work) -> str | None:
-        """Return the result of a step that an earlier attempt started, or None for a new one."""
-        step = self._entry.steps.get(name)
-        if step and step.result is None:
-            entry = await load(self._connect, self._header.key)
-            if not entry or entry.holder != self._id:
-                raise SupersededError(_SUPERSEDED)
-            self._entry, step = entry, entry.steps.get(name)
-        if not step:
-            return None
-        if step.result is not None:
-            return step.result
-        if not kind == step.kind == "call":
-            raise BlockedError("may have taken effect, and cannot be repeated", name)
-        if step.age_ms >= _REPEATABLE_SHARE * self._header.provider_ms:
-            raise BlockedError("is so old that its provider may have forgotten the key", name)
-        return await self._record(name, await work(step.provider_key))
-
-    async def _start(self, kind: Kind, name: str, work: Work) -> str:
-        self._require_visited()
-        if self._entry.state != "open":
-            raise BlockedError("is new, but the request has already finished", name)
-        if kind == "transaction":
-            return await self._transact(name, work)
-        self._require_held(await self._run("start", name=name, kind=kind))
-        if kind == "call":
-            key = provider_key(self._entry.key, self._entry.began, name)
-            return await self._record(name, await work(key))
+    @contextmanager
+    def _visiting(self, name: str) -> Iterator[None]:
+        with self._failing(), self._lock:
+            if self.failure is not None or self._is_finishing:
+                raise JournalError("this attempt has failed or finished") from self.failure
+            if not (isinstance(name, str) and NAME.fullmatch(name)):
+                raise JournalError(
+                    "a step's name has 1 to 128 printable ASCII characters, "
+                    f"without spaces, double quotes or backslashes: {name!r}"
+                )
+            if name in self._visited:
+                raise JournalError(f"step {name!r} is used twice; in a loop, add the index to it")
+            if self in _inside.get() and self._running:
+                raise JournalError(f"step {name!r} is inside another step, which a replay skips")
+            self._visited.add(name)
+            self._running.add(name)
+            self._active_at = time.monotonic()
+        token = _inside.set((*_inside.get(), self))
         try:
-            return await self._record(name, await work())
-        except NothingSent as error:
-            if not error._consumed:
-                await self._run("withdraw", name=name)
+            yield
+        finally:
+            self._active_at = time.monotonic()
+            self._running.discard(name)
+            _inside.reset(token)
+
+    async def _resume(self, store: Store, work: Work) -> Step | None:
+        """Return the outcome of a step that an earlier attempt started, or None for a new one."""
+        step = store.entry.steps.get(name := work.name)
+        if step and not (step.result or step.error):
+            step = (await store.reload()).get(name)
+        if not step or step.result or step.error:
+            return step
+        if not ({work.kind, step.kind} <= _REPEATABLE and step.provider_key):
+            raise BlockedError("may have taken effect, and cannot be repeated", name)
+        if step.age_ms >= _REPEATABLE_SHARE * store.header.provider_ms:
+            raise BlockedError("is so old that its provider may have forgotten the key", name)
+        return await work.call(step.provider_key)
+
+    async def _start(self, store: Store, work: Work) -> Step:
+        await self._wait_for_recorded(store, work.name)
+        entry, is_open = store.entry, store.entry.state == "open"
+        if work.kind == "transaction" and (is_open or not entry.steps):
+            return await self._transact(work, is_rehearsal=not is_open)
+        if not is_open:
+            raise BlockedError("is new, but the request has already finished", work.name)
+        await work.start()
+        if work.kind == "call":
+            return await work.call(provider_key(entry.key, entry.began, work.name))
+        return await work.call(work.key)
+
+    async def _transact(self, work: Work, is_rehearsal: bool = False) -> Step:
+        try:
+            return await work.transact(is_rehearsal)
+        except Exception as error:
+            if error is work.rolled_back:
+                self._rejection = error
             raise
 
-    async def _record(self, name: str, text: str) -> str:
-        if (await self._run("record", name=name, result=text)).changed:
-            return text
-        match (await self._run("result", name=name)).rows:
-            case [(str(first),)]:
-                return first
-        raise SupersededError(_SUPERSEDED)
+    async def _wait_for_recorded(self, store: Store, name: str) -> None:
+        """Steps that run together can be reached in another order than they were recorded."""
+        self._waiting.add(name)
+        while self.failure is None and store.entry.steps.keys() - self._visited:
+            await pause(_POLL_SECONDS, self.is_async)
+            if (
+                self._running <= self._waiting
+                and time.monotonic() > self._active_at + _QUIET_SECONDS
+            ):
+                self._require_visited(store)
+        self._waiting.discard(name)
+        if self.failure is not None:
+            raise JournalError("this attempt has failed") from self.failure
 
-    async def _transact(self, name: str, work: Work) -> str:
-        async with self._connect() as connection:
-            try:
-                text = await self._commit(connection, name, work)
-            finally:
-                if self.is_recorded and connection.dialect == "mysql":
-                    with suppress(Exception):  # The connection is broken.
-                        await connection.run("restore_limit", {})
-        if text is None:
-            raise JournalError(f"step {name!r} rolled its transaction back")
-        return text
-
-    async def _commit(self, connection: Connection, name: str, work: Work) -> str | None:
-        """Return None if the driver swallowed an exception, as psycopg does with `Rollback`."""
-        values, text = self._values | {"name": name, "kind": "transaction"}, None
-        async with connection.transaction() as native:
-            if self.is_recorded:
-                if connection.dialect != "sqlite":
-                    await connection.run("limit", values)
-                self._require_held(await connection.run("start", values))
-            text = await work(native)
-            if not self.is_recorded:
-                # After an error that the work caught, COMMIT would roll back without saying so.
-                await connection.run("now", {})
-            elif not (await connection.run("record", values | {"result": text})).changed:
-                raise JournalError(f"step {name!r} rolled its transaction back")
-        return text
-
-    def _require_visited(self) -> None:
-        for name in self._entry.steps:
+    def _require_visited(self, store: Store) -> None:
+        for name in store.entry.steps:
             if name not in self._visited:
                 raise BlockedError("is in the journal, but this attempt skipped it", name)
 
-    @staticmethod
-    def _require_held(result: Result) -> None:
-        if result.changed != 1:
-            raise SupersededError(_SUPERSEDED)
+    def _require_settled(self, status: int) -> None:
+        if running := sorted(self._running):
+            raise JournalError(f"step {running[0]!r} is still running; wait for every step")
+        is_undone = self.failure is self._rejection and len(self._visited) == 1
+        is_rejected = status >= 400 or status == FINAL_ERROR
+        if self.failure is not None and not (is_undone and is_rejected):
+            raise JournalError("this attempt has failed")
 
-    async def _run(self, statement: str, **values: object) -> Result:
-        return await run_alone(self._connect, statement, self._values | values)
+    def _has_effects(self, status: int) -> bool:
+        done = [it for it in self._outcomes if it.result is not None]
+        calls = sum(it.kind != "transaction" for it in done)
+        is_decline = status == 402 and (calls == 0 or (calls == 1 and done == self._outcomes))
+        return status >= 300 and bool(done) and not is_decline
+
+
+def _is_final(status: int) -> bool:
+    return status < 500 and status not in _TRANSIENT

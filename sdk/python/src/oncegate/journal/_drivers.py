@@ -3,13 +3,22 @@
 import importlib
 import inspect
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    nullcontext,
+    suppress,
+)
 from functools import partial
 from typing import Any
 
-from ._connection import Connect, Connection, Result, entered, resolved
-from ._errors import JournalError
+from ._connection import Adapter, Connection, Result, entered, resolved
+from ._errors import JournalError, warn_once
+from ._pools import Pool, asyncpg_gauge, engine_gauge, psycopg_gauge
+from ._sessions import guarding, listen
 from ._sql import dialect_named
+from ._values import packages
 
 _IN_TRANSACTION = "the journal commits by itself, so it needs a connection outside a transaction"
 
@@ -131,6 +140,13 @@ class _Django(_DbApi):
         with atomic(self._native.alias, durable=True):
             yield self._native
 
+    @asynccontextmanager
+    async def working(self, step: str, native: Any) -> AsyncIterator[None]:
+        callbacks = len(native.run_on_commit)
+        yield
+        if len(native.run_on_commit) > callbacks:
+            warn_once(step, "uses on_commit, which a crash would skip; make that call a later step")
+
 
 class _Asyncpg(Connection):
     dialect, placeholder = "postgresql", "${}"
@@ -193,6 +209,32 @@ class _SqlAlchemy(Connection):
                 yield session
                 await resolved(session.commit())
 
+    @asynccontextmanager
+    async def working(self, step: str, native: Any) -> AsyncIterator[None]:
+        async with guarding(step, getattr(self._native, "sync_connection", self._native)):
+            yield
+            if self._sessions:
+                await resolved(native.flush())
+
+
+class _Custom(Connection):
+    def __init__(self, adapter: Adapter) -> None:
+        self._adapter = adapter
+        self.dialect, self.placeholder = dialect_named(adapter.dialect), adapter.placeholder
+
+    async def send(self, text: str, values: tuple[object, ...]) -> Result:
+        changed, rows = await resolved(self._adapter.execute(text, values))
+        return Result(changed, [tuple(it) for it in rows])
+
+    def autocommit(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    def transaction(self) -> AbstractAsyncContextManager[Any]:
+        return entered(self._adapter.transaction())
+
+    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[None]:
+        return nullcontext()  # Any session could be the adapter's own.
+
 
 _DRIVERS: dict[str, Callable[[Any], Connection]] = {
     "psycopg": _Psycopg,
@@ -202,13 +244,14 @@ _DRIVERS: dict[str, Callable[[Any], Connection]] = {
 }
 
 
-def connector(database: Any, is_async: bool) -> Connect:
+def connector(database: Any, is_async: bool) -> Pool:
     """Adapt the argument of `Journal` or `AsyncJournal`."""
-    packages = _packages(database)
-    if "django" in packages:
+    listen()
+    libraries = packages(database)
+    if "django" in libraries:
         _require_kind(False, is_async)
-        return partial(_from_django, database.alias)
-    if "sqlalchemy" in packages:
+        return Pool(partial(_from_django, database.alias), is_async)
+    if "sqlalchemy" in libraries:
         sessions = database if hasattr(database, "kw") else None
         engine = sessions.kw.get("bind") if sessions else database
         if not hasattr(engine, "pool") or (sessions and sessions.kw.get("binds")):
@@ -216,15 +259,18 @@ def connector(database: Any, is_async: bool) -> Connect:
         if not hasattr(engine.dialect, "detect_autocommit_setting"):
             raise TypeError("the journal needs SQLAlchemy 2.0.43 or later")
         _require_kind(engine.dialect.is_async, is_async)
-        return partial(_from_engine, engine, sessions)
-    if "psycopg_pool" in packages:
+        connect = partial(_from_engine, engine, sessions)
+        return Pool(connect, is_async, engine_gauge(engine), partial(_beside_engine, engine))
+    if "psycopg_pool" in libraries:
         _require_kind(hasattr(database, "__aenter__"), is_async)
-        return partial(_from_function, database.connection, is_async)
-    if "asyncpg" in packages and hasattr(database, "acquire"):
+        connect = partial(_from_function, database.connection, is_async)
+        return Pool(connect, is_async, partial(psycopg_gauge, database))
+    if "asyncpg" in libraries and hasattr(database, "acquire"):
         _require_kind(True, is_async)
-        return partial(_from_function, database.acquire, is_async)
+        connect = partial(_from_function, database.acquire, is_async)
+        return Pool(connect, is_async, partial(asyncpg_gauge, database))
     if callable(database) and not _is_connection(database):
-        return partial(_from_function, database, is_async)
+        return Pool(partial(_from_function, database, is_async), is_async)
     raise TypeError(
         "the journal needs a pool, a SQLAlchemy engine or sessionmaker, django.db.connection, "
         f"or a function that opens a connection, not {type(database).__name__}"
@@ -233,13 +279,33 @@ def connector(database: Any, is_async: bool) -> Connect:
 
 @asynccontextmanager
 async def _from_django(alias: str) -> AsyncIterator[Connection]:
-    yield _Django(importlib.import_module("django.db").connections[alias])
+    native = importlib.import_module("django.db").connections[alias]
+    try:
+        yield _Django(native)
+    except Exception:
+        # Django itself replaces a broken connection only between requests.
+        if native.connection and not native.in_atomic_block and not native.is_usable():
+            await _close(native)
+        raise
 
 
 @asynccontextmanager
 async def _from_engine(engine: Any, sessions: Any) -> AsyncIterator[Connection]:
     async with entered(engine.connect()) as native:
         yield _SqlAlchemy(native, sessions)
+
+
+@asynccontextmanager
+async def _beside_engine(engine: Any) -> AsyncIterator[Connection]:
+    """A connection with the settings of the engine's pool, beyond its limit."""
+    pool = engine.pool.recreate()
+    spare = importlib.import_module("sqlalchemy").Engine(pool, engine.dialect, engine.url)
+    spare = type(engine)(spare) if engine.dialect.is_async else spare
+    try:
+        async with _from_engine(spare, None) as connection:
+            yield connection
+    finally:
+        await resolved(spare.dispose())
 
 
 @asynccontextmanager
@@ -254,9 +320,12 @@ async def _from_function(function: Callable[[], Any], is_async: bool) -> AsyncIt
             stack.push_async_callback(_close, native)
         else:
             native = await stack.enter_async_context(entered(native))
-        if not (known := _packages(native) & _DRIVERS.keys()):
-            raise TypeError(f"use {type(native).__module__} through a SQLAlchemy engine")
-        yield _DRIVERS[known.pop()](native)
+        if isinstance(native, Adapter):
+            yield _Custom(native)
+        elif known := packages(native) & _DRIVERS.keys():
+            yield _DRIVERS[known.pop()](native)
+        else:
+            raise TypeError(f"use {type(native).__module__} through SQLAlchemy or an Adapter")
 
 
 async def _close(native: Any) -> None:
@@ -266,10 +335,6 @@ async def _close(native: Any) -> None:
 
 def _is_connection(value: object) -> bool:
     return hasattr(value, "cursor")
-
-
-def _packages(value: object) -> set[str]:
-    return {kind.__module__.partition(".")[0] for kind in type(value).__mro__}
 
 
 def _require_kind(is_async: bool, expected: bool) -> None:

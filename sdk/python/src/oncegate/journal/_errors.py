@@ -1,6 +1,9 @@
 """The reasons for which an attempt stops."""
 
 from .._errors import OncegateError
+from .._recovery import log
+
+_warned: set[str] = set()
 
 
 class JournalError(OncegateError):
@@ -18,3 +21,17 @@ class BlockedError(JournalError):
         super().__init__(f"step {step!r} {message}" if step else message)
         self.step = step
         """The step to resolve, or None if the attempt could not begin."""
+
+
+class UnrecordableError(BlockedError, TypeError, ValueError):
+    """A step's result has no stored form."""
+
+
+class MigrationError(JournalError):
+    """The table lacks a column that the step needs."""
+
+
+def warn_once(step: str, mistake: str) -> None:
+    if mistake not in _warned:
+        _warned.add(mistake)
+        log.warning("step %r %s", step, mistake)

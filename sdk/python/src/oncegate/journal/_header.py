@@ -25,12 +25,15 @@ class Header:
     retention_ms: int
     provider_ms: int
     restored: int
+    released: bool
 
     @classmethod
     def parse(cls, value: str) -> Self:
         if not (item := _ITEM.fullmatch(value.strip(" \t"))):
             raise JournalError("the Idempotency-Journal header is malformed")
-        parameters = {"restored": "?0"} | {k: v or "?1" for k, v in _PARAMETER.findall(item[2])}
+        parameters = {"restored": "?0", "released": "?0"} | {
+            k: v or "?1" for k, v in _PARAMETER.findall(item[2])
+        }
 
         def read(name: str, syntax: re.Pattern[str]) -> str:
             if not (found := syntax.fullmatch(parameters.get(name, ""))):
@@ -44,6 +47,7 @@ class Header:
             retention_ms=1000 * int(read("retention", _INTEGER)),
             provider_ms=1000 * int(read("provider", _INTEGER)),
             restored=int(read("restored", _BOOLEAN)),
+            released=read("released", _BOOLEAN) == "1",
         )
 
     def parameters(self) -> dict[str, object]:

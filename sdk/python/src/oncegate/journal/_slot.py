@@ -31,18 +31,19 @@ class Slot:
 
     def finish_blocking(self, status: int) -> str | None:
         self._is_over = True
-        if not (self.core and self.core.is_recorded):
+        if not self.core:
             return None
-        if self.core.is_async and not self.core.failure:
-            # Its event loop is out of reach. An attempt that has failed needs no database.
-            self.core.failure = JournalError("in a blocking server, await attempt.finish(status)")
+        if self.core.is_async and self.core.is_recorded:  # Its event loop is out of reach.
+            advice = JournalError("in a blocking server, await attempt.finish(status)")
+            self.core.failure = self.core.failure or advice
+            return self.core.abandon(status)
         return run_blocking(self.core.finish(status))
 
     async def finish(self, status: int) -> str | None:
         self._is_over = True
-        if not (self.core and self.core.is_recorded):
+        if not self.core:
             return None
-        if self.core.is_async:
+        if self.core.is_async or not self.core.is_recorded:
             return await self.core.finish(status)
         return await asyncio.to_thread(self.finish_blocking, status)
 

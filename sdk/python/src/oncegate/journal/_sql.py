@@ -26,12 +26,23 @@ _STEPS = """CREATE TABLE IF NOT EXISTS oncegate_steps (
     started_by varchar(64) NOT NULL,
     started_at bigint NOT NULL,
     result text,
+    provider_key varchar(255),
+    error text,
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
 )"""
 _CASCADE = """CREATE TRIGGER IF NOT EXISTS oncegate_journals_cascade
 AFTER DELETE ON oncegate_journals
 BEGIN DELETE FROM oncegate_steps WHERE journal_key = OLD.journal_key; END"""
+
+ADDED_COLUMNS = {
+    "provider_key": "ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255)",
+    "error": "ALTER TABLE oncegate_steps ADD COLUMN error text",
+}
+MIGRATION_ADVICE = (
+    "final errors and key= need two more columns; call create_tables() as the table's owner, "
+    f"or run: {'; '.join(ADDED_COLUMNS.values())}"
+)
 
 STATEMENTS = {
     "create": """
@@ -40,6 +51,10 @@ STATEMENTS = {
         SELECT :key, :since, :since, :digest, 'open', :attempt, :retention_ms, :expires_at
         WHERE NOW_MS < :expires_at
         ON CONFLICT DO NOTHING
+    """,
+    "revive": """
+        UPDATE oncegate_journals SET state = 'open', holder = NULL, since = :since
+        WHERE journal_key = :key AND digest = :digest AND state = 'finished' AND since < :since
     """,
     "take_over": """
         UPDATE oncegate_journals
@@ -65,9 +80,21 @@ STATEMENTS = {
         WHERE j.journal_key = :key
         ORDER BY s.started_at, s.name
     """,
+    "details": """
+        SELECT name, provider_key, error FROM oncegate_steps
+        WHERE journal_key = :key AND began = :began
+    """,
     "start": """
         INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at)
         SELECT journal_key, began, :name, :kind, holder, NOW_MS FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+        FOR UPDATE
+    """,
+    "start_with": """
+        INSERT INTO oncegate_steps
+            (journal_key, began, name, kind, started_by, started_at, provider_key, error)
+        SELECT journal_key, began, :name, :kind, holder, NOW_MS, :provider_key, :error
+        FROM oncegate_journals
         WHERE journal_key = :key AND holder = :attempt AND state = 'open'
         FOR UPDATE
     """,
@@ -78,6 +105,14 @@ STATEMENTS = {
     "result": """
         SELECT result FROM oncegate_steps
         WHERE journal_key = :key AND began = :began AND name = :name
+    """,
+    "fail": """
+        UPDATE oncegate_steps SET kind = 'failed', error = :error, provider_key = :provider_key
+        WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+            AND EXISTS (
+                SELECT 1 FROM oncegate_journals
+                WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+            )
     """,
     "withdraw": """
         DELETE FROM oncegate_steps
@@ -123,7 +158,8 @@ STATEMENTS = {
     "unfinished": """
         SELECT journal_key FROM oncegate_journals WHERE state = 'open' ORDER BY since LIMIT :limit
     """,
-    "has_tables": "SELECT 1 WHERE to_regclass('oncegate_steps') IS NOT NULL",
+    "columns": "SELECT attname FROM pg_attribute WHERE attrelid = to_regclass('oncegate_steps')",
+    "limit_locks": "SET LOCAL lock_timeout = 2000",
     "lock_schema": "SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))",
 }
 _MYSQL = {
@@ -133,9 +169,17 @@ _MYSQL = {
     .replace("ON CONFLICT DO NOTHING", ""),
     # With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal.
     "discard": STATEMENTS["discard"].replace("FOR UPDATE", "LOCK IN SHARE MODE"),
+    "fail": STATEMENTS["fail"].replace("FOR UPDATE", "LOCK IN SHARE MODE"),
+    "columns": """
+        SELECT column_name FROM information_schema.columns
+        WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'
+    """,
+    "limit_locks": "SET @oncegate_lock = @@lock_wait_timeout, SESSION lock_wait_timeout = 2",
+    "restore_locks": "SET SESSION lock_wait_timeout = @oncegate_lock",
     "limit": "SET @oncegate_wait = @@SESSION.wait_timeout, SESSION wait_timeout = :idle_seconds",
     "restore_limit": "SET SESSION wait_timeout = @oncegate_wait",
 }
+_SQLITE = {"columns": "SELECT name FROM pragma_table_info('oncegate_steps')"}
 _NOW_MS = {
     "postgresql": "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)",
     "mysql": "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)",
@@ -172,7 +216,7 @@ def schema(database: str) -> list[str]:
 @functools.cache
 def translate(statement: str, dialect: Dialect, placeholder: str) -> tuple[str, list[str]]:
     """Return the text and its parameters' names. In `placeholder`, `{}` is the position."""
-    text = (STATEMENTS | _MYSQL if dialect == "mysql" else STATEMENTS)[statement]
+    text = (STATEMENTS | {"mysql": _MYSQL, "sqlite": _SQLITE}.get(dialect, {}))[statement]
     text = " ".join(text.split()).replace("NOW_MS", _NOW_MS[dialect])
     if dialect == "sqlite":
         text = text.replace("GREATEST", "max").replace(" FOR UPDATE", "")

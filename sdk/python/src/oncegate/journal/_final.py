@@ -1,0 +1,184 @@
+"""Decides which errors of a step are final, and carries them to later attempts."""
+
+import inspect
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from .._errors import FinalError, JsonObject, NothingSent
+from .._failures import ExceptionTypes, classes_of, family, qualified, type_name
+from .._json import json_form, simplify
+from .._recovery import log
+from ._errors import JournalError
+from ._values import TAG, flatten, from_text, packages, revive, to_text
+
+FinalOn = ExceptionTypes | Callable[[Exception], object]
+
+_MAX_TEXT, _MAX_MESSAGE, _MAX_DEPTH = 65_535, 2000, 4
+_PRIVATE = re.compile(
+    r"_*((raw|http)?_?request([_-]?(body|data|headers|info|options))?|.*api[_-]?key"
+    r"|auth(orization)?|(set-)?cookies?|(access|auth|api)_?token|secret(_?key)?)",
+    re.IGNORECASE,
+)
+_URL = re.compile(r"(https?://)(?:[^\s/]*@)?([^\s?]*)(?:\?[^\s']*)?")
+# Stands for an error among its own attributes, as in Django's `ValidationError.error_list`.
+_ITSELF = object()
+
+
+class Rule:
+    def __init__(self, final_on: FinalOn) -> None:
+        self._predicate: Callable[[Exception], object] | None = None
+        self._classes: tuple[type[Exception], ...] = ()
+        if inspect.iscoroutinefunction(final_on):
+            raise TypeError("final_on takes exception classes or a function that is not async")
+        if isinstance(final_on, type) or not callable(final_on):
+            self._classes = tuple(classes_of(final_on))
+        else:
+            self._predicate = final_on
+        self.is_given = bool(self._classes or self._predicate)
+
+    def covers(self, error: Exception) -> bool:
+        if isinstance(error, NothingSent | JournalError):
+            return False
+        if isinstance(error, FinalError) and not error._consumed:
+            return True
+        if not self._predicate:
+            return isinstance(error, self._classes)
+        try:
+            verdict = self._predicate(error)
+            return bool(verdict) and not inspect.isawaitable(verdict)
+        except Exception as fault:
+            names = type(fault).__name__, type(error).__name__
+            log.warning("final_on raised %s, so the step's %s is not final", *names)
+            return False
+
+    def decode(self, text: str) -> Exception:
+        return self._rebuild(from_text(text, self._revive))
+
+    def _revive(self, tag: object, fields: JsonObject) -> object:
+        if tag == ["itself"]:
+            return _ITSELF
+        return self._rebuild(fields) if tag == ["error"] else revive(tag, fields)
+
+    def _rebuild(self, stored: JsonObject) -> Exception:
+        for kind in self._candidates(stored):
+            with suppress(Exception):
+                return _instantiate(kind, stored)
+        return FinalError(stored["message"], stored.get("data"), type=stored["type"])
+
+    def _candidates(self, stored: JsonObject) -> Iterator[type[Exception]]:
+        """Only exception classes of modules that the application has imported, best first."""
+        declared, lineage = list(family([*self._classes, FinalError])), stored.get("lineage", [])
+        yield from (it for it in declared if [qualified(it)] == lineage[:1])
+        yield from _loaded(lineage[:1])
+        # A deploy has moved the class, or another language's client has stored the error.
+        namesakes = {it for it in declared if type_name(it) == stored["type"]}
+        if self._predicate and not namesakes:
+            namesakes = {it for it in family([Exception]) if it.__name__ == stored["type"]}
+        if len(namesakes) == 1:
+            yield from namesakes
+        yield from _loaded(lineage[1:])
+
+
+def _loaded(names: list[str]) -> Iterator[type[Exception]]:
+    for name in names:
+        if name.startswith("stripe."):  # It defines its classes on their first use.
+            getattr(sys.modules.get("stripe"), "StripeError", None)
+        yield from reversed([it for it in family([Exception]) if qualified(it) == name])
+
+
+def _instantiate(kind: type[Exception], stored: JsonObject) -> Exception:
+    """Does not call `__init__`, whose parameters are unknown."""
+    args, data = stored.get("args"), stored.get("data")
+    args = [stored["message"]] if args is None else args
+    error = kind.__new__(kind, *args)
+    BaseException.__init__(error, *args)
+    if isinstance(error, FinalError):
+        data = stored.get("attributes", {}) | {"type": stored["type"], "data": data}
+    for name, value in (data if isinstance(data, dict) else {}).items():
+        if isinstance(value, list):
+            value = [error if it is _ITSELF else it for it in value]
+        if name in _slots(kind):
+            object.__setattr__(error, name, value)
+        else:
+            vars(error)[name] = value
+    if diagnostics := stored.get("diagnostics"):
+        vars(error)["_info"] = {code: text.encode("latin-1") for code, text in diagnostics}
+    if cause := stored.get("cause"):
+        error.__cause__ = cause
+    str(error)  # It can depend on an attribute that was not stored.
+    return error
+
+
+def encode(error: Exception) -> str:
+    """An error that is too large loses its largest values."""
+    stored = _describe(error, ())
+    attributes = stored["attributes" if isinstance(error, FinalError) else "data"]
+    places = [(attributes, name) for name in attributes]
+    optional = ["args", "cause", "diagnostics", *["data"] * isinstance(error, FinalError)]
+    places += [(stored, name) for name in optional if name in stored]
+    places.sort(key=lambda place: len(to_text(place[0][place[1]])))
+    while len(text := to_text(stored)) > _MAX_TEXT:
+        holder, name = places.pop()
+        holder[name] = None
+    return text
+
+
+def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
+    kind, libraries, message = type(error), packages(error), ""
+    with suppress(Exception):
+        message = str(error)[:_MAX_MESSAGE]
+    given = vars(error) | {it: getattr(error, it, None) for it in _slots(kind)}
+    hidden: JsonObject = {name: None for name in given if _PRIVATE.fullmatch(name)}
+    if given.get("headers") and "starlette" not in libraries:  # Starlette's are for the response.
+        hidden["headers"] = {}
+    args = [None if any(it is given[name] for name in hidden) else it for it in error.args]
+    if libraries & {"httpx", "requests"}:  # They quote the URL, which can have credentials.
+        args = [message := _URL.sub(r"\1\2", message)]
+    chain = (*outer, error)
+    attributes = {k: _form(v, chain) for k, v in (given | hidden).items() if not k.startswith("__")}
+    stored: JsonObject = {
+        "type": kind.__name__,
+        "message": message,
+        "data": attributes,
+        "args": _form(args, chain),
+        "lineage": [qualified(it) for it in kind.__mro__ if it not in Exception.__mro__],
+    }
+    if isinstance(error, FinalError):
+        own = {name: it for name, it in attributes.items() if not hasattr(FinalError, name)}
+        data = _form(error.data, chain)
+        stored |= {"type": str(error.type)[:_MAX_MESSAGE], "data": data, "attributes": own}
+    if libraries & {"django", "sqlalchemy"}:  # The driver's error names the constraint.
+        stored["cause"] = _form(error.__cause__, chain)
+    if "psycopg" in libraries:
+        with suppress(Exception):  # The server did not send this error.
+            fields = error.__reduce__()[2]["_info"].items()
+            stored["diagnostics"] = [(code, it.decode("latin-1")) for code, it in fields if it]
+    return stored
+
+
+def _form(value: object, chain: tuple[Exception, ...]) -> object:
+    """The stored form of a part of the last error in `chain`, or None if it has none."""
+
+    def convert(part: object) -> object:
+        if part is chain[-1]:
+            return {TAG: ["itself"]}
+        if isinstance(part, Exception):
+            return _describe(part, chain) | {TAG: ["error"]} if len(chain) < _MAX_DEPTH else None
+        if isinstance(part := flatten(part), Mapping):
+            return {k: None if _PRIVATE.fullmatch(str(k)) else v for k, v in part.items()}
+        return part
+
+    try:
+        return json_form(simplify(value, convert))
+    except Exception:
+        return None
+
+
+def _slots(kind: type) -> list[str]:
+    members = (
+        it for base in kind.__mro__ if "__slots__" in vars(base) for it in vars(base).items()
+    )
+    return [name for name, it in members if inspect.ismemberdescriptor(it)]

@@ -1,0 +1,147 @@
+"""Borrows connections, and tells a starved pool from a busy one.
+
+A pool starves when requests hold all its connections while each waits for one more for its journal.
+"""
+
+import asyncio
+import contextvars
+import time
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import AsyncExitStack, asynccontextmanager
+from importlib import import_module
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from ._connection import Connect, Connection, run_blocking
+from ._errors import JournalError
+
+# Returns None unless the pool is exhausted, and then a value that changes as it makes progress.
+Gauge = Callable[[], object]
+
+_STALL_SECONDS, _CHECK_SECONDS = 3, 0.1
+_returns: WeakKeyDictionary[object, list[int]] = WeakKeyDictionary()
+
+
+class StarvedError(JournalError):
+    def __init__(self) -> None:
+        super().__init__(
+            f"the application has held every connection of the journal's pool for {_STALL_SECONDS} "
+            "seconds; give the journal an engine or a pool of its own"
+        )
+
+
+class Pool:
+    def __init__(
+        self,
+        connect: Connect,
+        is_async: bool,
+        gauge: Gauge = lambda: None,
+        spare: Connect | None = None,
+    ) -> None:
+        self.is_async, self._connect, self._gauge, self._spare = is_async, connect, gauge, spare
+        self._borrowed: set[Connection] = set()
+        self._starved_at = float("-inf")
+
+    @asynccontextmanager
+    async def __call__(self) -> AsyncIterator[Connection]:
+        async with AsyncExitStack() as stack:
+            connection = await (self._acquire if self.is_async else self._acquire_blocking)(stack)
+            self._borrowed.add(connection)
+            stack.callback(self._borrowed.discard, connection)
+            yield connection
+
+    @asynccontextmanager
+    async def insist(self) -> AsyncIterator[Connection]:
+        """For an outcome that would be lost: connect beside a starved pool, or keep waiting."""
+        async with AsyncExitStack() as stack:
+            try:
+                connection = await stack.enter_async_context(self())
+            except StarvedError:
+                connection = await stack.enter_async_context((self._spare or self._connect)())
+            yield connection
+
+    async def _acquire(self, stack: AsyncExitStack) -> Connection:
+        loop, is_starved = asyncio.get_running_loop(), self._watch()
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            if is_starved():
+                limit.reschedule(loop.time())
+            else:
+                timer = loop.call_later(_CHECK_SECONDS, check)
+
+        limit, timer = asyncio.timeout(None), loop.call_later(_CHECK_SECONDS, check)
+        try:
+            async with limit:
+                return await stack.enter_async_context(self._connect())
+        except TimeoutError:
+            if limit.expired():
+                raise StarvedError from None
+            raise
+        finally:
+            timer.cancel()
+
+    async def _acquire_blocking(self, stack: AsyncExitStack) -> Connection:
+        if self._gauge() is None:
+            return await stack.enter_async_context(self._connect())
+        # A wait in the pool's queue cannot be interrupted, so another thread does it.
+        loan, executor, is_starved = AsyncExitStack(), ThreadPoolExecutor(1), self._watch()
+        entering, context = loan.enter_async_context(self._connect()), contextvars.copy_context()
+        future = executor.submit(lambda: context.run(run_blocking, entering))
+        executor.shutdown(wait=False)
+        try:
+            while not wait([future], _CHECK_SECONDS).done:
+                if is_starved():
+                    raise StarvedError
+        except BaseException:
+            future.add_done_callback(lambda _: run_blocking(loan.aclose()))
+            raise
+        stack.push_async_exit(loan)
+        return future.result()
+
+    def _watch(self) -> Callable[[], bool]:
+        began = moved_at = time.monotonic()
+        last: object = None
+
+        def is_starved() -> bool:
+            nonlocal last, moved_at
+            now, reading = time.monotonic(), self._gauge()
+            if reading is None or reading != last or self._borrowed:
+                last, moved_at = reading, now
+            elif now - moved_at > _STALL_SECONDS:
+                self._starved_at = now
+            # All waiters fail together, or each freed connection would restart the others' wait.
+            return self._starved_at > began
+
+        return is_starved
+
+
+def engine_gauge(engine: Any) -> Gauge:
+    engine = getattr(engine, "sync_engine", engine)
+    is_new, returns = engine not in _returns, _returns.setdefault(engine, [0])
+
+    def count(*_: object) -> None:
+        returns[0] += 1
+
+    def gauge() -> object:
+        limit = getattr(pool := engine.pool, "_max_overflow", -1)
+        return returns[0] if limit >= 0 and pool.checkedout() >= pool.size() + limit else None
+
+    if is_new:
+        import_module("sqlalchemy.event").listen(engine, "checkin", count)
+    return gauge
+
+
+def psycopg_gauge(pool: Any) -> object:
+    stats = pool.get_stats()
+    if stats["pool_available"] or not 0 < stats["pool_max"] <= stats["pool_size"]:
+        return None
+    return stats.get("requests_num", 0) - stats["requests_waiting"]
+
+
+def asyncpg_gauge(pool: Any) -> object:
+    """The pool has no statistics, but it makes a new future for each loan."""
+    loans = [getattr(it, "_in_use", None) for it in getattr(pool, "_holders", ())]
+    return loans if loans and all(loans) else None

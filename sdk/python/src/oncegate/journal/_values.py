@@ -1,0 +1,93 @@
+"""The stored form of results, including the objects that providers' libraries return.
+
+Such an object is stored as its response's fields and a tag. Its request and its client, which has
+the API key, are left out.
+"""
+
+import base64
+import json
+import re
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from importlib import import_module
+from typing import Any
+
+from .._errors import JsonObject
+from .._json import encode, simplify
+
+_TAG = "$oncegate"
+# Stands for the tag until the application's own members of that name have been escaped.
+TAG = secrets.token_hex(16)
+_RESERVED = re.compile(r"\$+oncegate")
+_RESPONSE_HEADERS = ("content-type", "location", "retry-after")
+
+
+def packages(value: object) -> set[str]:
+    """Libraries are recognised by their classes' packages, so that none has to be imported."""
+    return {kind.__module__.partition(".")[0] for kind in type(value).__mro__}
+
+
+def flatten(value: Any) -> object:
+    if type(value).__module__ == "builtins":
+        return value
+    for kind in type(value).__mro__:
+        match kind.__module__.partition(".")[0], kind.__name__:
+            case "stripe", "StripeObject":
+                return json.loads(str(value)) | {TAG: ["stripe", value.stripe_account]}
+            case "Adyen", "AdyenResult":
+                fields = {it: getattr(value, it) for it in ("message", "status_code", "psp")}
+                return fields | {TAG: ["adyen"]}
+            case "httpx" | "requests" as library, "Response":
+                headers = {it: value.headers[it] for it in _RESPONSE_HEADERS if it in value.headers}
+                fields = {"status": value.status_code, "headers": headers, "body": value.content}
+                return fields | {TAG: [library]}
+    return value
+
+
+def revive(tag: object, fields: JsonObject) -> object:
+    match tag:
+        case ["stripe", account]:
+            mode = {"api_mode": "V2"} if str(fields.get("object")).startswith("v2.") else {}
+            convert = import_module("stripe").convert_to_stripe_object
+            return convert(fields, stripe_account=account, **mode)
+        case ["adyen"]:
+            raw = json.dumps(fields["message"])
+            return import_module("Adyen.client").AdyenResult(**fields, raw_response=raw)
+        case ["httpx"]:
+            httpx, body = import_module("httpx"), base64.b64decode(fields["body"])
+            response = httpx.Response(fields["status"], headers=fields["headers"], content=body)
+            response.request = httpx.Request("POST", "")  # `raise_for_status` needs one.
+            return response
+        case ["requests"]:
+            response = (requests := import_module("requests")).Response()
+            response.status_code = fields["status"]
+            response.headers.update(fields["headers"])
+            response.encoding = requests.utils.get_encoding_from_headers(response.headers)
+            response._content = base64.b64decode(fields["body"])
+            return response
+    return fields
+
+
+def to_text(result: object) -> str:
+    """The text is ASCII, so that it survives any connection's character set."""
+
+    def escape(members: JsonObject) -> JsonObject:
+        return {
+            _TAG if name == TAG else f"${name}" if _RESERVED.fullmatch(name) else name: it
+            for name, it in members.items()
+        }
+
+    form = json.loads(encode(simplify(result, flatten)), object_hook=escape)
+    return json.dumps(form, separators=(",", ":"))
+
+
+def from_text(text: str, restore: Callable[[object, JsonObject], object] = revive) -> Any:
+    def unescape(members: JsonObject) -> object:
+        tag = members.pop(_TAG, None)
+        members = {k[1:] if _RESERVED.fullmatch(k) else k: v for k, v in members.items()}
+        with suppress(ImportError):  # A deploy has removed the library.
+            return restore(tag, members) if tag else members
+        return members
+
+    return json.loads(text, object_hook=unescape)
