@@ -57,6 +57,8 @@ type Error struct {
 
 	status int
 	cause  error
+	// isOfStep marks a step's final error or rejection, with which its worker may end.
+	isOfStep bool
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("oncegate: %s: %v", e.Kind, e.cause) }

@@ -169,7 +169,7 @@ func (e *execution) report(own *response) {
 	outcome := object{}
 	if own != nil {
 		outcome["response"] = response{own.Status, own.Headers, storable(own.Body)}
-	} else if marker := e.written.Get(journalHeader); marker != markerComplete {
+	} else if marker := e.written.Get(journalHeader); !isComplete(marker) {
 		e.lease.marker = marker
 	}
 	decided, err := e.lease.report("/complete", outcome)

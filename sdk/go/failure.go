@@ -42,7 +42,9 @@ func marked(err error) error {
 	for ; err != nil; err = errors.Unwrap(err) {
 		switch err := err.(type) {
 		case *Error:
-			return nil
+			if !err.isOfStep {
+				return nil
+			}
 		case *unsent:
 			return err
 		case *FinalError:
@@ -57,7 +59,8 @@ func marked(err error) error {
 // classify applies the application's policy to an error that the work did not mark.
 func classify(err error, policy func(error) error) error {
 	var final *FinalError
-	if policy == nil || marked(err) != nil || details(err).Kind != "" || errors.As(err, &final) {
+	isNested := !details(err).isOfStep && (details(err).Kind != "" || errors.As(err, &final))
+	if policy == nil || marked(err) != nil || isNested {
 		return err
 	}
 	if mapped := policy(err); mapped != nil {

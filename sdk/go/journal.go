@@ -5,17 +5,16 @@ import (
 	"database/sql"
 	"encoding/json"
 	"log/slog"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 )
 
-// Journal records a handler's steps in the application's PostgreSQL database, so that a request of
-// an operation with on_unknown = "resume" can run again after a crash without repeating an effect.
-// It is safe for concurrent use, and needs no access to the cluster.
+// Journal records a handler's steps in the application's PostgreSQL, MySQL or MariaDB database, so
+// that a request of an operation with on_unknown = "resume" can run again after a crash without
+// repeating an effect. It is safe for concurrent use, and needs no access to the cluster.
 type Journal struct {
-	// DB is the application's pool of connections to the primary, with any driver.
+	// DB is a pool of connections to the primary, with any driver. Open one for the journal alone,
+	// so that handlers that hold a connection cannot starve it.
 	DB *sql.DB
 	// IdleTimeout is how long a [Transaction] step may pause between statements before the
 	// database ends it, so that another attempt can take over. The default is 10 seconds.
@@ -30,6 +29,8 @@ type JournalRecord struct {
 	State string
 	// Steps are in the order in which they started.
 	Steps []StepRecord
+	// Errors has the final error of each "failed" step, by its name.
+	Errors map[string]json.RawMessage
 
 	holder       sql.NullString
 	key, digest  string
@@ -39,11 +40,11 @@ type JournalRecord struct {
 // StepRecord is a step that has started.
 type StepRecord struct {
 	Name string
-	// Kind is "call", "call_once" or "transaction".
+	// Kind is "call", "keyed_call", "call_once", "transaction", or "failed" after a final error.
 	Kind string
-	// ProviderKey is the idempotency key of a "call".
+	// ProviderKey is the idempotency key that a [Call] has sent.
 	ProviderKey string
-	// Result is nil while the step's outcome is unknown.
+	// Result is nil while the step's outcome is unknown, and after a final error.
 	Result json.RawMessage
 	// Age is the time since the step started.
 	Age time.Duration
@@ -58,23 +59,19 @@ func (r *JournalRecord) step(name string) *StepRecord {
 	return nil
 }
 
-// CreateTables applies [JournalSchema] if the tables are missing. Replicas may call it together.
-func (j *Journal) CreateTables(ctx context.Context) error {
-	return j.transact(ctx, func(tx *sql.Tx) error {
-		exists, err := sqlHasTables.changes(ctx, tx, nil)
-		if err == nil && !exists {
-			_, err = (sqlLockSchema + ";" + JournalSchema).run(ctx, tx, nil)
-		}
-		return err
-	})
+func (r *JournalRecord) outcome(name string) outcome {
+	if step := r.step(name); step != nil {
+		return outcome{step.Result, r.Errors[name]}
+	}
+	return outcome{}
 }
 
 // Prune deletes the finished and closed journals whose retention has passed, and counts them.
 func (j *Journal) Prune(ctx context.Context) (total int64, err error) {
 	var now int64
-	err = sqlNow.scan(ctx, j.DB, nil, &now)
+	err = j.pool().scan(ctx, sqlNow, nil, &now)
 	for deleted := int64(1); err == nil && deleted > 0; total += deleted {
-		deleted, err = sqlPrune.run(ctx, j.DB, object{"now": now})
+		deleted, err = j.pool().run(ctx, sqlPrune, object{"now": now})
 	}
 	return total, err
 }
@@ -105,7 +102,7 @@ func (j *Journal) Close(ctx context.Context, request string) error {
 	values, err := parsed.newAttempt()
 	for _, next := range []statement{sqlCreate, sqlReplace, sqlClose} {
 		if err == nil {
-			_, err = next.run(ctx, j.DB, values)
+			_, err = j.pool().run(ctx, next, values)
 		}
 	}
 	return err
@@ -142,7 +139,7 @@ func (j *Journal) existing(ctx context.Context, request string) (*JournalRecord,
 func (j *Journal) setState(ctx context.Context, request string, change statement) error {
 	record, err := j.existing(ctx, request)
 	if err == nil {
-		_, err = change.run(ctx, j.DB, object{"key": record.key})
+		_, err = j.pool().run(ctx, change, object{"key": record.key})
 	}
 	return err
 }
@@ -156,101 +153,51 @@ func (j *Journal) repair(ctx context.Context, request string, change statement, 
 		return errorf(ErrJournal, "the journal is %s, but must be closed", record.State)
 	}
 	step["key"], step["began"] = record.key, record.began
-	isChanged, err := change.changes(ctx, j.DB, step)
+	isChanged, err := j.pool().changes(ctx, change, step)
 	if err == nil && !isChanged {
 		err = errorf(ErrJournal, "the step %q has not started, or has a result", step["name"])
 	}
 	return err
 }
 
-func (j *Journal) load(ctx context.Context, key string) (*JournalRecord, error) {
-	text, arguments := sqlLoad.bind(object{"key": key})
-	rows, err := j.DB.QueryContext(ctx, text, arguments...)
-	if err != nil {
-		return nil, databaseError(err)
+func (j *Journal) load(ctx context.Context, key string) (record *JournalRecord, err error) {
+	err = j.pool().use(ctx, func(db session) error {
+		record = &JournalRecord{key: key}
+		return record.read(ctx, db)
+	})
+	if err != nil || record.State == "" {
+		return nil, err
 	}
-	defer rows.Close()
-	r := &JournalRecord{key: key}
-	for rows.Next() {
-		var name, kind sql.NullString
-		var result []byte
-		var ms sql.NullInt64
-		err := rows.Scan(
-			&r.holder, &r.State, &r.began, &r.since, &r.digest, &name, &kind, &result, &ms)
-		if err != nil {
-			return nil, databaseError(err)
-		}
+	return record, nil
+}
+
+func (r *JournalRecord) read(ctx context.Context, db session) error {
+	var name, kind, sentKey sql.NullString
+	var result, final []byte
+	var ms sql.NullInt64
+	hasDetails := false
+	err := db.each(ctx, sqlLoad, object{"key": r.key}, func() {
 		step := StepRecord{Name: name.String, Kind: kind.String, Result: result}
 		step.Age = time.Duration(ms.Int64) * time.Millisecond
 		if step.Kind == kindCall {
-			step.ProviderKey = providerKey(key, r.began, step.Name)
+			step.ProviderKey = providerKey(r.key, r.began, step.Name)
 		}
 		if name.Valid {
 			r.Steps = append(r.Steps, step)
 		}
-	}
-	if rows.Err() != nil || r.State == "" {
-		return nil, databaseError(rows.Err())
-	}
-	return r, nil
-}
-
-func (j *Journal) transact(ctx context.Context, work func(*sql.Tx) error) error {
-	tx, err := j.DB.BeginTx(ctx, nil)
-	if err != nil {
-		return databaseError(err)
-	}
-	defer tx.Rollback() // This does nothing after a commit.
-	if err := work(tx); err != nil {
+		hasDetails = hasDetails || step.Kind == kindKeyedCall || step.Kind == kindFailed
+	}, &r.holder, &r.State, &r.began, &r.since, &r.digest, &name, &kind, &result, &ms)
+	if err != nil || !hasDetails {
 		return err
 	}
-	return databaseError(tx.Commit())
-}
-
-// statement is SQL in the notation of the journal contract, with named parameters.
-type statement string
-
-// database is a pool or a transaction.
-type database interface {
-	ExecContext(context.Context, string, ...any) (sql.Result, error)
-	QueryRowContext(context.Context, string, ...any) *sql.Row
-}
-
-var placeholder = regexp.MustCompile(`:[a-z_]+`)
-
-func (s statement) bind(values object) (text string, arguments []any) {
-	const now = "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)"
-	text = placeholder.ReplaceAllStringFunc(string(s), func(name string) string {
-		arguments = append(arguments, values[name[1:]])
-		return "$" + strconv.Itoa(len(arguments))
-	})
-	return strings.ReplaceAll(text, "NOW_MS", now), arguments
-}
-
-// run returns the number of rows that the statement changed or selected.
-func (s statement) run(ctx context.Context, db database, values object) (int64, error) {
-	text, arguments := s.bind(values)
-	result, err := db.ExecContext(ctx, text, arguments...)
-	if err != nil {
-		return 0, databaseError(err)
-	}
-	count, err := result.RowsAffected()
-	return count, databaseError(err)
-}
-
-func (s statement) changes(ctx context.Context, db database, values object) (bool, error) {
-	count, err := s.run(ctx, db, values)
-	return count > 0, err
-}
-
-func (s statement) scan(ctx context.Context, db database, values object, into any) error {
-	text, arguments := s.bind(values)
-	return databaseError(db.QueryRowContext(ctx, text, arguments...).Scan(into))
-}
-
-func databaseError(err error) error {
-	if err == nil {
-		return nil
-	}
-	return &Error{Kind: ErrJournal, cause: err}
+	r.Errors = map[string]json.RawMessage{}
+	return db.each(ctx, sqlDetails, object{"key": r.key, "began": r.began}, func() {
+		step := r.step(name.String)
+		if step != nil && sentKey.Valid {
+			step.ProviderKey = sentKey.String
+		}
+		if step != nil && step.Kind == kindFailed {
+			r.Errors[step.Name] = final
+		}
+	}, &name, &sentKey, &final)
 }

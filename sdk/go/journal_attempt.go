@@ -9,34 +9,59 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
-
-// recordTimeout bounds the statements that must outlast the handler's context.
-const recordTimeout = 30 * time.Second
 
 // transientStatuses are those below 500 after which a client sends its request again.
 var transientStatuses = []int{307, 308, 401, 407, 408, 421, 425, 429}
 
-// Attempt is one execution of a request. Run its steps one after the other, with [Call], [CallOnce]
-// and [Transaction]. Once one of them has failed, the attempt runs no other and cannot finish.
+// Attempt is one execution of a request. Run its steps with [Call], [CallOnce] and [Transaction];
+// independent ones may run on several goroutines. Once a step has failed with an error that is not
+// final, the attempt starts no other and cannot finish.
 type Attempt struct {
+	*progress
+	rules []ErrorRule
+}
+
+// progress is what the views of an attempt share.
+type progress struct {
 	journal *Journal
 	// header is nil if the request has no journal, so that nothing is recorded.
 	header []string
+	// depth is the workDepth at which the attempt began.
+	depth int
 
-	// These belong to the goroutine that set isBusy.
-	request *journalRequest
-	values  object
-	record  *JournalRecord
+	// These are constant once the attempt has begun.
+	request    *journalRequest
+	values     object
+	record     *JournalRecord
+	isFinished bool
+
+	mu      sync.Mutex
 	visited map[string]bool
-
-	mu       sync.Mutex
-	isBusy   bool
+	// The running steps include those that are waiting for a recorded one.
+	running, waiting int
+	// changed is closed and replaced when a step enters or leaves.
+	changed  chan struct{}
+	tally    tally
 	hasEnded bool
 	failure  error
+	// isRejected is set if the only failure is a rollback, with nothing else started.
+	isRejected bool
 	// blocked is the marker of an attempt that needs an operator.
 	blocked string
+}
+
+// tally counts the steps that have an outcome.
+type tally struct{ calls, transactions, finalErrors int }
+
+// marker returns the marker of a finished attempt.
+func (t tally) marker(status int) string {
+	isDecline := status == http.StatusPaymentRequired &&
+		(t.calls == 0 || t.calls == 1 && t.finalErrors == 0)
+	if status >= http.StatusMultipleChoices && t.calls+t.transactions > 0 && !isDecline {
+		return markerComplete + "; effects"
+	}
+	return markerComplete
 }
 
 // BeginWork begins the attempt of a worker. [Run] finishes it when the work returns.
@@ -65,14 +90,22 @@ func (a *Attempt) finish(status int) (string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	isFirst := !a.hasEnded
+	isFinal := status < http.StatusInternalServerError &&
+		!slices.Contains(transientStatuses, status)
+	if a.isRejected && isFirst && isFinal && status >= http.StatusBadRequest {
+		a.failure = nil
+	}
 	if a.hasEnded = true; len(a.header) == 0 {
+		if isFirst && isFinal {
+			a.warnIfStuck()
+		}
 		return "", nil
 	}
 	switch {
 	case a.failure != nil:
-	case a.isBusy:
+	case a.running > 0:
 		a.fail(errorf(ErrJournal, "a step is still running"))
-	case status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status):
+	case !isFinal:
 		a.fail(errorf(ErrJournal, "the handler has failed"))
 	case isFirst:
 		if a.fail(a.commit()); a.failure != nil {
@@ -82,7 +115,16 @@ func (a *Attempt) finish(status int) (string, error) {
 	if a.failure != nil {
 		return cmp.Or(a.blocked, markerIncomplete), a.failure
 	}
-	return markerComplete, nil
+	return a.tally.marker(status), nil
+}
+
+// warnIfStuck tells of a failure that only a journal would expose. The caller holds mu.
+func (a *Attempt) warnIfStuck() {
+	if a.failure != nil || a.running > 0 {
+		a.journal.log().Warn("oncegate: with a journal, this request would stay unfinished "+
+			"whatever its response; if the step's error proves that it had no effect, use FinalOn",
+			"error", cmp.Or(a.failure, errorf(ErrJournal, "a step is still running")))
+	}
 }
 
 func (a *Attempt) commit() error {
@@ -91,39 +133,17 @@ func (a *Attempt) commit() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), recordTimeout)
 	defer cancel()
-	return asHolder(sqlFinish.changes(ctx, a.journal.DB, a.values))
+	return asHolder(a.journal.pool().changes(ctx, sqlFinish, a.values))
 }
 
 // fail keeps the first error. The caller holds mu.
 func (a *Attempt) fail(err error) {
-	a.failure = cmp.Or(a.failure, err)
+	a.failure, a.isRejected = cmp.Or(a.failure, err), false
 	if block, isBlock := details(err).cause.(*BlockedError); isBlock && a.blocked == "" {
 		if a.blocked = markerBlocked; stepName.MatchString(block.Step) {
 			a.blocked += fmt.Sprintf("; step=%q", block.Step)
 		}
 	}
-}
-
-// exclusively runs one action at a time. An error or a panic fails the attempt.
-func (a *Attempt) exclusively(action func() error) (err error) {
-	a.mu.Lock()
-	if a.hasEnded {
-		a.fail(errorf(ErrJournal, "the attempt has ended; run every step before responding"))
-	} else if a.isBusy {
-		a.fail(errorf(ErrJournal, "another step is still running"))
-	}
-	err, a.isBusy = a.failure, true
-	if a.mu.Unlock(); err != nil {
-		return err
-	}
-	err = errorf(ErrWork, "a step panicked")
-	defer func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.isBusy = false
-		a.fail(err)
-	}()
-	return action()
 }
 
 func (a *Attempt) begin(ctx context.Context) (err error) {
@@ -138,13 +158,16 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 	}
 	changes := func(next statement) (isChanged bool) {
 		if err == nil {
-			isChanged, err = next.changes(ctx, a.journal.DB, a.values)
+			isChanged, err = a.journal.pool().changes(ctx, next, a.values)
 		}
 		return isChanged
 	}
 	a.record = &JournalRecord{State: "open", began: a.request.since}
 	if changes(sqlCreate) {
 		return nil
+	}
+	if a.request.isReleased {
+		changes(sqlRevive)
 	}
 	if !changes(sqlTakeOver) && changes(sqlReplace) {
 		changes(sqlClear)
@@ -163,22 +186,12 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 	case found.since > a.request.since || found.digest != a.request.digest:
 		return blocked("", "the journal belongs to another request")
 	}
-	return a.adopt(found, nil)
+	a.record, a.isFinished = found, found.State == "finished"
+	return asHolder(a.holds(found), nil)
 }
 
-// adopt continues from a loaded journal, if this attempt holds it.
-func (a *Attempt) adopt(found *JournalRecord, err error) error {
-	a.record = found
-	return asHolder(found != nil && found.holder.String == a.values["attempt"], err)
-}
-
-func (a *Attempt) checkAllVisited() error {
-	for _, step := range a.record.Steps {
-		if !a.visited[step.Name] {
-			return blocked(step.Name, "an earlier attempt ran it, but this one has not")
-		}
-	}
-	return nil
+func (a *Attempt) holds(found *JournalRecord) bool {
+	return found != nil && found.holder.String == a.values["attempt"]
 }
 
 func asHolder(isHolder bool, err error) error {
@@ -210,29 +223,53 @@ func blocked(step, reason string) error {
 
 // attemptSlot passes an attempt from the handler that begins it to the code that finishes it.
 type attemptSlot struct {
-	header  []string
-	once    sync.Once
-	attempt *Attempt
+	header   []string
+	mu       sync.Mutex
+	isSealed bool
+	attempt  *Attempt
 }
 
 func (s *attemptSlot) begin(ctx context.Context, j *Journal) (*Attempt, error) {
-	// It is busy from the start, so that a concurrent response cannot finish it.
-	a := &Attempt{journal: j, header: s.header, visited: map[string]bool{}, isBusy: true}
-	if s.once.Do(func() { s.attempt = a }); s.attempt != a {
+	// Beginning counts as a running step, so that a concurrent response cannot finish the attempt.
+	a := &Attempt{progress: &progress{
+		journal: j, header: s.header, depth: workDepth(), record: &JournalRecord{},
+		visited: map[string]bool{}, running: 1, changed: make(chan struct{}),
+	}}
+	if s.fill(a) != a {
 		return nil, errorf(ErrJournal, "the request already has an attempt or a response")
 	}
 	err := a.begin(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.isBusy = false
+	a.running--
 	a.fail(err)
 	return a, err
 }
 
+// fill seals the slot, and returns its attempt.
+func (s *attemptSlot) fill(a *Attempt) *Attempt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.isSealed {
+		s.attempt, s.isSealed = a, true
+	}
+	return s.attempt
+}
+
 // seal keeps an attempt from beginning later, and reports whether one has begun.
-func (s *attemptSlot) seal() bool {
-	s.once.Do(func() {})
-	return s.attempt != nil
+func (s *attemptSlot) seal() bool { return s.fill(nil) != nil }
+
+// review follows a handler that has no journal, whose status is not observed.
+func (s *attemptSlot) review() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if a := s.attempt; a != nil {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if !a.isRejected {
+			a.warnIfStuck()
+		}
+	}
 }
 
 func (s *attemptSlot) finish(status int) (string, error) {

@@ -28,12 +28,15 @@ var (
 	stepName         = regexp.MustCompile(`^[!#-\[\]-~]{1,128}$`)
 )
 
+func isComplete(marker string) bool { return strings.HasPrefix(marker, markerComplete) }
+
 // journalRequest is the content of an Idempotency-Journal request header.
 type journalRequest struct {
 	key, digest                    string
 	since, retentionMs, providerMs int64
 	// restored is 1 or 0.
-	restored int
+	restored   int
+	isReleased bool
 }
 
 func parseJournalRequest(header string) (*journalRequest, error) {
@@ -42,11 +45,13 @@ func parseJournalRequest(header string) (*journalRequest, error) {
 	if item == nil {
 		return nil, malformed
 	}
-	given := map[string]string{"restored": "?0"}
+	given := map[string]string{"restored": "?0", "released": "?0"}
 	for _, parameter := range headerParameter.FindAllStringSubmatch(item[2], -1) {
 		given[parameter[1]] = parameter[2]
 	}
-	restored, isValid := map[string]int{"?0": 0, "?1": 1, "": 1}[given["restored"]]
+	flags := map[string]int{"?0": 0, "?1": 1, "": 1}
+	restored, isValid := flags[given["restored"]]
+	released, isFlag := flags[given["released"]]
 	integer := func(name string) int64 {
 		isValid = isValid && headerInteger.MatchString(given[name])
 		value, _ := strconv.ParseInt(given[name], 10, 64)
@@ -59,8 +64,9 @@ func parseJournalRequest(header string) (*journalRequest, error) {
 		retentionMs: 1000 * integer("retention"),
 		providerMs:  1000 * integer("provider"),
 		restored:    restored,
+		isReleased:  released == 1,
 	}
-	if !isValid || !headerIdentifier.MatchString(given["digest"]) {
+	if !isValid || !isFlag || !headerIdentifier.MatchString(given["digest"]) {
 		return nil, malformed
 	}
 	return request, nil

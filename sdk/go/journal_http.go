@@ -31,6 +31,7 @@ func (j *Journal) Handler(next http.Handler) http.Handler {
 		defer removeUploads(original, r)
 		if slot.header == nil {
 			next.ServeHTTP(w, r)
+			slot.review()
 			return
 		}
 		marking := &markingWriter{ResponseWriter: w, slot: slot, request: r}

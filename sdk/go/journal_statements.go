@@ -1,7 +1,7 @@
 package oncegate
 
-// JournalSchema creates the tables of a [Journal]. Add it to your migrations, or call
-// [Journal.CreateTables].
+// JournalSchema creates the tables of a [Journal] in PostgreSQL. Add it to your migrations, or
+// call [Journal.CreateTables].
 const JournalSchema = `
 CREATE TABLE IF NOT EXISTS oncegate_journals (
     journal_key varchar(128) PRIMARY KEY,
@@ -22,10 +22,44 @@ CREATE TABLE IF NOT EXISTS oncegate_steps (
     started_by varchar(64) NOT NULL,
     started_at bigint NOT NULL,
     result text,
+    provider_key varchar(255),
+    error text,
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
 );
 `
+
+// JournalSchemaMySQL is [JournalSchema] for MySQL and MariaDB.
+const JournalSchemaMySQL = `
+CREATE TABLE IF NOT EXISTS oncegate_journals (
+    journal_key varchar(128) PRIMARY KEY,
+    began bigint NOT NULL,
+    since bigint NOT NULL,
+    digest varchar(128) NOT NULL,
+    state varchar(16) NOT NULL,
+    holder varchar(64),
+    retention_ms bigint NOT NULL,
+    expires_at bigint NOT NULL,
+    INDEX oncegate_journals_expiry (expires_at)
+) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+CREATE TABLE IF NOT EXISTS oncegate_steps (
+    journal_key varchar(128) NOT NULL,
+    began bigint NOT NULL,
+    name varchar(128) NOT NULL,
+    kind varchar(16) NOT NULL,
+    started_by varchar(64) NOT NULL,
+    started_at bigint NOT NULL,
+    result longtext,
+    provider_key varchar(255),
+    error longtext,
+    PRIMARY KEY (journal_key, began, name),
+    FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+`
+
+const sqlAddColumns = `
+ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
+ALTER TABLE oncegate_steps ADD COLUMN error text;`
 
 // The statements of the journal contract, which docs/reference/journal.md explains.
 const (
@@ -65,6 +99,29 @@ INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_
 SELECT journal_key, began, :name, :kind, holder, NOW_MS FROM oncegate_journals
 WHERE journal_key = :key AND holder = :attempt AND state = 'open'
 FOR UPDATE`
+
+	sqlRevive statement = `
+UPDATE oncegate_journals SET state = 'open', holder = NULL, since = :since
+WHERE journal_key = :key AND digest = :digest AND state = 'finished' AND since < :since`
+
+	sqlDetails statement = `
+SELECT name, provider_key, error FROM oncegate_steps WHERE journal_key = :key AND began = :began`
+
+	sqlStartWith statement = `
+INSERT INTO oncegate_steps
+    (journal_key, began, name, kind, started_by, started_at, provider_key, error)
+SELECT journal_key, began, :name, :kind, holder, NOW_MS, :provider_key, :error
+FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`
+
+	sqlFail statement = `
+UPDATE oncegate_steps SET kind = 'failed', error = :error, provider_key = :provider_key
+WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`
 
 	sqlRecord statement = `
 UPDATE oncegate_steps SET result = :result
@@ -113,8 +170,12 @@ UPDATE oncegate_journals SET state = 'open' WHERE journal_key = :key AND state =
 	sqlNow statement = `
 SELECT NOW_MS AS now`
 
-	sqlHasTables statement = `
-SELECT 1 WHERE to_regclass('oncegate_steps') IS NOT NULL`
+	sqlColumns statement = `
+SELECT attname FROM pg_attribute WHERE attrelid = to_regclass('oncegate_steps')`
+
+	sqlColumnsMySQL statement = `
+SELECT column_name FROM information_schema.columns
+WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'`
 
 	sqlLockSchema statement = `
 SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))`

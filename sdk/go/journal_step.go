@@ -1,207 +1,171 @@
 package oncegate
 
 import (
-	"cmp"
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
-	"time"
+	"reflect"
+	"sync"
 )
 
 const (
 	kindCall        = "call"
+	kindKeyedCall   = "keyed_call"
 	kindCallOnce    = "call_once"
 	kindTransaction = "transaction"
+	kindFailed      = "failed"
 )
 
-// A CallOption configures a [Call].
-type CallOption func(*step)
+func hasKey(kind string) bool { return kind == kindCall || kind == kindKeyedCall }
 
-// WithFallbackKey sets the provider key for a request without a journal. The default is random.
-func WithFallbackKey(key string) CallOption {
-	return func(s *step) { s.fallbackKey = key }
-}
-
-// Call is a step that calls a provider with idempotency keys. It returns the recorded result if
-// there is one, and otherwise calls work with a key that is the same in every attempt.
-//
-// Results go through [encoding/json]. An error is no result: return a decline as a value.
-func Call[T any](
-	ctx context.Context, attempt *Attempt, name string,
-	work func(ctx context.Context, key string) (T, error), options ...CallOption,
-) (T, error) {
-	s := &step{Attempt: attempt, name: name, kind: kindCall}
-	for _, option := range options {
-		option(s)
-	}
-	return runStep[T](ctx, s, func() ([]byte, error) {
-		key, err := s.key()
-		if err != nil {
-			return nil, err
-		}
-		return s.call(ctx, func() ([]byte, error) { return encodeResult(work(ctx, key)) })
-	})
-}
-
-// CallOnce is a step that calls a provider without idempotency keys. If an attempt starts it and
-// records no result, later ones fail with [ErrBlocked], unless work returned [NothingSent].
-func CallOnce[T any](
-	ctx context.Context, attempt *Attempt, name string, work func(context.Context) (T, error),
-) (T, error) {
-	s := &step{Attempt: attempt, name: name, kind: kindCallOnce}
-	return runStep[T](ctx, s, func() ([]byte, error) {
-		return s.call(ctx, func() ([]byte, error) { return encodeResult(work(ctx)) })
-	})
-}
-
-// Transaction is a step that commits its statements together with its result. The work must use
-// only the given transaction, and must not commit it or roll it back.
-func Transaction[T any](
-	ctx context.Context, attempt *Attempt, name string,
-	work func(context.Context, *sql.Tx) (T, error),
-) (T, error) {
-	s := &step{Attempt: attempt, name: name, kind: kindTransaction}
-	return runStep[T](ctx, s, func() (result []byte, err error) {
-		err = s.journal.transact(ctx, func(tx *sql.Tx) error {
-			if err := s.startTransaction(ctx, tx); err != nil {
-				return err
-			}
-			if result, err = encodeResult(work(ctx, tx)); err != nil {
-				return s.failed(err)
-			}
-			if s.request == nil {
-				return nil
-			}
-			return asHolder(sqlRecord.changes(ctx, tx, s.parameters(result)))
-		})
-		return result, err
-	})
-}
-
+// step belongs to the goroutine that runs it.
 type step struct {
 	*Attempt
-	name, kind, fallbackKey string
+	name, kind, key, fallbackKey string
+	// known is set if an earlier attempt has started the step.
+	known *StepRecord
+	// unrecordable is set if the work's result cannot pass through JSON.
+	unrecordable            error
+	hasWorked, isRolledBack bool
 }
 
-// runStep decodes the recorded result, or else the one that perform records.
-func runStep[T any](ctx context.Context, s *step, perform func() ([]byte, error)) (T, error) {
+// outcome has the JSON of a result or of a final error. If it has both, the result counts.
+type outcome struct{ result, final []byte }
+
+func (o outcome) isKnown() bool { return o.result != nil || o.final != nil }
+
+// runStep decodes the recorded outcome, or else the one that execute records.
+func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error)) (T, error) {
 	var value T
-	err := s.exclusively(func() error {
-		result, err := s.visit(ctx)
-		if err == nil && result == nil {
-			result, err = perform()
+	if err := s.enter(ctx); err != nil {
+		return value, err
+	}
+	var stored outcome
+	failure := errorf(ErrWork, "step %q panicked", s.name)
+	defer func() { s.leave(stored, failure) }()
+	stored, err := s.visit(ctx)
+	if err == nil && !stored.isKnown() {
+		stored, err = execute()
+	}
+	switch {
+	case err != nil:
+	case stored.result == nil:
+		if err = s.raise(stored.final); details(err).Kind == ErrFinal {
+			failure = nil
+			return value, err
 		}
-		if err != nil {
-			return err
+	default:
+		if err = unmarshal(stored.result, &value); err != nil {
+			err = errorf(ErrJournal, "the result of step %q cannot be decoded: %w", s.name, err)
 		}
-		if err := unmarshal(result, &value); err != nil {
-			return errorf(ErrJournal, "the result of step %q cannot be decoded: %w", s.name, err)
-		}
-		return nil
-	})
+	}
+	failure = err
 	return value, err
 }
 
-// visit returns the recorded result, or nil if the work may run.
-func (s *step) visit(ctx context.Context) ([]byte, error) {
-	if !stepName.MatchString(s.name) {
-		const rule = "1 to 128 printable ASCII characters, without spaces, quotes or backslashes"
-		return nil, errorf(ErrJournal, "the step name %q must have %s", s.name, rule)
-	}
-	if s.visited[s.name] {
-		return nil, errorf(ErrJournal, "the step name %q is used twice", s.name)
-	}
-	if s.visited[s.name] = true; s.request == nil {
-		return nil, nil
-	}
-	if known := s.record.step(s.name); known != nil && known.Result == nil {
+// visit returns the recorded outcome, which is unknown if the work may run.
+func (s *step) visit(ctx context.Context) (stored outcome, err error) {
+	record := s.record
+	if record.step(s.name) != nil && !record.outcome(s.name).isKnown() {
 		// Its attempt may have recorded or withdrawn it meanwhile.
-		if err := s.adopt(s.journal.load(ctx, s.request.key)); err != nil {
-			return nil, err
+		if record, err = s.reload(ctx); err != nil {
+			return stored, err
 		}
 	}
-	switch known := s.record.step(s.name); {
-	case known == nil && s.record.State == "finished":
-		return nil, cmp.Or(s.checkAllVisited(), blocked(s.name, "the journal finished without it"))
-	case known == nil:
-		return nil, s.checkAllVisited()
-	case known.Result != nil:
-		return known.Result, nil
-	case known.Kind != kindCall || s.kind != kindCall:
-		return nil, blocked(s.name, "it may have taken effect, and cannot be repeated")
-	case known.Age.Milliseconds() >= s.request.providerMs/10*9:
-		return nil, blocked(s.name, "the provider may have forgotten its key")
-	}
-	return nil, nil
-}
-
-func (s *step) key() (string, error) {
-	if s.request != nil {
-		return providerKey(s.request.key, s.record.began, s.name), nil
-	}
-	random, err := randomID()
-	return cmp.Or(s.fallbackKey, providerKey(random, 0, s.name)), err
-}
-
-func (s *step) call(ctx context.Context, work func() ([]byte, error)) ([]byte, error) {
-	db := s.journal.DB
-	if s.request != nil && s.record.step(s.name) == nil {
-		if err := asHolder(sqlStart.changes(ctx, db, s.parameters(nil))); err != nil {
-			return nil, err
+	switch s.known, stored = record.step(s.name), record.outcome(s.name); {
+	case stored.isKnown():
+	case s.known == nil:
+		repeatsRejection := s.kind == kindTransaction && len(record.Steps) == 0
+		if err = s.awaitRecordedSteps(ctx); err == nil && s.isFinished && !repeatsRejection {
+			err = blocked(s.name, "the journal finished without it")
 		}
+	case !hasKey(s.known.Kind) || !hasKey(s.kind) || s.known.ProviderKey == "":
+		err = blocked(s.name, "it may have taken effect, and cannot be repeated")
+	case s.known.Age.Milliseconds() >= s.request.providerMs/10*9:
+		err = blocked(s.name, "the provider may have forgotten its key")
 	}
-	result, err := work()
-	if s.request == nil {
-		return result, s.failed(err)
+	return stored, err
+}
+
+func (s *step) reload(ctx context.Context) (*JournalRecord, error) {
+	found, err := s.journal.load(ctx, s.request.key)
+	return found, asHolder(s.holds(found), err)
+}
+
+// perform does the work, and returns its encoded result or its own error.
+func perform[T any](
+	ctx context.Context, s *step, work func(context.Context) (T, error),
+) (result []byte, err error) {
+	var value T
+	s.hasWorked = true
+	asWork(func() { value, err = work(context.WithValue(ctx, workKey{s.progress}, true)) })
+	if err != nil {
+		return nil, err
 	}
-	// The next attempt needs this outcome most when the request was cancelled.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
-	defer cancel()
-	if _, isUnsent := marked(err).(*unsent); isUnsent && s.kind == kindCallOnce {
-		_, notWithdrawn := sqlWithdraw.run(ctx, db, s.parameters(nil))
-		err = errors.Join(err, notWithdrawn)
+	if result, err = marshal(&value); err == nil {
+		err = unmarshal(result, new(T))
 	}
 	if err != nil {
-		return nil, s.failed(err)
+		const advice = "its result cannot be recorded (%v); return only the fields that you need"
+		s.unrecordable = blocked(s.name, fmt.Sprintf(advice, err))
+	} else if field := lostField(reflect.ValueOf(&value)); field != "" {
+		s.warnOnce("a result is recorded without the unexported field " + field)
 	}
-	if isFirst, err := sqlRecord.changes(ctx, db, s.parameters(result)); isFirst || err != nil {
-		return result, err
-	}
-	err = sqlResult.scan(ctx, db, s.parameters(nil), &result)
-	return result, asHolder(result != nil, err)
+	return result, nil
 }
 
-func (s *step) startTransaction(ctx context.Context, tx *sql.Tx) error {
+// storeError records a final error, and returns the outcome that counts.
+func (s *step) storeError(ctx context.Context, write statement, final []byte) (outcome, error) {
+	stored := outcome{final: final}
 	if s.request == nil {
+		return stored, nil
+	}
+	values := s.parameters(object{"kind": kindFailed, "error": string(final)})
+	if s.key != "" {
+		values["provider_key"] = s.key
+	}
+	err := persist(ctx, func(ctx context.Context) error {
+		isStored, notStored := s.journal.pool().changes(ctx, write, values)
+		if isStored || lacksColumns(notStored) {
+			return notStored
+		}
+		record, err := s.reload(ctx)
+		if err != nil {
+			return err
+		}
+		if !record.outcome(s.name).isKnown() {
+			return asHolder(false, notStored)
+		}
+		stored = record.outcome(s.name)
 		return nil
+	})
+	if lacksColumns(err) {
+		s.warnOnce(migrationAdvice)
 	}
-	idle := cmp.Or(s.journal.IdleTimeout, 10*time.Second).Milliseconds()
-	if idle <= 0 {
-		return errorf(ErrJournal, "IdleTimeout must be at least a millisecond")
-	}
-	if _, err := sqlLimit.run(ctx, tx, object{"idle_ms": fmt.Sprint(idle)}); err != nil {
-		return err
-	}
-	return asHolder(sqlStart.changes(ctx, tx, s.parameters(nil)))
+	return stored, err
 }
 
-func (s *step) parameters(result []byte) object {
-	own := object{"began": s.record.began, "name": s.name, "kind": s.kind, "result": string(result)}
-	return s.values.with(own)
+// startStatement names the newer columns only if the step needs them, so older tables still work.
+func (s *step) startStatement() statement {
+	if s.kind == kindKeyedCall || len(s.rules) > 0 {
+		return sqlStartWith
+	}
+	return sqlStart
+}
+
+func (s *step) parameters(more object) object {
+	return s.values.with(object{"began": s.record.began, "name": s.name, "kind": s.kind}.with(more))
 }
 
 // failed wraps an error of the work, which says nothing about the request's other steps.
 func (s *step) failed(err error) error {
-	if err == nil {
-		return nil
-	}
 	return errorf(ErrWork, "step %q: %w", s.name, err)
 }
 
-func encodeResult[T any](value T, err error) ([]byte, error) {
-	if err != nil {
-		return nil, err
+// warnings holds the messages that were logged. They depend on the code, and never on a request.
+var warnings sync.Map
+
+func (s *step) warnOnce(message string) {
+	if _, isRepeated := warnings.LoadOrStore(message, true); !isRepeated {
+		s.journal.log().Warn("oncegate: "+message, "step", s.name)
 	}
-	return marshal(&value)
 }

@@ -25,7 +25,7 @@ func TestUnsentStepDoesNotReleaseTheKeyAfterAnotherHasRun(t *testing.T) {
 	expect(t, retry(client), ErrIndeterminate)
 }
 
-func TestStepsRunOneAtATimeAndBeforeTheResponse(t *testing.T) {
+func TestStepsRunOutsideEachOtherAndBeforeTheResponse(t *testing.T) {
 	attempt, _ := new(Journal).BeginHeader(background, nil)
 	_, err := CallOnce(background, attempt, "outer", func(ctx context.Context) (string, error) {
 		return Call(ctx, attempt, "inner", echoKey)
@@ -61,7 +61,8 @@ func TestHandlerThatGivesUpDoesNotTryToFinish(t *testing.T) {
 		recorder := httptest.NewRecorder()
 		journal.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			slot := r.Context().Value(slotKey{}).(*attemptSlot)
-			slot.attempt = &Attempt{journal: journal, header: slot.header, record: record}
+			state := &progress{journal: journal, header: slot.header, record: record}
+			slot.fill(&Attempt{progress: state})
 			if cancel(); status != 0 {
 				w.WriteHeader(status)
 			}

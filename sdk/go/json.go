@@ -136,3 +136,34 @@ func encodesItself(value reflect.Value) bool {
 	return kind.Implements(reflect.TypeFor[json.Marshaler]()) ||
 		kind.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
+
+// lostField names an unexported field whose content JSON omits, in a value that can be encoded.
+func lostField(value reflect.Value) (name string) {
+	if !value.IsValid() || encodesItself(value) {
+		return ""
+	}
+	switch value.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return lostField(value.Elem())
+	case reflect.Slice, reflect.Array:
+		isBytes := value.Type().Elem().Kind() == reflect.Uint8
+		for i := 0; name == "" && !isBytes && i < value.Len(); i++ {
+			name = lostField(value.Index(i))
+		}
+	case reflect.Map:
+		for entry := value.MapRange(); name == "" && entry.Next(); {
+			name = lostField(entry.Value())
+		}
+	case reflect.Struct:
+		for _, field := range reflect.VisibleFields(value.Type()) {
+			switch content, err := value.FieldByIndexErr(field.Index); {
+			case name != "" || err != nil || isEmbeddedStruct(field) || isOmitted(value, field):
+			case field.IsExported():
+				name = lostField(content)
+			case !content.IsZero():
+				name = value.Type().String() + "." + field.Name
+			}
+		}
+	}
+	return name
+}

@@ -180,7 +180,7 @@ func fail(held *lease, err error) error {
 			return &Error{Kind: ErrNothingSent, cause: err}
 		}
 	case *FinalError:
-		if err = held.finishAttempt(http.StatusOK); err != nil {
+		if err = held.finishAttempt(http.StatusBadRequest); err != nil {
 			break
 		}
 		outcome := func(body []byte) object {

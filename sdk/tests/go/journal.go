@@ -11,9 +11,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"time"
-
-	_ "github.com/lib/pq"
 
 	"oncegate"
 )
@@ -21,11 +20,22 @@ import (
 var journal oncegate.Journal
 
 type plan struct {
-	ID, Run        string
-	Steps          []struct{ Kind, Name string }
-	Status, Reject int
-	Catch, Throw   bool
+	ID, Run                string
+	Steps                  []step
+	Status, Reject         int
+	Catch, Throw, Together bool
 }
+
+type step struct {
+	Kind, Name string
+	Key        *string
+	Final      bool
+	Undo       []step
+}
+
+type declined struct{ Code string }
+
+func (d *declined) Error() string { return "declined: " + d.Code }
 
 func control(path string, message object) (result json.RawMessage, err error) {
 	body := bytes.NewReader(must(json.Marshal(message)))
@@ -38,6 +48,9 @@ func control(path string, message object) (result json.RawMessage, err error) {
 	case http.StatusOK:
 		err = json.NewDecoder(response.Body).Decode(&result)
 		return result, err
+	case http.StatusPaymentRequired:
+		refusal := &declined{}
+		return nil, must(refusal, json.NewDecoder(response.Body).Decode(refusal))
 	case http.StatusServiceUnavailable:
 		return nil, oncegate.NothingSent(nil)
 	}
@@ -54,40 +67,82 @@ func planOf(id string) plan {
 	return p
 }
 
-func (p plan) step(ctx context.Context, attempt *oncegate.Attempt, kind, name string) (any, error) {
-	effect := object{"run": p.Run, "name": name}
-	switch kind {
+func (p plan) step(ctx context.Context, attempt *oncegate.Attempt, it step) (any, error) {
+	message := object{"run": p.Run, "name": it.Name}
+	effect := func(context.Context) (any, error) {
+		result, err := control("/effect", message)
+		if string(result) == `"unrecordable"` {
+			return make(chan int), nil
+		}
+		return result, err
+	}
+	if it.Final {
+		attempt = attempt.FinalOn(oncegate.ErrorAs[*declined](nil))
+	}
+	switch it.Kind {
 	case "call":
-		return oncegate.Call(ctx, attempt, name, func(_ context.Context, key string) (any, error) {
-			effect["key"] = key
-			return control("/effect", effect)
-		})
+		var options []oncegate.CallOption
+		if it.Key != nil {
+			options = append(options, oncegate.WithKey(*it.Key))
+		}
+		call := func(ctx context.Context, key string) (any, error) {
+			message["key"] = key
+			return effect(ctx)
+		}
+		return oncegate.Call(ctx, attempt, it.Name, call, options...)
 	case "call_once":
-		return oncegate.CallOnce(ctx, attempt, name, func(context.Context) (any, error) {
-			return control("/effect", effect)
-		})
+		return oncegate.CallOnce(ctx, attempt, it.Name, effect)
 	}
 	save := func(ctx context.Context, tx *sql.Tx) (any, error) {
-		_, err := tx.ExecContext(ctx, "INSERT INTO payments (id, run) VALUES ($1, $2)", p.ID, p.Run)
-		if err != nil {
+		if err := (payment{p.ID, p.Run}).insert(ctx, tx); err != nil {
 			return nil, err
 		}
-		return control("/effect", effect)
+		return effect(ctx)
 	}
-	return oncegate.Transaction(ctx, attempt, name, save)
+	return oncegate.Transaction(ctx, attempt, it.Name, save)
+}
+
+func (p plan) inOrder(
+	ctx context.Context, attempt *oncegate.Attempt, steps []step, results *sync.Map,
+) error {
+	for _, it := range steps {
+		point := object{"run": p.Run, "point": "before:" + it.Name}
+		if _, err := control("/at", point); err != nil {
+			return err
+		}
+		result, err := p.step(ctx, attempt, it)
+		if refusal := new(declined); it.Undo != nil && errors.As(err, &refusal) {
+			results.Store(it.Name, object{"declined": refusal.Code})
+			return p.inOrder(ctx, attempt, it.Undo, results)
+		}
+		if results.Store(it.Name, result); err != nil && !p.Catch {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p plan) follow(ctx context.Context, attempt *oncegate.Attempt) (results object, err error) {
-	results = object{}
-	for _, it := range p.Steps {
-		point := object{"run": p.Run, "point": "before:" + it.Name}
-		if _, err = control("/at", point); err != nil {
-			return nil, err
+	var shared sync.Map
+	if p.Together {
+		ended := make(chan error)
+		for _, it := range p.Steps {
+			go func() { ended <- p.inOrder(ctx, attempt, []step{it}, &shared) }()
 		}
-		if results[it.Name], err = p.step(ctx, attempt, it.Kind, it.Name); err != nil && !p.Catch {
-			return nil, err
+		for range p.Steps {
+			err = errors.Join(err, <-ended)
 		}
+	} else {
+		err = p.inOrder(ctx, attempt, p.Steps, &shared)
 	}
+	if err != nil {
+		return nil, err
+	}
+	results = object{}
+	shared.Range(func(name, result any) bool {
+		results[name.(string)] = result
+		return true
+	})
 	if _, err = control("/at", object{"run": p.Run, "point": "end"}); p.Throw {
 		err = errors.New("planned")
 	}
@@ -156,10 +211,7 @@ func administer(w http.ResponseWriter, r *http.Request) {
 }
 
 func serveJournal() {
-	const options = "?sslmode=disable&binary_parameters=yes"
-	journal.DB = must(sql.Open("postgres", os.Getenv("DATABASE_URL")+options))
-	journal.DB.SetMaxOpenConns(20)
-	journal.DB.SetMaxIdleConns(20)
+	journal.DB = openPool(20)
 	journal.IdleTimeout = must(time.ParseDuration(os.Getenv("IDLE_SECONDS") + "s"))
 	must(0, journal.CreateTables(context.Background()))
 	endpoints := []string{os.Getenv("ONCEGATE_URL")}

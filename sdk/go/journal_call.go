@@ -1,0 +1,147 @@
+package oncegate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+)
+
+var applicationKey = regexp.MustCompile(`^[ -~]{1,255}$`)
+
+// A CallOption configures a [Call].
+type CallOption func(*step)
+
+// WithKey sends the application's own key to the provider, such as one for each order. It has 1 to
+// 255 printable ASCII characters. A step that has started keeps the key with which it began.
+func WithKey(key string) CallOption {
+	return func(s *step) { s.kind, s.key = kindKeyedCall, key }
+}
+
+// WithFallbackKey sets the provider key for a request without a journal. The default is random.
+// Use [WithKey] for a key that every request sends.
+func WithFallbackKey(key string) CallOption {
+	return func(s *step) { s.fallbackKey = key }
+}
+
+// Call is a step that calls a provider with idempotency keys. It returns the recorded result if
+// there is one, and otherwise calls work with a key that is the same in every attempt.
+//
+// Results go through [encoding/json]. An error leaves the outcome unknown, unless it is final: see
+// [Attempt.FinalOn].
+func Call[T any](
+	ctx context.Context, attempt *Attempt, name string,
+	work func(ctx context.Context, key string) (T, error), options ...CallOption,
+) (T, error) {
+	s := &step{Attempt: attempt, name: name, kind: kindCall}
+	for _, option := range options {
+		option(s)
+	}
+	return runStep[T](ctx, s, func() (outcome, error) {
+		if err := s.chooseKey(); err != nil {
+			return outcome{}, err
+		}
+		return callProvider(ctx, s, func(ctx context.Context) (T, error) {
+			return work(ctx, s.key)
+		})
+	})
+}
+
+// CallOnce is a step that calls a provider without idempotency keys. If an attempt starts it and
+// records no outcome, later ones fail with [ErrBlocked], unless work returned [NothingSent].
+func CallOnce[T any](
+	ctx context.Context, attempt *Attempt, name string, work func(context.Context) (T, error),
+) (T, error) {
+	s := &step{Attempt: attempt, name: name, kind: kindCallOnce}
+	return runStep[T](ctx, s, func() (outcome, error) { return callProvider(ctx, s, work) })
+}
+
+func (s *step) chooseKey() error {
+	switch {
+	case s.known != nil:
+		s.key = s.known.ProviderKey
+	case s.kind == kindKeyedCall:
+		if !applicationKey.MatchString(s.key) {
+			const rule = "1 to 255 printable ASCII characters"
+			return errorf(ErrJournal, "the provider key of step %q must have %s", s.name, rule)
+		}
+	case s.request != nil:
+		if s.key = providerKey(s.request.key, s.record.began, s.name); s.fallbackKey != "" {
+			s.warnOnce("the journal overrides WithFallbackKey; use WithKey to send your own key")
+		}
+	default:
+		random, err := randomID()
+		s.key = cmp.Or(s.fallbackKey, providerKey(random, 0, s.name))
+		return err
+	}
+	return nil
+}
+
+func callProvider[T any](
+	ctx context.Context, s *step, work func(context.Context) (T, error),
+) (outcome, error) {
+	if err := s.startCall(ctx); err != nil {
+		return outcome{}, err
+	}
+	result, err := perform(ctx, s, work)
+	if err == nil {
+		if result != nil && s.request != nil {
+			result, err = s.storeResult(ctx, result)
+		}
+		return outcome{result: result}, cmp.Or(s.unrecordable, err)
+	}
+	if _, isUnsent := marked(err).(*unsent); isUnsent {
+		err = errors.Join(err, s.withdraw(ctx))
+	} else if final := s.finalForm(err); final != nil {
+		stored, notStored := s.storeError(ctx, sqlFail, final)
+		if !lacksColumns(notStored) {
+			return stored, notStored
+		}
+	}
+	return outcome{}, s.failed(err)
+}
+
+func (s *step) startCall(ctx context.Context) error {
+	if s.request == nil || s.known != nil {
+		return nil
+	}
+	values, isInDoubt := s.parameters(nil), false
+	if s.kind == kindKeyedCall {
+		values["provider_key"] = s.key
+	}
+	err := s.journal.pool().use(ctx, func(db session) error {
+		hasStarted, err := db.changes(ctx, s.startStatement(), values)
+		isInDoubt = isInDoubt || err != nil
+		return asHolder(hasStarted, err)
+	})
+	if err != nil && isInDoubt {
+		_ = s.withdraw(ctx) // If the intent stays, the next attempt blocks on it.
+	}
+	return err
+}
+
+// withdraw removes the intent of a keyless call that was not made.
+func (s *step) withdraw(ctx context.Context) error {
+	if s.request == nil || s.kind != kindCallOnce {
+		return nil
+	}
+	return persist(ctx, func(ctx context.Context) error {
+		_, err := s.journal.pool().run(ctx, sqlWithdraw, s.parameters(nil))
+		return err
+	})
+}
+
+// storeResult returns the first result to be recorded.
+func (s *step) storeResult(ctx context.Context, result []byte) (first []byte, err error) {
+	db, values := s.journal.pool(), s.parameters(object{"result": string(result)})
+	err = persist(ctx, func(ctx context.Context) error {
+		isFirst, err := db.changes(ctx, sqlRecord, values)
+		if isFirst {
+			first = result
+		} else if err == nil {
+			err = db.scan(ctx, sqlResult, values, &first)
+		}
+		return asHolder(first != nil, err)
+	})
+	return first, err
+}

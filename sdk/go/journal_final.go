@@ -1,0 +1,209 @@
+package oncegate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	storedErrorMax = 64 << 10
+	smallFieldMax  = 1 << 10
+)
+
+// confidential matches the names of fields that may hold credentials or the request.
+var confidential = regexp.MustCompile(`(?i)api.?key|secret|password|credential|header|cookie|` +
+	`^auth(orization)?$|(request|^req)_?(body|params|data|payload)?$|` +
+	`(token|config|options|client)$`)
+
+// An ErrorRule selects errors for [Attempt.FinalOn]. A rule that panics selects nothing.
+type ErrorRule struct {
+	// describe returns nil unless the error is final.
+	describe func(error) *FinalError
+	// rebuild returns nil unless this rule described the error.
+	rebuild func(*FinalError) error
+}
+
+// FinalOn returns a view of the attempt whose steps record the selected errors, as they do any
+// [FinalError]. Such a step fails with [ErrFinal] in every attempt, and the handler may run further
+// steps and finish. Select only errors that prove that the step has had no effect.
+func (a *Attempt) FinalOn(rules ...ErrorRule) *Attempt {
+	return &Attempt{a.progress, slices.Concat(a.rules, rules)}
+}
+
+// ErrorIs selects a sentinel error, which [errors.Is] then finds in every attempt. The journal
+// identifies it by its text.
+func ErrorIs(target error) ErrorRule {
+	name := typeName(reflect.TypeOf(target))
+	return ErrorRule{func(err error) *FinalError {
+		if !errors.Is(err, target) {
+			return nil
+		}
+		return &FinalError{Type: name, Message: target.Error()}
+	}, func(stored *FinalError) error {
+		if stored.Type != name || stored.Message != target.Error() {
+			return nil
+		}
+		return target
+	}}
+}
+
+// ErrorAs selects the errors of type E that isFinal accepts, or all of them if it is nil. In every
+// attempt, [errors.As] then finds a copy with the exported fields, apart from credentials, headers
+// and requests. If E is an interface, it finds only a [FinalError].
+func ErrorAs[E error](isFinal func(E) bool) ErrorRule {
+	kind := reflect.TypeFor[E]()
+	return ErrorRule{func(err error) *FinalError {
+		var found E
+		if !errors.As(err, &found) || isFinal != nil && !isFinal(found) {
+			return nil
+		}
+		value := reflect.ValueOf(found)
+		return &FinalError{Type: typeName(value.Type()), Message: found.Error(), Data: save(value)}
+	}, func(stored *FinalError) error {
+		if stored.Type != typeName(kind) {
+			return nil
+		}
+		value := reflect.New(kind).Elem()
+		if kind.Kind() == reflect.Pointer {
+			value.Set(reflect.New(kind.Elem()))
+		}
+		data, _ := stored.Data.(map[string]any)
+		eachField(value, func(name string, field reflect.Value) {
+			encoded, _ := compact(data[name])
+			_ = unmarshal(encoded, field.Addr().Interface()) // It stays zero in every attempt.
+		})
+		return value.Interface().(error)
+	}}
+}
+
+// ErrorPolicy selects the errors that a policy for [WithErrorPolicy] turns into a [FinalError].
+func ErrorPolicy(policy func(error) error) ErrorRule {
+	return ErrorRule{func(err error) *FinalError {
+		final, _ := marked(policy(err)).(*FinalError)
+		return final
+	}, func(*FinalError) error { return nil }}
+}
+
+// typeName omits the import path, which changes with a library's major version.
+func typeName(kind reflect.Type) string { return strings.TrimPrefix(kind.String(), "*") }
+
+func eachField(value reflect.Value, visit func(string, reflect.Value)) {
+	if value = reflect.Indirect(value); value.Kind() != reflect.Struct {
+		visit("value", value)
+		return
+	}
+	for _, field := range reflect.VisibleFields(value.Type()) {
+		content, err := value.FieldByIndexErr(field.Index)
+		if err == nil && field.IsExported() && !isOmitted(value, field) {
+			visit(field.Name, content)
+		}
+	}
+}
+
+// save returns the fields of an error that have a JSON form and are safe to store.
+func save(value reflect.Value) any {
+	fields := map[string]any{}
+	eachField(value, func(name string, field reflect.Value) {
+		var content any
+		encoded, _ := compact(field.Interface())
+		if !field.IsZero() && unmarshal(encoded, &content) == nil {
+			fields[name] = content
+		}
+	})
+	if redact(fields); len(object(fields).encode()) > storedErrorMax/2 {
+		maps.DeleteFunc(fields, func(name string, content any) bool {
+			return len(object{name: content}.encode()) > smallFieldMax
+		})
+	}
+	return fields
+}
+
+func redact(content any) {
+	switch content := content.(type) {
+	case []any:
+		for _, item := range content {
+			redact(item)
+		}
+	case map[string]any:
+		for name, member := range content {
+			if redact(member); confidential.MatchString(name) {
+				delete(content, name)
+			}
+		}
+	}
+}
+
+// finalForm returns the stored form of an error of the work, or nil if it is not final.
+func (s *step) finalForm(err error) json.RawMessage {
+	final, _ := marked(err).(*FinalError)
+	for _, rule := range s.rules {
+		if final == nil && isConclusive(err) {
+			s.guard(func() { final = rule.describe(err) })
+		}
+	}
+	if final == nil {
+		return nil
+	}
+	data, _ := marshal(final.Data) // Data that cannot be encoded is stored as null.
+	content := object{"type": final.Type, "message": final.Message, "data": data}
+	short := func(text string) string { return fmt.Sprintf("%.*s", shortMessageMax, text) }
+	cuts := []object{{"type": short(final.Type), "message": short(final.Message)}, {"data": nil}}
+	for _, cut := range cuts {
+		if len(content.encode()) > storedErrorMax {
+			content = content.with(cut)
+		}
+	}
+	return content.encode()
+}
+
+// isConclusive reports whether an error can speak for the whole work. The error of a nested run
+// cannot, and neither can one part of a joined error.
+func isConclusive(err error) bool {
+	var joined interface{ Unwrap() []error }
+	return marked(err) == nil && details(err).Kind == "" && !isCancellation(err) &&
+		!(errors.As(err, &joined) && len(joined.Unwrap()) > 1)
+}
+
+func isCancellation(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// raise returns the error for a stored form.
+func (s *step) raise(stored json.RawMessage) error {
+	var final *FinalError
+	if !errors.As(storedError(append([]byte{recordSeparator}, stored...), !s.hasWorked), &final) {
+		return blocked(s.name, "its recorded error cannot be decoded")
+	}
+	for _, rule := range s.rules {
+		var own error
+		if s.guard(func() { own = rule.rebuild(final) }); own != nil {
+			return &Error{Kind: ErrFinal, cause: &rebuiltError{final, own}, isOfStep: true}
+		}
+	}
+	final.stored = false // A worker that returns it ends with it.
+	return &Error{Kind: ErrFinal, cause: final, isOfStep: true}
+}
+
+func (s *step) guard(rule func()) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			s.journal.log().Error("oncegate: a rule panicked", "step", s.name, "cause", cause)
+		}
+	}()
+	rule()
+}
+
+// rebuiltError is both a final error and the application's own.
+type rebuiltError struct {
+	*FinalError
+	own error
+}
+
+func (e *rebuiltError) Unwrap() []error { return []error{e.FinalError, e.own} }

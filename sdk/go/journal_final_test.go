@@ -1,0 +1,128 @@
+package oncegate
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+// The released forms must keep compiling.
+var (
+	_ = Journal{nil, 0, nil}
+	_ = StepRecord{"", "", "", nil, 0}
+
+	_ func(context.Context, *Attempt, string,
+		func(context.Context) (int, error)) (int, error) = CallOnce[int]
+	_ func(context.Context, *Attempt, string,
+		func(context.Context, *sql.Tx) (int, error)) (int, error) = Transaction[int]
+)
+
+type cardError struct {
+	Code, APIKey, Body string
+	Amount             int64
+	Request            *http.Request
+	Context            map[string]string
+}
+
+func (e *cardError) Error() string { return "declined" }
+
+func unjournaled() (*Attempt, *strings.Builder) {
+	warnings.Range(func(message, _ any) bool { return warnings.CompareAndDelete(message, true) })
+	log := &strings.Builder{}
+	journal := &Journal{Logger: slog.New(slog.NewTextHandler(log, nil))}
+	attempt, _ := journal.BeginHeader(background, nil)
+	return attempt, log
+}
+
+func charge[T any](attempt *Attempt, result T, failure error) error {
+	_, err := CallOnce(background, attempt, "charge", func(context.Context) (T, error) {
+		return result, failure
+	})
+	return err
+}
+
+func TestFinalErrorKeepsItsFieldsButNoCredentials(t *testing.T) {
+	attempt, log := unjournaled()
+	original := &cardError{"expired", "sk_1", strings.Repeat("x", storedErrorMax), 1<<62 + 1,
+		&http.Request{Host: "sk_1"}, map[string]string{"Authorization": "sk_1", "order": "7"}}
+	err := charge(attempt.FinalOn(ErrorAs[*cardError](nil)), 0, fmt.Errorf("pay: %w", original))
+	var rebuilt *cardError
+	var stored *FinalError
+	expect(t, errors.Is(err, ErrFinal) && errors.As(err, &rebuilt) && errors.As(err, &stored), true)
+	expect(t, fmt.Sprint(rebuilt.Code, rebuilt.Context), "expiredmap[order:7]")
+	expect(t, rebuilt.Amount, original.Amount)
+	expect(t, strings.Contains(fmt.Sprint(stored.Data), "sk_1"), false)
+	key, _ := Call(background, attempt, "refund", echoKey, WithKey("own"), WithFallbackKey("other"))
+	expect(t, key, "own")
+	expect(t, attempt.Finish(http.StatusPaymentRequired)+log.String(), "")
+}
+
+func TestRulesSelectOnlyConclusiveErrors(t *testing.T) {
+	errFunds, all := errors.New("insufficient funds"), ErrorAs[error](nil)
+	for _, it := range []struct {
+		rule    ErrorRule
+		failure error
+		kind    Kind
+	}{
+		{ErrorIs(errFunds), errFunds, ErrFinal},
+		{ErrorIs(errFunds), &FinalError{Type: "Own"}, ErrFinal},
+		{ErrorPolicy(func(error) error { return &FinalError{} }), &cardError{}, ErrFinal},
+		{all, &cardError{}, ErrFinal},
+		{ErrorAs(func(e *cardError) bool { return e.Code != "" }), &cardError{}, ErrWork},
+		{ErrorAs(func(error) bool { panic("broken") }), errFunds, ErrWork},
+		{all, NothingSent(errFunds), ErrWork},
+		{all, context.DeadlineExceeded, ErrWork},
+		{all, errors.Join(errFunds, errors.New("timeout")), ErrWork},
+		{all, errorf(ErrFinal, "of a nested run"), ErrWork},
+	} {
+		attempt, _ := unjournaled()
+		err := charge(attempt.FinalOn(it.rule), 0, it.failure)
+		expect(t, details(err).Kind, it.kind)
+		expect(t, errors.Is(err, errFunds), errors.Is(it.failure, errFunds))
+	}
+}
+
+func TestWorkerEndsWithTheFinalErrorOfAStep(t *testing.T) {
+	client := NewInMemory()
+	work := func(ctx context.Context, grant *Grant) (int, error) {
+		attempt, _ := new(Journal).BeginWork(ctx, grant)
+		return 0, charge(attempt, 0, &FinalError{Type: "Declined"})
+	}
+	_, err := Run(background, client, "jobs", "k", 1, work)
+	expect(t, details(err).Kind, ErrFinal)
+	expect(t, retry(client), ErrFinal)
+}
+
+func TestHandlerThatWouldBeStuckLogsWhy(t *testing.T) {
+	other, log := unjournaled()
+	other.journal.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		attempt, _ := other.journal.Begin(r.Context())
+		http.Error(w, charge(attempt, 0, &cardError{}).Error(), http.StatusPaymentRequired)
+	})).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil))
+	expect(t, strings.Contains(log.String(), "FinalOn"), true)
+	expect(t, strings.Contains(log.String(), "charge"), true)
+}
+
+func TestLossyResultWarnsAndUndecodableOneBlocks(t *testing.T) {
+	type receipt struct{ ID, cents int }
+	attempt, log := unjournaled()
+	expect(t, charge(attempt, []receipt{{1, 0}, {2, 500}}, nil), nil)
+	expect(t, strings.Contains(log.String(), "receipt.cents"), true)
+
+	attempt, _ = unjournaled()
+	expect(t, details(charge[error](attempt, &cardError{}, nil)).Kind, ErrBlocked)
+}
+
+func TestNestedStepIsRefusedWithAnyContext(t *testing.T) {
+	attempt, _ := unjournaled()
+	_, err := CallOnce(background, attempt, "outer", func(context.Context) (string, error) {
+		return Call(background, attempt, "inner", echoKey)
+	})
+	expect(t, errors.Is(err, ErrJournal), true)
+}

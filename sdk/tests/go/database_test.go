@@ -1,0 +1,140 @@
+package main
+
+// The journal with real drivers and pools. ../test_journal_go_java.py provides the database.
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/lib/pq"
+
+	"oncegate"
+)
+
+var (
+	background = context.Background()
+	since      = time.Now().UnixMilli()
+)
+
+func expect(t *testing.T, got, want any) {
+	if t.Helper(); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func newJournal(t *testing.T, poolSize int) *oncegate.Journal {
+	t.Parallel()
+	j := &oncegate.Journal{DB: openPool(poolSize)}
+	return must(j, j.CreateTables(background))
+}
+
+func begin(t *testing.T, j *oncegate.Journal) (*oncegate.Attempt, error) {
+	const header = `%q; since=%d; digest="d"; retention=9999; provider=9999`
+	return j.BeginHeader(background, []string{fmt.Sprintf(header, t.Name(), since)})
+}
+
+func number(db *sql.DB, query string) (value int) {
+	return *must(&value, db.QueryRow(query).Scan(&value))
+}
+
+func TestConstraintIsTheDriversErrorInEveryAttempt(t *testing.T) {
+	j, runs := newJournal(t, 1), 0
+	timing := map[string]string{"postgres": "DEFERRABLE INITIALLY DEFERRED"}[dialect]
+	must(j.DB.Exec("CREATE TABLE seats (seat int UNIQUE " + timing + ")"))
+	for range 2 {
+		attempt := must(begin(t, j)).FinalOn(
+			oncegate.ErrorAs(func(e *pq.Error) bool { return e.Code == "23505" }),
+			oncegate.ErrorAs(func(e *mysql.MySQLError) bool { return e.Number == 1062 }))
+		_, err := oncegate.Transaction(background, attempt, "save",
+			func(ctx context.Context, tx *sql.Tx) (int, error) {
+				runs++
+				_, err := tx.ExecContext(ctx, "INSERT INTO seats VALUES (1), (1)")
+				return 1, err
+			})
+		ofPostgres, ofMySQL := &pq.Error{}, &mysql.MySQLError{}
+		expect(t, errors.As(err, &ofPostgres) || errors.As(err, &ofMySQL), true)
+		expect(t, ofPostgres.Constraint == "seats_seat_key" || ofMySQL.Number == 1062, true)
+		expect(t, attempt.Finish(409), "complete")
+	}
+	expect(t, runs, 1)
+	expect(t, len(must(j.Inspect(background, t.Name())).Errors), 1)
+	expect(t, number(j.DB, "SELECT count(*) FROM seats"), 0)
+	if dialect == "mysql" {
+		expect(t, number(j.DB, "SELECT @@session.wait_timeout = @@global.wait_timeout"), 1)
+	}
+}
+
+func TestCancelledOrPanickingTransactionReturnsItsConnection(t *testing.T) {
+	j := newJournal(t, 1)
+	ctx, cancel := context.WithCancel(background)
+	for _, stop := range []func(){func() { panic("planned") }, cancel} {
+		attempt := must(begin(t, j))
+		func() {
+			defer func() { _ = recover() }()
+			_, _ = oncegate.Transaction(ctx, attempt, "save",
+				func(ctx context.Context, tx *sql.Tx) (int, error) {
+					expect(t, payment{"stopped", ""}.insert(ctx, tx), nil)
+					stop()
+					return 0, ctx.Err()
+				})
+		}()
+		expect(t, attempt.Finish(402), "incomplete")
+	}
+	expect(t, number(j.DB, "SELECT count(*) FROM payments WHERE id = 'stopped'"), 0)
+}
+
+func TestStarvedPoolFailsWithTheRemedyButKeepsAKnownOutcome(t *testing.T) {
+	j := newJournal(t, 1)
+	attempt := must(begin(t, j))
+	var starved error
+	_, err := oncegate.CallOnce(background, attempt, "mail", func(context.Context) (int, error) {
+		held := must(j.DB.Begin())
+		go func() { // Another handler holds the only connection, and needs the journal too.
+			defer held.Rollback()
+			time.Sleep(500 * time.Millisecond)
+			_, starved = begin(t, j)
+		}()
+		return 1, nil
+	})
+	expect(t, err, nil)
+	expect(t, strings.Contains(fmt.Sprint(starved), "its own pool"), true)
+	expect(t, attempt.Finish(201), "complete")
+}
+
+func TestBusyPoolIsWaitedFor(t *testing.T) {
+	j := newJournal(t, 1)
+	var waiter sync.WaitGroup
+	waiter.Add(1)
+	must(oncegate.Transaction(background, must(begin(t, j)), "slow",
+		func(context.Context, *sql.Tx) (int, error) {
+			go func() {
+				defer waiter.Done()
+				_, err := begin(t, j)
+				expect(t, err, nil)
+			}()
+			time.Sleep(3500 * time.Millisecond) // A starved pool would have failed by then.
+			return 1, nil
+		}))
+	waiter.Wait()
+}
+
+func TestWorkerEndsWithItsRejection(t *testing.T) {
+	j, errFunds := newJournal(t, 1), errors.New("insufficient funds")
+	work := func(ctx context.Context, grant *oncegate.Grant) (int, error) {
+		return oncegate.Transaction(ctx, must(j.BeginWork(ctx, grant)), "debit",
+			func(context.Context, *sql.Tx) (int, error) { return 0, errFunds })
+	}
+	policy := oncegate.WithErrorPolicy(func(err error) error {
+		expect(t, errors.Is(err, errFunds), true)
+		return &oncegate.FinalError{Type: "Refused"}
+	})
+	_, err := oncegate.Run(background, oncegate.NewInMemory(), "payouts", "k", 1, work, policy)
+	expect(t, errors.Is(err, oncegate.ErrFinal), true)
+}
