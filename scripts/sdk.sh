@@ -74,12 +74,17 @@ go_package() (
     go mod vendor
     go vet .
     go build -o "$work/go-driver"
+    go test -vet=off -c -o "$work/go-driver.test"
 )
 
 # Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
 java_package() (
-    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api postgresql tomcat10-embed-core)
-    local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path
+    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api postgresql tomcat10-embed-core
+        HikariCP mariadb-java-client slf4j-{api,nop})
+    local optional=(spring3-{beans,core,jdbc,transaction} commons-logging junit-jupiter-{api,engine}
+        junit-platform-{commons,console,engine,launcher,reporting} apiguardian-api opentest4j picocli
+        open-test-reporting-{events,schema})
+    local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path spring
     cd "$work/sdk/java"
     cp -rs /usr/share/maven-repo "$work/maven"
     MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --offline -Dmaven.repo.local="$work/maven" \
@@ -88,8 +93,10 @@ java_package() (
     mkdir "$work/java"
     cp target/*.jar "$work/java/oncegate.jar"
     path=$(printf '/usr/share/java/%s.jar:' "${libraries[@]}")$work/java/oncegate.jar
-    javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$path" -d "$work/java" ../tests/java/*.java
+    spring=$(printf '/usr/share/java/%s.jar:' "${optional[@]}")$path
+    javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$spring" -d "$work/java" ../tests/java/*.java
     echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
+    echo "${quick[*]} -cp \"$spring:$work/java\"" >"$work/java/arguments-spring"
 )
 
 for language in rust go java; do

@@ -37,6 +37,7 @@ COMMANDS = {
     "go": [*DRIVERS["go"], "journal"],
     "java": [*DRIVERS["java"], "journal"],
 }
+JAVA_WITH_SPRING = ["java", f"@{os.environ['JAVA_DRIVER']}-spring"]
 # A variant is LANGUAGE-ADAPTER-DATABASE. The adapter may be empty, and a language alone has its
 # default driver and PostgreSQL. Python has a framework in the place of the language.
 FULL_VARIANTS = [*COMMANDS, "threads-sqlalchemy-mysql", "asyncio-asyncpg-postgresql"]
@@ -54,7 +55,11 @@ COMPACT_VARIANTS = [
     "django-django-mysql",
     # TypeScript
     # Go
+    "go-gorm-mysql",
     # Java
+    "java--mariadb",
+    "java-spring-mysql",
+    "java-template-postgresql",
 ]
 
 
@@ -207,6 +212,8 @@ class Application:
         settings = {"DATABASE_URL": database, "CONTROL_URL": control.url, "IDLE_SECONDS": str(idle)}
         env = os.environ | settings | {"ONCEGATE_URL": cluster or control.url, "ADAPTER": adapter}
         command = COMMANDS.get(language, python)
+        if language == "java" and adapter:
+            command = [*JAVA_WITH_SPRING, "Driver", "journal"]
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env
         )

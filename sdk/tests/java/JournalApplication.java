@@ -11,10 +11,14 @@ import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.URI;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.EnumSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import oncegate.Attempt;
 import oncegate.IdempotencyFilter;
 import oncegate.Journal;
@@ -28,14 +32,25 @@ final class JournalApplication extends HttpServlet {
   private static final ObjectMapper MAPPER = new ObjectMapper();
   private static OncegateClient client;
   private static Journal journal;
+  private static Database database;
+
+  private static final class Declined extends IOException {
+    private final String code;
+
+    Declined(JsonNode response) {
+      super("declined");
+      code = response.path("code").asText();
+    }
+  }
 
   static void serve() throws Exception {
-    URI url = URI.create(System.getenv("DATABASE_URL"));
-    Pool pool = new Pool();
-    pool.setUrl("jdbc:postgresql://" + url.getHost() + ":" + url.getPort() + url.getPath());
-    pool.setUser(url.getUserInfo());
+    database = switch (System.getenv().getOrDefault("ADAPTER", "")) {
+      case "spring" -> new Database.Spring(10);
+      case "template" -> new Database.Template(20);
+      default -> new Database();
+    };
     Duration idle = Duration.ofSeconds(Long.parseLong(System.getenv("IDLE_SECONDS")));
-    journal = new Journal(pool).idleTimeout(idle);
+    journal = database.journal().idleTimeout(idle);
     journal.createTables();
     client = OncegateClient.builder(List.of(System.getenv("ONCEGATE_URL")), "dev").build();
     var tomcat = Application.start("", context -> {
@@ -89,18 +104,14 @@ final class JournalApplication extends HttpServlet {
 
   private static Object follow(String id, JsonNode plan, Attempt attempt) throws Exception {
     String run = plan.path("run").asText();
-    Map<String, Object> results = new LinkedHashMap<>();
-    for (JsonNode step : plan.path("steps")) {
-      String name = step.path("name").asText();
-      control("/at", Map.of("run", run, "point", "before:" + name));
-      try {
-        results.put(name, step(attempt, step.path("kind").asText(), name, id, run));
-      } catch (Exception error) {
-        if (!plan.path("catch").asBoolean()) {
-          throw error;
-        }
-        results.put(name, null);
-      }
+    Map<String, Object> results = Collections.synchronizedMap(new LinkedHashMap<>());
+    Handler handler = new Handler(id, run, plan.path("catch").asBoolean(), attempt, results);
+    if (plan.path("together").asBoolean()) {
+      List<CompletableFuture<?>> all = new ArrayList<>();
+      plan.path("steps").forEach(step -> all.add(fork(() -> handler.inOrder(List.of(step)))));
+      CompletableFuture.allOf(all.toArray(CompletableFuture<?>[]::new)).join();
+    } else {
+      handler.inOrder(plan.path("steps"));
     }
     control("/at", Map.of("run", run, "point", "end"));
     if (plan.path("throw").asBoolean()) {
@@ -109,22 +120,61 @@ final class JournalApplication extends HttpServlet {
     return results;
   }
 
-  private static Object step(Attempt attempt, String kind, String name, String id, String run)
-      throws Exception {
-    Map<String, String> effect = Map.of("run", run, "name", name);
-    return switch (kind) {
-      case "call" -> attempt.call(name, Object.class,
-          key -> control("/effect", Map.of("run", run, "name", name, "key", key)));
-      case "call_once" -> attempt.callOnce(name, Object.class, () -> control("/effect", effect));
-      default -> attempt.transaction(name, Object.class, db -> {
-        try (var insert = db.prepareStatement("INSERT INTO payments (id, run) VALUES (?, ?)")) {
-          insert.setString(1, id);
-          insert.setString(2, run);
-          insert.execute();
+  static <T> CompletableFuture<T> fork(Callable<T> task) {
+    CompletableFuture<T> outcome = new CompletableFuture<>();
+    new Thread(() -> {
+      try {
+        outcome.complete(task.call());
+      } catch (Exception | AssertionError error) {
+        outcome.completeExceptionally(error);
+      }
+    }).start();
+    return outcome;
+  }
+
+  private record Handler(
+      String id, String run, boolean catches, Attempt attempt, Map<String, Object> results) {
+    Object inOrder(Iterable<JsonNode> steps) throws Exception {
+      for (JsonNode step : steps) {
+        String name = step.path("name").asText();
+        control("/at", Map.of("run", run, "point", "before:" + name));
+        try {
+          results.put(name, perform(step, name));
+        } catch (Exception error) {
+          if (step.has("undo") && error instanceof Declined declined) {
+            results.put(name, Map.of("declined", declined.code));
+            return inOrder(step.get("undo"));
+          }
+          if (!catches) {
+            throw error;
+          }
+          results.put(name, null);
         }
-        return control("/effect", effect);
-      });
-    };
+      }
+      return results;
+    }
+
+    private Object perform(JsonNode step, String name) throws Exception {
+      Attempt view = step.path("final").asBoolean() ? attempt.finalOn(Declined.class) : attempt;
+      Map<String, String> keyless = Map.of("run", run, "name", name);
+      Attempt.Work<String, Object, IOException> keyed =
+          key -> effect(Map.of("run", run, "name", name, "key", key));
+      return switch (step.path("kind").asText()) {
+        case "call" -> step.hasNonNull("key")
+            ? view.call(name, step.get("key").asText(), Object.class, keyed)
+            : view.call(name, Object.class, keyed);
+        case "call_once" -> view.callOnce(name, Object.class, () -> effect(keyless));
+        default -> view.transaction(name, Object.class, connection -> {
+          database.insert(connection, id, run);
+          return effect(keyless);
+        });
+      };
+    }
+  }
+
+  private static Object effect(Map<String, String> message) throws IOException {
+    JsonNode result = control("/effect", message);
+    return result.asText().equals("unrecordable") ? new Object() : result;
   }
 
   private static Object administer(JsonNode command) {
@@ -152,6 +202,9 @@ final class JournalApplication extends HttpServlet {
     call.getOutputStream().write(body);
     if (call.getResponseCode() == 503) {
       throw new NothingSentException("refused");
+    }
+    if (call.getResponseCode() == 402) {
+      throw new Declined(MAPPER.readTree(call.getErrorStream()));
     }
     return MAPPER.readTree(call.getInputStream());
   }

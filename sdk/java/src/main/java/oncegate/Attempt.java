@@ -1,66 +1,91 @@
 package oncegate;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
 import com.fasterxml.jackson.core.type.TypeReference;
-import java.lang.System.Logger.Level;
-import java.lang.reflect.Type;
 import java.sql.Connection;
-import java.util.HashSet;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
-import java.util.UUID;
+import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 
 /**
- * One execution of a request. Its steps run one after the other on the calling thread, and return
- * their recorded results. Once a step has thrown, the attempt runs no other and cannot finish.
+ * One execution of a request. Each step runs on its calling thread and returns its recorded result;
+ * independent steps may run on several threads. Once a step has thrown an exception that is not
+ * final, the attempt starts no other and cannot finish.
  */
 public final class Attempt {
   static final String COMPLETE = "complete";
   static final String INCOMPLETE = "incomplete";
 
   private static final Pattern STEP_NAME = Pattern.compile("[!#-\\[\\]-~]{1,128}");
-  /** The statuses below 500 after which a client sends its request again. */
-  private static final Set<Integer> TRANSIENT = Set.of(307, 308, 401, 407, 408, 421, 425, 429);
 
-  private final Journal journal;
-  /** Null if the request has no journal, as the recorder then is. */
-  private final String header;
-  private final Set<String> visited = new HashSet<>();
-  private Recorder recorder;
-  private UnaryOperator<String> fallbackKeys = name -> UUID.randomUUID().toString();
-  private JournalException failure;
-  private boolean isBusy;
-  private boolean hasEnded;
+  final Journal journal;
+  final Progress progress;
+  final FinalRules rules;
 
   Attempt(Journal journal, String header) {
-    this.journal = journal;
-    this.header = header;
+    this(journal, new Progress(header), FinalRules.NONE);
   }
 
-  /** Maps step names to provider keys for a request without a journal. The default is random. */
+  private Attempt(Journal journal, Progress progress, FinalRules rules) {
+    this.journal = journal;
+    this.progress = progress;
+    this.rules = rules;
+  }
+
+  /**
+   * Maps step names to provider keys for a request without a journal. The default is random. For a
+   * key that every request sends, use {@link #call(String, String, Class, Work)}.
+   */
   public Attempt fallbackKeys(UnaryOperator<String> keyOfStep) {
-    fallbackKeys = Objects.requireNonNull(keyOfStep, "keyOfStep");
+    progress.fallbackKeys(Objects.requireNonNull(keyOfStep, "keyOfStep"));
     return this;
   }
 
   /**
+   * Returns a view of the attempt whose steps record exceptions of this class, as they do any
+   * {@link FinalException}. Every attempt then throws a copy, which the handler may catch to run
+   * further steps and finish. Name only exceptions that prove that the step has had no effect.
+   */
+  public Attempt finalOn(Class<? extends Exception> type) {
+    return finalOn(type, error -> true);
+  }
+
+  /** Records only the exceptions that the predicate accepts. If it throws, it has not accepted. */
+  public <X extends Exception> Attempt finalOn(Class<X> type, Predicate<? super X> isFinal) {
+    Objects.requireNonNull(type, "type");
+    Objects.requireNonNull(isFinal, "isFinal");
+    return new Attempt(journal, progress, rules.with(new FinalRules.Rule<>(type, isFinal)));
+  }
+
+  /**
    * Calls a provider that has idempotency keys, with a key that is the same in every attempt. An
-   * exception is no result, so return a decline as a value.
+   * exception leaves the outcome unknown, unless it is {@linkplain #finalOn(Class) final}.
    */
   public <T, E extends Exception> T call(String name, Class<T> type, Work<String, T, E> work)
       throws E {
-    return step(name, Recorder.CALL, type, () -> keyed(name, work));
+    return new CallStep(this, name, Recorder.CALL, type, null, work).run();
   }
 
   /** A call with a generic result, such as a list. */
   public <T, E extends Exception> T call(
       String name, TypeReference<T> type, Work<String, T, E> work) throws E {
-    return step(name, Recorder.CALL, type.getType(), () -> keyed(name, work));
+    return new CallStep(this, name, Recorder.CALL, type.getType(), null, work).run();
+  }
+
+  /**
+   * A call with the application's own provider key, of 1 to 255 printable ASCII characters. Send
+   * the key that the work gets, because a step that has started keeps the one with which it began.
+   */
+  public <T, E extends Exception> T call(
+      String name, String key, Class<T> type, Work<String, T, E> work) throws E {
+    return new CallStep(this, name, Recorder.KEYED_CALL, type, key, work).run();
+  }
+
+  /** A call with the application's own provider key and a generic result. */
+  public <T, E extends Exception> T call(
+      String name, String key, TypeReference<T> type, Work<String, T, E> work) throws E {
+    return new CallStep(this, name, Recorder.KEYED_CALL, type.getType(), key, work).run();
   }
 
   /**
@@ -69,54 +94,38 @@ public final class Attempt {
    */
   public <T, E extends Exception> T callOnce(String name, Class<T> type, Action<T, E> work)
       throws E {
-    return step(name, Recorder.CALL_ONCE, type, () -> perform(name, Recorder.CALL_ONCE, work));
+    return new CallStep(this, name, Recorder.CALL_ONCE, type, null, key -> work.run()).run();
   }
 
   /** A keyless call with a generic result. */
   public <T, E extends Exception> T callOnce(String name, TypeReference<T> type, Action<T, E> work)
       throws E {
     String kind = Recorder.CALL_ONCE;
-    return step(name, kind, type.getType(), () -> perform(name, kind, work));
+    return new CallStep(this, name, kind, type.getType(), null, key -> work.run()).run();
   }
 
   /**
    * Commits the work's statements together with its result. The work must use only the given
-   * connection, and must not commit, roll back or close it.
+   * connection or a library that {@linkplain Journal#transactions shares it}, and must not commit,
+   * roll back or close it.
    */
   public <T, E extends Exception> T transaction(
       String name, Class<T> type, Work<Connection, T, E> work) throws E {
-    return step(name, Recorder.TRANSACTION, type, () -> transact(name, work));
+    return new TransactionStep(this, name, type, work).run();
   }
 
   /** A transaction with a generic result. */
   public <T, E extends Exception> T transaction(
       String name, TypeReference<T> type, Work<Connection, T, E> work) throws E {
-    return step(name, Recorder.TRANSACTION, type.getType(), () -> transact(name, work));
+    return new TransactionStep(this, name, type.getType(), work).run();
   }
 
   /**
    * Ends the attempt, and returns the Idempotency-Journal header for a response with this status,
    * or nothing if the request has no journal. Only callers of {@link Journal#beginHeader} need it.
    */
-  public synchronized Optional<String> finish(int status) {
-    boolean isFirst = !hasEnded;
-    hasEnded = true;
-    if (header == null) {
-      return Optional.empty();
-    }
-    if (isBusy || recorder == null) {
-      fail(new JournalException("a step is still running"));
-    } else if (status >= 500 || TRANSIENT.contains(status)) {
-      fail(new JournalException("the handler has failed"));
-    } else if (isFirst && failure == null) {
-      try {
-        recorder.finish(visited);
-      } catch (RuntimeException error) {
-        Background.LOG.log(Level.WARNING, "a journal was not finished: " + error.getMessage());
-        fail(error);
-      }
-    }
-    return Optional.of(failure == null ? COMPLETE : failure.marker());
+  public Optional<String> finish(int status) {
+    return progress.finish(status);
   }
 
   static boolean isStepName(String name) {
@@ -124,94 +133,8 @@ public final class Attempt {
   }
 
   Attempt begin() {
-    return header == null ? this : exclusively(() -> {
-      recorder = new Recorder(journal.source(), JournalHeader.parse(header));
-      return this;
-    });
-  }
-
-  /** Returns why the journal cannot finish, or null. */
-  synchronized JournalException failure() {
-    return header == null ? null : failure;
-  }
-
-  private <T, E extends Exception> T step(
-      String name, String kind, Type type, Action<String, E> perform) throws E {
-    return exclusively(() -> {
-      if (!isStepName(name)) {
-        throw new JournalException("a step name must have 1 to 128 printable ASCII characters,"
-            + " without spaces, quotes or backslashes");
-      }
-      if (!visited.add(name)) {
-        throw new JournalException("the step name " + name + " is used twice");
-      }
-      String recorded = recorder == null ? null : recorder.visit(name, kind, visited);
-      String result = recorded == null ? perform.run() : recorded;
-      return journal.values().decode(result.getBytes(UTF_8), type);
-    });
-  }
-
-  private <E extends Exception> String keyed(String name, Work<String, ?, E> work) throws E {
-    String key = recorder == null ? fallbackKeys.apply(name) : recorder.providerKey(name);
-    return perform(name, Recorder.CALL, () -> work.run(key));
-  }
-
-  private <E extends Exception> String perform(String name, String kind, Action<?, E> work)
-      throws E {
-    Action<String, E> encoded = () -> journal.encode(work.run());
-    return recorder == null ? encoded.run() : recorder.call(name, kind, encoded);
-  }
-
-  private <E extends Exception> String transact(String name, Work<Connection, ?, E> work) throws E {
-    try (Session session = Session.transaction(journal.source())) {
-      Action<String, E> encoded = () -> journal.encode(work.run(session.connection()));
-      String result;
-      if (recorder == null) {
-        result = encoded.run();
-        // If the work swallowed an error, this fails, whereas a commit could silently roll back.
-        session.run(Statements.NOW, Map.of());
-      } else {
-        result = recorder.within(session, journal.idleTimeout(), name, encoded);
-      }
-      session.commit();
-      return result;
-    }
-  }
-
-  /** Runs one action at a time. An exception fails the attempt. */
-  private <T, E extends Exception> T exclusively(Action<T, E> action) throws E {
-    enter();
-    try {
-      return action.run();
-    } catch (Throwable error) {
-      // A step that sent nothing says nothing about the request's other steps.
-      fail(ErrorPolicy.escape(error));
-      throw error;
-    } finally {
-      synchronized (this) {
-        isBusy = false;
-      }
-    }
-  }
-
-  private synchronized void enter() {
-    if (hasEnded) {
-      fail(new JournalException("the attempt has ended; run every step before responding"));
-    } else if (isBusy) {
-      fail(new JournalException("another step is still running"));
-    }
-    if (failure != null) {
-      throw failure;
-    }
-    isBusy = true;
-  }
-
-  private synchronized void fail(Throwable error) {
-    if (failure == null) {
-      failure = error instanceof JournalException own
-          ? own
-          : new JournalException("a step has failed", error);
-    }
+    progress.begin(journal.pool());
+    return this;
   }
 
   /** The work of a step that gets a provider key or a connection. */

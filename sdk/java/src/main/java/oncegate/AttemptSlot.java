@@ -33,6 +33,13 @@ final class AttemptSlot {
     return Optional.ofNullable(attempt);
   }
 
+  /** Follows a response of a request that has no journal. */
+  synchronized void review(int status) {
+    if (attempt != null) {
+      attempt.progress.review(status);
+    }
+  }
+
   Optional<String> finish(int status) {
     return seal().flatMap(it -> it.finish(status));
   }

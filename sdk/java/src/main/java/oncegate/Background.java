@@ -1,8 +1,11 @@
 package oncegate;
 
 import java.lang.System.Logger;
+import java.lang.System.Logger.Level;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -18,7 +21,16 @@ final class Background {
   /** Has a thread per call in flight, so a renewal never waits behind new claims. */
   static final ExecutorService CALLS = Executors.newCachedThreadPool(Background::daemon);
 
+  /** The warnings that were logged. They depend on the code, and never on a request. */
+  private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
+
   private Background() {}
+
+  static void warnOnce(String step, String message) {
+    if (WARNINGS.add(message)) {
+      LOG.log(Level.WARNING, "step " + step + ": " + message);
+    }
+  }
 
   static ScheduledThreadPoolExecutor scheduler(int threads) {
     var scheduler = new ScheduledThreadPoolExecutor(threads, Background::daemon);

@@ -68,7 +68,7 @@ record ErrorPolicy(Map<Class<?>, Function<Throwable, RuntimeException>> rules) {
     return WRAPPERS.contains(error.getClass().getName());
   }
 
-  private static List<Throwable> causes(Throwable error) {
+  static List<Throwable> causes(Throwable error) {
     List<Throwable> causes = new ArrayList<>();
     for (Throwable it = error; it != null && !causes.contains(it); it = it.getCause()) {
       causes.add(it);

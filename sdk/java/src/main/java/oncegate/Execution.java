@@ -36,7 +36,7 @@ final class Execution extends HeldExchange {
       replace(Response.NOTHING_SENT);
     } else {
       Background.LOG.log(Level.ERROR, "a request failed, so its outcome is unknown", error);
-      boolean isUnfinished = marker != null && !marker.equals(Attempt.COMPLETE);
+      boolean isUnfinished = marker != null && !marker.startsWith(Attempt.COMPLETE);
       deliver(isUnfinished ? Map.of("journal", marker) : Map.of(), 0);
     }
     return true;

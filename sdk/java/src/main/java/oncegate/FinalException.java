@@ -18,7 +18,7 @@ public final class FinalException extends RuntimeException {
 
   // It is stored as a JSON text sequence (RFC 7464), which no client takes for a result.
   private static final String MEDIA_TYPE = "application/vnd.oncegate.error+json-seq";
-  private static final char RECORD_SEPARATOR = 0x1e;
+  static final char RECORD_SEPARATOR = 0x1e;
   private static final int SHORT_MESSAGE_MAX = 256;
 
   private final String type;

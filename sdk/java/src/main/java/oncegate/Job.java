@@ -32,7 +32,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     try {
       T result = work.run(lease.grant());
       checkNotFuture(result);
-      lease.finishAttempt().ifPresent(unfinished -> {
+      lease.finishAttempt(200).ifPresent(unfinished -> {
         throw unfinished;
       });
       return store(lease, result);
@@ -85,7 +85,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
   /** Reports an exception of the work, and throws instead if it is final. */
   private void fail(Lease lease, Throwable error, RuntimeException classified) {
     if (classified instanceof FinalException failure) {
-      lease.finishAttempt().ifPresent(unfinished -> {
+      lease.finishAttempt(400).ifPresent(unfinished -> {
         Background.run(lease::reportUnknown);
         throw unfinished;
       });

@@ -9,27 +9,33 @@ import java.util.Optional;
 import javax.sql.DataSource;
 
 /**
- * Records a handler's steps in the application's PostgreSQL database, so that a request of an
- * operation with {@code on_unknown = "resume"} can run again after a crash without repeating an
- * effect. It needs no access to the cluster. Instances are immutable: each setting returns a copy.
+ * Records a handler's steps in the application's PostgreSQL, MySQL or MariaDB database, so that a
+ * request of an operation with {@code on_unknown = "resume"} can run again after a crash without
+ * repeating an effect. It needs no access to the cluster. Instances are immutable: each setting
+ * returns a copy.
  *
  * <p>The methods for operators name a request by the whole value of its Idempotency-Journal header,
  * or only by the key in it. Every method reports failures as {@link JournalException}.
  */
 public final class Journal {
-  /** Creates the tables. Add it to your migrations, or call {@link #createTables}. */
+  /** Creates PostgreSQL's tables. Add it to your migrations, or call {@link #createTables}. */
   public static final String SCHEMA = Statements.SCHEMA;
+  /** Creates the tables in MySQL and MariaDB. */
+  public static final String SCHEMA_MYSQL = Statements.SCHEMA_MYSQL;
 
-  private final DataSource source;
+  private final Connections pool;
+  private final TransactionAdapter adapter;
   private final Values values;
+  /** The application's mapper decides on results, but Stripe's exceptions work with any. */
+  private final Values errorValues;
   private final Duration idleTimeout;
 
   /** The journal of one request. Its state is "open", "finished" or "closed". */
   public record Entry(String state, List<Step> steps) {}
 
   /**
-   * A step that has started. Its kind is "call", "call_once" or "transaction". Its result is JSON
-   * text, and is missing while the outcome is unknown.
+   * A step that has started. Its kind is "call", "keyed_call", "call_once", "transaction", or
+   * "failed" after a final error. Its result is JSON text, and is missing unless it has succeeded.
    */
   public record Step(
       String name,
@@ -38,20 +44,36 @@ public final class Journal {
       Optional<String> result,
       Duration age) {}
 
-  /** The source must connect to the primary, and must not join the application's transactions. */
+  /**
+   * The source must connect to the primary. Give the journal a pool of its own, so that handlers
+   * that hold a connection cannot starve it.
+   */
   public Journal(DataSource source) {
-    this(source, new Values(Values.defaultMapper()), Duration.ofSeconds(10));
+    this(new Connections(source), null,
+        new Values(Values.defaultMapper().registerModule(new StripeObjects())),
+        Duration.ofSeconds(10));
   }
 
-  private Journal(DataSource source, Values values, Duration idleTimeout) {
-    this.source = Objects.requireNonNull(source, "source");
+  private Journal(
+      Connections pool, TransactionAdapter adapter, Values values, Duration idleTimeout) {
+    this.pool = pool;
+    this.adapter = adapter;
     this.values = values;
+    errorValues = values.with(new StripeObjects());
     this.idleTimeout = idleTimeout;
+  }
+
+  /**
+   * Runs transaction steps in the transactions of a library such as Spring. By default they use the
+   * journal's source, and a JdbcTemplate of that source joins them unless spring-orm is present.
+   */
+  public Journal transactions(TransactionAdapter library) {
+    return new Journal(pool, Objects.requireNonNull(library, "library"), values, idleTimeout);
   }
 
   /** Sets the mapper for the results of steps. */
   public Journal objectMapper(ObjectMapper mapper) {
-    return new Journal(source, new Values(mapper), idleTimeout);
+    return new Journal(pool, adapter, new Values(mapper), idleTimeout);
   }
 
   /**
@@ -62,7 +84,7 @@ public final class Journal {
     if (timeout.toMillis() < 1) {
       throw new IllegalArgumentException("the idle timeout must be at least a millisecond");
     }
-    return new Journal(source, values, timeout);
+    return new Journal(pool, adapter, values, timeout);
   }
 
   /**
@@ -82,35 +104,34 @@ public final class Journal {
     return new Attempt(this, header).begin();
   }
 
-  /** Applies {@link #SCHEMA} if the tables are missing. Replicas may call it together. */
+  /**
+   * Creates the tables if they are missing. It adds the columns that older tables lack, or logs the
+   * statements for that if it cannot. Replicas may call it together.
+   */
   public void createTables() {
-    try (Session session = Session.transaction(source)) {
-      if (session.query(Statements.HAS_TABLES, Map.of(), row -> true).isEmpty()) {
-        session.run(Statements.LOCK_SCHEMA, Map.of());
-        session.run(SCHEMA, Map.of());
-        session.commit();
-      }
-    }
+    Schema.apply(pool.source());
   }
 
   /** Deletes the finished and closed journals whose retention has passed, and counts them. */
   public long prune() {
-    try (Session session = Session.open(source)) {
+    return pool.use(session -> {
       long now = session.query(Statements.NOW, Map.of(), row -> row.getLong("now")).get(0);
       long total = 0;
       for (int deleted = 1; deleted > 0; total += deleted) {
         deleted = session.run(Statements.PRUNE, Map.of("now", now));
       }
       return total;
-    }
+    });
   }
 
   /** Returns a request's journal, if it has one. */
   public Optional<Entry> inspect(String request) {
-    try (Session session = Session.open(source)) {
-      return StoredJournal.load(session, keyOf(request))
-          .map(it -> new Entry(it.state(), List.copyOf(it.steps().values())));
-    }
+    return load(keyOf(request)).map(it -> new Entry(it.state(), List.copyOf(it.steps().values())));
+  }
+
+  /** Returns the final errors of a request's failed steps as JSON text, by the steps' names. */
+  public Map<String, String> errors(String request) {
+    return load(keyOf(request)).map(it -> Map.copyOf(it.errors())).orElse(Map.of());
   }
 
   /**
@@ -118,24 +139,20 @@ public final class Journal {
    * value, it also stops a handler that has not created its journal yet.
    */
   public void close(String request) {
-    try (Session session = Session.open(source)) {
-      if (request.startsWith("\"")) {
-        Map<String, Object> attempt = JournalHeader.parse(request).newAttempt();
-        session.run(Statements.CREATE, attempt);
-        session.run(Statements.REPLACE, attempt);
-      } else {
-        existing(session, request);
-      }
-      session.run(Statements.CLOSE, Map.of("key", keyOf(request)));
+    if (request.startsWith("\"")) {
+      Map<String, Object> attempt = JournalHeader.parse(request).newAttempt();
+      pool.changes(Statements.CREATE, attempt);
+      pool.changes(Statements.REPLACE, attempt);
+    } else {
+      existing(request);
     }
+    pool.changes(Statements.CLOSE, Map.of("key", keyOf(request)));
   }
 
   /** Lets the next attempt continue a closed journal. */
   public void reopen(String request) {
-    try (Session session = Session.open(source)) {
-      existing(session, keyOf(request));
-      session.run(Statements.REOPEN, Map.of("key", keyOf(request)));
-    }
+    existing(keyOf(request));
+    pool.changes(Statements.REOPEN, Map.of("key", keyOf(request)));
   }
 
   /** Records the result of a blocked step that took effect. The journal must be closed. */
@@ -151,12 +168,36 @@ public final class Journal {
     repair(keyOf(request), Statements.DISCARD, Map.of("name", step));
   }
 
-  DataSource source() {
-    return source;
+  Connections pool() {
+    return pool;
+  }
+
+  /** Returns null unless the application has set one. */
+  TransactionAdapter adapter() {
+    return adapter;
+  }
+
+  /** A transaction around a step could roll back writes that the journal has recorded as done. */
+  void checkOutsideTransaction(String step, String kind) {
+    if (!(adapter == null ? Spring.isInTransaction() : adapter.isInTransaction())) {
+      return;
+    }
+    String problem = "a transaction is open around the step; move @Transactional and the writes"
+        + " into a transaction step";
+    boolean canSuspend =
+        Spring.HAS_ONLY_JDBC && Spring.sourcesInUse().equals(List.of(pool.source()));
+    if (adapter != null || kind.equals(Recorder.TRANSACTION) && !canSuspend) {
+      throw new JournalException("step " + step + ": " + problem);
+    }
+    Background.warnOnce(step, problem);
   }
 
   Values values() {
     return values;
+  }
+
+  Values errorValues() {
+    return errorValues;
   }
 
   Duration idleTimeout() {
@@ -169,21 +210,22 @@ public final class Journal {
   }
 
   private void repair(String key, String statement, Map<String, String> step) {
-    try (Session session = Session.open(source)) {
-      StoredJournal found = existing(session, key);
-      if (!found.state().equals("closed")) {
-        throw new JournalException("the journal is " + found.state() + ", but must be closed");
-      }
-      Map<String, Object> row = Json.with(step, Map.of("key", key, "began", found.began()));
-      if (!session.changes(statement, row)) {
-        throw new JournalException(step.get("name") + " has not started, or has a result");
-      }
+    StoredJournal found = existing(key);
+    if (!found.state().equals("closed")) {
+      throw new JournalException("the journal is " + found.state() + ", but must be closed");
+    }
+    Map<String, Object> row = Json.with(step, Map.of("key", key, "began", found.began()));
+    if (!pool.changes(statement, row)) {
+      throw new JournalException(step.get("name") + " has not started, or has a result");
     }
   }
 
-  private static StoredJournal existing(Session session, String key) {
-    return StoredJournal.load(session, key)
-        .orElseThrow(() -> new JournalException("there is no journal for " + key));
+  private Optional<StoredJournal> load(String key) {
+    return pool.use(session -> StoredJournal.load(session, key));
+  }
+
+  private StoredJournal existing(String key) {
+    return load(key).orElseThrow(() -> new JournalException("there is no journal for " + key));
   }
 
   private static String keyOf(String request) {

@@ -56,6 +56,11 @@ public final class JournalFilter implements Filter {
     } else {
       chain.doFilter(request, response);
     }
+    boolean isOutermost = type == DispatcherType.REQUEST || type == DispatcherType.ASYNC;
+    if (isOutermost && !request.isAsyncStarted()
+        && request.getAttribute(STATE) instanceof State ended && ended.marking() == null) {
+      ended.slot().review(((HttpServletResponse) response).getStatus());
+    }
   }
 
   private void filter(HttpServletRequest request, HttpServletResponse response, FilterChain chain)

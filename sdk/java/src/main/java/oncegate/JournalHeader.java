@@ -11,7 +11,13 @@ import java.util.regex.Pattern;
 
 /** The content of an Idempotency-Journal request header. Times are in milliseconds. */
 record JournalHeader(
-    String key, String digest, long since, long retention, long provider, boolean isRestored) {
+    String key,
+    String digest,
+    long since,
+    long retention,
+    long provider,
+    boolean isRestored,
+    boolean isReleased) {
   static final String NAME = "idempotency-journal";
 
   private static final Pattern IDENTIFIER = Pattern.compile("\"([ !#-\\[\\]-~]{1,128})\"");
@@ -23,7 +29,7 @@ record JournalHeader(
 
   static JournalHeader parse(String header) {
     Matcher item = match(ITEM, header.strip(), "value");
-    Map<String, String> given = new HashMap<>(Map.of("restored", "?0"));
+    Map<String, String> given = new HashMap<>(Map.of("restored", "?0", "released", "?0"));
     PARAMETER.matcher(item.group(2)).results()
         .forEach(it -> given.put(it.group(1), it.group(2) == null ? "?1" : it.group(2)));
     return new JournalHeader(
@@ -32,7 +38,8 @@ record JournalHeader(
         Long.parseLong(read(given, "since", INTEGER)),
         1000 * Long.parseLong(read(given, "retention", INTEGER)),
         1000 * Long.parseLong(read(given, "provider", INTEGER)),
-        read(given, "restored", FLAG).equals("1"));
+        read(given, "restored", FLAG).equals("1"),
+        read(given, "released", FLAG).equals("1"));
   }
 
   /** The key has the form of a random UUID, which some providers require. */

@@ -63,9 +63,9 @@ final class Lease {
   }
 
   /** Finishes a worker's attempt, if it began one. Returns why its outcome is unknown, if it is. */
-  Optional<JournalException> finishAttempt() {
-    grant.slot().finish(200);
-    return grant.slot().seal().map(Attempt::failure);
+  Optional<JournalException> finishAttempt(int status) {
+    grant.slot().finish(status);
+    return grant.slot().seal().map(it -> it.progress.failure());
   }
 
   void reportUnknown() {

@@ -1,12 +1,9 @@
 package oncegate;
 
-import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import javax.sql.DataSource;
-import oncegate.Attempt.Action;
 import oncegate.Journal.Step;
 import oncegate.JournalException.Blocked;
 import oncegate.JournalException.Superseded;
@@ -16,21 +13,23 @@ final class Recorder {
   static final String CALL = "call";
   static final String CALL_ONCE = "call_once";
   static final String TRANSACTION = "transaction";
+  static final String KEYED_CALL = "keyed_call";
+  static final String FAILED = "failed";
 
-  private final DataSource source;
+  private static final Set<String> KEYED = Set.of(CALL, KEYED_CALL);
+
+  private final Connections pool;
   private final JournalHeader request;
   private final Map<String, Object> own;
-  private StoredJournal journal;
+  private final StoredJournal journal;
 
   /** Creates the request's journal or takes it over. */
-  Recorder(DataSource source, JournalHeader request) {
-    this.source = source;
+  Recorder(Connections pool, JournalHeader request) {
+    this.pool = pool;
     this.request = request;
     own = request.newAttempt();
-    try (Session session = Session.open(source)) {
-      journal = create(session).or(() -> takeOver(session)).or(() -> create(session)).orElseThrow(
-          () -> new Blocked(null, "it is older than the retention, and has no journal"));
-    }
+    journal = pool.use(it -> create(it).or(() -> takeOver(it)).or(() -> create(it))).orElseThrow(
+        () -> new Blocked(null, "it is older than the retention, and has no journal"));
     if (journal.state().equals("closed")) {
       throw new Blocked(null, "an operator has closed the journal");
     }
@@ -40,106 +39,104 @@ final class Recorder {
     asHolder(own.get("attempt").equals(journal.holder()));
   }
 
-  /** Returns the step's recorded result, or null if its work may run. */
-  String visit(String name, String kind, Set<String> visited) {
-    if (journal.steps().containsKey(name) && journal.steps().get(name).result().isEmpty()) {
-      // Its attempt may have recorded or withdrawn it meanwhile.
-      try (Session session = Session.open(source)) {
-        journal = StoredJournal.load(session, request.key()).orElseThrow(Superseded::new);
-      }
-      asHolder(own.get("attempt").equals(journal.holder()));
+  /** Returns the journal as it was when the attempt began. */
+  StoredJournal journal() {
+    return journal;
+  }
+
+  boolean isFinished() {
+    return !journal.state().equals("open");
+  }
+
+  StoredJournal reload(Session session) {
+    return StoredJournal.load(session, request.key())
+        .filter(it -> own.get("attempt").equals(it.holder()))
+        .orElseThrow(Superseded::new);
+  }
+
+  void checkRepeatable(Step known, String kind) {
+    if (!KEYED.contains(known.kind()) || !KEYED.contains(kind) || known.providerKey().isEmpty()) {
+      throw new Blocked(known.name(), "it may have taken effect, and cannot be repeated");
     }
-    Step known = journal.steps().get(name);
-    if (known == null) {
-      checkAll(visited);
-      if (!journal.state().equals("open")) {
-        throw new Blocked(name, "the journal finished without it");
-      }
-    } else if (known.result().isPresent()) {
-      return known.result().get();
-    } else if (!known.kind().equals(CALL) || !kind.equals(CALL)) {
-      throw new Blocked(name, "it may have taken effect, and cannot be repeated");
-    } else if (known.age().toMillis() >= request.provider() / 10 * 9) {
-      throw new Blocked(name, "the provider may have forgotten its key");
+    if (known.age().toMillis() >= request.provider() / 10 * 9) {
+      throw new Blocked(known.name(), "the provider may have forgotten its key");
     }
-    return null;
   }
 
   String providerKey(String name) {
     return JournalHeader.providerKey(request.key(), journal.began(), name);
   }
 
-  /** Commits the intent, makes the call, and returns the first result to be recorded. */
-  <E extends Exception> String call(String name, String kind, Action<String, E> work) throws E {
-    Map<String, Object> step = step(name, kind);
-    asHolder(journal.steps().containsKey(name) || changes(Statements.START, step));
-    long started = System.nanoTime();
-    String result;
-    try {
-      result = work.run();
-    } catch (Exception error) {
-      if (kind.equals(CALL_ONCE) && ErrorPolicy.isNothingSent(error, started)) {
-        changes(Statements.WITHDRAW, step);
+  void start(Session session, String statement, String name, String kind, String key) {
+    Map<String, Object> step = step(name, Map.of("kind", kind));
+    step.put("provider_key", key);
+    asHolder(session.changes(statement, step));
+  }
+
+  void withdraw(String name) {
+    pool.persist(session -> session.run(Statements.WITHDRAW, step(name, Map.of())));
+  }
+
+  void recordWithin(Session transaction, String name, String result) {
+    asHolder(transaction.changes(Statements.RECORD, step(name, Map.of("result", result))));
+  }
+
+  /** Returns the first result to be recorded. */
+  String storeResult(String name, String result) {
+    Map<String, Object> step = step(name, Map.of("result", result));
+    return pool.persist(session -> session.changes(Statements.RECORD, step)
+        ? result
+        : result(session, name).orElseThrow(Superseded::new));
+  }
+
+  boolean hasResult(String name) {
+    return pool.use(session -> result(session, name)).isPresent();
+  }
+
+  /** Records a final error, and returns the outcome that counts. */
+  StoredOutcome storeError(String statement, String name, String key, String error) {
+    Map<String, Object> step = step(name, Map.of("kind", FAILED, "error", error));
+    step.put("provider_key", key);
+    return pool.persist(session -> {
+      try {
+        asHolder(session.changes(statement, step));
+        return new StoredOutcome(null, error);
+      } catch (JournalException notStored) {
+        return Optional.of(reload(session).outcome(name))
+            .filter(StoredOutcome::isKnown).orElseThrow(() -> notStored);
       }
-      throw error;
-    }
-    step.put("result", result);
-    try (Session session = Session.open(source)) {
-      return session.changes(Statements.RECORD, step)
-          ? result
-          : session.query(Statements.RESULT, step, row -> row.getString("result")).stream()
-              .filter(Objects::nonNull).findFirst().orElseThrow(Superseded::new);
-    }
+    });
   }
 
-  /** Records a step inside the session's transaction. */
-  <E extends Exception> String within(
-      Session session, Duration idleTimeout, String name, Action<String, E> work) throws E {
-    Map<String, Object> step = step(name, TRANSACTION);
-    session.run(Statements.LIMIT, Map.of("idle_ms", Long.toString(idleTimeout.toMillis())));
-    asHolder(session.changes(Statements.START, step));
-    String result = work.run();
-    step.put("result", result);
-    asHolder(session.changes(Statements.RECORD, step));
-    return result;
-  }
-
-  void finish(Set<String> visited) {
-    checkAll(visited);
-    asHolder(changes(Statements.FINISH, own));
+  void finish() {
+    asHolder(pool.changes(Statements.FINISH, own));
   }
 
   private Optional<StoredJournal> create(Session session) {
     String holder = own.get("attempt").toString();
     long since = request.since();
-    return session.changes(Statements.CREATE, own)
-        ? Optional.of(new StoredJournal(holder, "open", since, since, request.digest(), Map.of()))
-        : Optional.empty();
+    StoredJournal empty =
+        new StoredJournal(holder, "open", since, since, request.digest(), Map.of(), Map.of());
+    return session.changes(Statements.CREATE, own) ? Optional.of(empty) : Optional.empty();
   }
 
   private Optional<StoredJournal> takeOver(Session session) {
+    if (request.isReleased()) {
+      session.run(Statements.REVIVE, own);
+    }
     if (!session.changes(Statements.TAKE_OVER, own) && session.changes(Statements.REPLACE, own)) {
       session.run(Statements.CLEAR, own);
     }
     return StoredJournal.load(session, request.key());
   }
 
-  private void checkAll(Set<String> visited) {
-    for (String name : journal.steps().keySet()) {
-      if (!visited.contains(name)) {
-        throw new Blocked(name, "an earlier attempt ran it, but this one has not");
-      }
-    }
+  private Optional<String> result(Session session, String name) {
+    return session.query(Statements.RESULT, step(name, Map.of()), row -> row.getString("result"))
+        .stream().filter(Objects::nonNull).findFirst();
   }
 
-  private boolean changes(String statement, Map<String, ?> values) {
-    try (Session session = Session.open(source)) {
-      return session.changes(statement, values);
-    }
-  }
-
-  private Map<String, Object> step(String name, String kind) {
-    return Json.with(own, Map.of("began", journal.began(), "name", name, "kind", kind));
+  private Map<String, Object> step(String name, Map<String, ?> more) {
+    return Json.with(Json.with(own, more), Map.of("began", journal.began(), "name", name));
   }
 
   private static void asHolder(boolean isHolder) {

@@ -5,53 +5,36 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.regex.Pattern;
-import javax.sql.DataSource;
 
-/** A borrowed connection, which runs statements in the notation of the journal contract. */
-final class Session implements AutoCloseable {
+/** Runs statements in the notation of the journal contract, on PostgreSQL or MySQL. */
+record Session(Connection connection) {
   private static final String NOW = "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)";
+  private static final String NOW_MYSQL =
+      "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)";
+  /** With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal. */
+  private static final Map<String, String> MYSQL = Map.of(
+      Statements.DISCARD, Statements.DISCARD.replace("FOR UPDATE", "LOCK IN SHARE MODE"),
+      Statements.FAIL, Statements.FAIL.replace("FOR UPDATE", "LOCK IN SHARE MODE"),
+      Statements.CREATE, Statements.CREATE.replace("INSERT", "INSERT IGNORE")
+          .replace("WHERE", "FROM DUAL WHERE").replace("ON CONFLICT DO NOTHING", ""));
   private static final Pattern PLACEHOLDER = Pattern.compile(":([a-z_]+)");
-
-  private Connection connection;
-  private boolean hadAutoCommit;
 
   interface Reader<T> {
     T read(ResultSet row) throws SQLException;
   }
 
-  private Session(DataSource source, boolean autoCommit) {
-    // Pools refuse an interrupted thread, but the result of its call must still be recorded.
-    boolean isInterrupted = Thread.interrupted();
+  boolean isMySql() {
     try {
-      connection = source.getConnection();
-      hadAutoCommit = connection.getAutoCommit();
-      connection.setAutoCommit(autoCommit);
+      String product = connection.getMetaData().getDatabaseProductName();
+      return product.contains("MySQL") || product.contains("MariaDB");
     } catch (SQLException error) {
-      close();
       throw failed(error);
-    } finally {
-      if (isInterrupted) {
-        Thread.currentThread().interrupt();
-      }
     }
-  }
-
-  /** Commits each statement, whatever the pool's default is. */
-  static Session open(DataSource source) {
-    return new Session(source, true);
-  }
-
-  /** Rolls back unless it is committed. */
-  static Session transaction(DataSource source) {
-    return new Session(source, false);
-  }
-
-  Connection connection() {
-    return connection;
   }
 
   /** Returns the number of rows that the statement changed. */
@@ -81,32 +64,40 @@ final class Session implements AutoCloseable {
     }
   }
 
-  void commit() {
+  void checkInTransaction() {
     try {
-      connection.commit();
+      if (connection.getAutoCommit()) {
+        throw new JournalException("the TransactionAdapter's connection is in no transaction; take"
+            + " it from the DataSource of the transaction manager");
+      }
     } catch (SQLException error) {
       throw failed(error);
     }
   }
 
-  @Override
-  public void close() {
-    if (connection == null) {
-      return;
-    }
-    try (Connection borrowed = connection) {
-      if (!borrowed.getAutoCommit()) {
-        borrowed.rollback();
+  void checkUsable() {
+    run("SELECT 1", Map.of());
+  }
+
+  /** Sets a timeout of a MySQL session, and returns the action that restores it. */
+  Runnable override(String variable, Duration limit) {
+    long seconds = limit.plusMillis(999).toSeconds();
+    String save = "SET @oncegate_saved = @@session." + variable;
+    run(save + ", SESSION " + variable + " = " + seconds, Map.of());
+    return () -> {
+      try {
+        run("SET SESSION " + variable + " = @oncegate_saved", Map.of());
+      } catch (JournalException broken) {
+        Background.LOG.log(Level.DEBUG, "a connection was not reset", broken);
       }
-      borrowed.setAutoCommit(hadAutoCommit);
-    } catch (SQLException broken) {
-      Background.LOG.log(Level.DEBUG, "a connection was not reset", broken);
-    }
+    };
   }
 
   private PreparedStatement prepare(String statement) throws SQLException {
-    String text = PLACEHOLDER.matcher(statement).replaceAll("?").replace("NOW_MS", NOW);
-    return connection.prepareStatement(text);
+    String text = isMySql()
+        ? MYSQL.getOrDefault(statement, statement).replace("NOW_MS", NOW_MYSQL)
+        : statement.replace("NOW_MS", NOW);
+    return connection.prepareStatement(PLACEHOLDER.matcher(text).replaceAll("?"));
   }
 
   private static PreparedStatement bind(
@@ -118,7 +109,8 @@ final class Session implements AutoCloseable {
     return prepared;
   }
 
-  private static JournalException failed(SQLException cause) {
-    return new JournalException("the journal's database failed", cause);
+  static JournalException failed(Exception cause) {
+    String problem = Schema.lacksColumns(cause) ? Schema.ADVICE : "the journal's database failed";
+    return new JournalException(problem, cause);
   }
 }

@@ -22,9 +22,43 @@ final class Statements {
           started_by varchar(64) NOT NULL,
           started_at bigint NOT NULL,
           result text,
+          provider_key varchar(255),
+          error text,
           PRIMARY KEY (journal_key, began, name),
           FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
       );
+      """;
+
+  static final String SCHEMA_MYSQL = """
+      CREATE TABLE IF NOT EXISTS oncegate_journals (
+          journal_key varchar(128) PRIMARY KEY,
+          began bigint NOT NULL,
+          since bigint NOT NULL,
+          digest varchar(128) NOT NULL,
+          state varchar(16) NOT NULL,
+          holder varchar(64),
+          retention_ms bigint NOT NULL,
+          expires_at bigint NOT NULL,
+          INDEX oncegate_journals_expiry (expires_at)
+      ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+      CREATE TABLE IF NOT EXISTS oncegate_steps (
+          journal_key varchar(128) NOT NULL,
+          began bigint NOT NULL,
+          name varchar(128) NOT NULL,
+          kind varchar(16) NOT NULL,
+          started_by varchar(64) NOT NULL,
+          started_at bigint NOT NULL,
+          result longtext,
+          provider_key varchar(255),
+          error longtext,
+          PRIMARY KEY (journal_key, began, name),
+          FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+      ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+      """;
+
+  static final String ADD_COLUMNS = """
+      ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
+      ALTER TABLE oncegate_steps ADD COLUMN error text;
       """;
 
   static final String CREATE = """
@@ -68,6 +102,34 @@ final class Statements {
       SELECT journal_key, began, :name, :kind, holder, NOW_MS FROM oncegate_journals
       WHERE journal_key = :key AND holder = :attempt AND state = 'open'
       FOR UPDATE
+      """;
+
+  static final String REVIVE = """
+      UPDATE oncegate_journals SET state = 'open', holder = NULL, since = :since
+      WHERE journal_key = :key AND digest = :digest AND state = 'finished' AND since < :since
+      """;
+
+  static final String DETAILS = """
+      SELECT name, provider_key, error FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began
+      """;
+
+  static final String START_WITH = """
+      INSERT INTO oncegate_steps
+          (journal_key, began, name, kind, started_by, started_at, provider_key, error)
+      SELECT journal_key, began, :name, :kind, holder, NOW_MS, :provider_key, :error
+      FROM oncegate_journals
+      WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+      FOR UPDATE
+      """;
+
+  static final String FAIL = """
+      UPDATE oncegate_steps SET kind = 'failed', error = :error, provider_key = :provider_key
+      WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+          )
       """;
 
   static final String RECORD = """
@@ -130,8 +192,13 @@ final class Statements {
       SELECT NOW_MS AS now
       """;
 
-  static final String HAS_TABLES = """
-      SELECT 1 WHERE to_regclass('oncegate_steps') IS NOT NULL
+  static final String COLUMNS = """
+      SELECT attname FROM pg_attribute WHERE attrelid = to_regclass('oncegate_steps')
+      """;
+
+  static final String COLUMNS_MYSQL = """
+      SELECT column_name FROM information_schema.columns
+      WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'
       """;
 
   static final String LOCK_SCHEMA = """

@@ -3,6 +3,7 @@ package oncegate;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
@@ -10,7 +11,13 @@ import oncegate.Journal.Step;
 
 /** A journal's row, and its steps in the order in which they started. */
 record StoredJournal(
-    String holder, String state, long began, long since, String digest, Map<String, Step> steps) {
+    String holder,
+    String state,
+    long began,
+    long since,
+    String digest,
+    Map<String, Step> steps,
+    Map<String, String> errors) {
 
   static Optional<StoredJournal> load(Session session, String key) {
     Map<String, Step> steps = new LinkedHashMap<>();
@@ -24,8 +31,35 @@ record StoredJournal(
           row.getLong("began"),
           row.getLong("since"),
           row.getString("digest"),
-          steps);
-    }).stream().findFirst();
+          steps,
+          new HashMap<>());
+    }).stream().findFirst().map(it -> it.withDetails(session, key));
+  }
+
+  StoredOutcome outcome(String name) {
+    return steps.containsKey(name)
+        ? new StoredOutcome(steps.get(name).result().orElse(null), errors.get(name))
+        : StoredOutcome.UNKNOWN;
+  }
+
+  private StoredJournal withDetails(Session session, String key) {
+    if (steps.values().stream().anyMatch(StoredJournal::hasDetails)) {
+      session.query(Statements.DETAILS, Map.of("key", key, "began", began), row -> {
+        Step step = steps.get(row.getString("name"));
+        if (step != null && hasDetails(step)) {
+          String name = step.name();
+          Optional<String> sent = Optional.ofNullable(row.getString("provider_key"));
+          steps.put(name, new Step(name, step.kind(), sent, step.result(), step.age()));
+          Optional.ofNullable(row.getString("error")).ifPresent(it -> errors.put(name, it));
+        }
+        return step;
+      });
+    }
+    return this;
+  }
+
+  private static boolean hasDetails(Step step) {
+    return step.kind().equals(Recorder.KEYED_CALL) || step.kind().equals(Recorder.FAILED);
   }
 
   private static Step step(String key, ResultSet row) throws SQLException {

@@ -19,6 +19,8 @@ import com.fasterxml.jackson.databind.module.SimpleDeserializers;
 import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.util.RawValue;
 import java.io.IOException;
+import java.lang.reflect.Field;
+import java.lang.reflect.Modifier;
 import java.lang.reflect.Type;
 import java.math.BigDecimal;
 import java.time.Duration;
@@ -29,6 +31,7 @@ import java.time.LocalTime;
 import java.time.OffsetDateTime;
 import java.time.YearMonth;
 import java.time.ZonedDateTime;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Function;
@@ -68,6 +71,10 @@ final class Values {
         .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES);
   }
 
+  Values with(SimpleModule module) {
+    return new Values(results.copy().registerModule(module));
+  }
+
   RawValue payload(Object value) {
     return new RawValue(text(payloads, value));
   }
@@ -81,6 +88,27 @@ final class Values {
       return json.length == 0 ? null : results.readValue(json, results.constructType(type));
     } catch (IOException | RuntimeException error) {
       throw new IllegalArgumentException(error.getMessage(), error);
+    }
+  }
+
+  /** Returns whether a value's decoded copy has less JSON, or lacks one of its own fields. */
+  boolean isLossy(Object value, String json, Object copy) {
+    if (value == null) {
+      return false;
+    }
+    try {
+      boolean isSameClass = copy != null && copy.getClass() == value.getClass();
+      for (Field field : isSameClass ? Reflection.fields(value.getClass()) : List.<Field>of()) {
+        Object original = Modifier.isTransient(field.getModifiers()) ? null : field.get(value);
+        Object kept = field.get(copy);
+        if (original != null
+            && (kept == null || field.getType().isPrimitive() && !original.equals(kept))) {
+          return true;
+        }
+      }
+      return text(results, copy).length() < json.length();
+    } catch (IllegalAccessException | IllegalArgumentException unreadable) {
+      return true;
     }
   }
 

@@ -15,10 +15,15 @@ import org.junit.jupiter.api.Test;
 
 /** What needs no database. The journal's rules and crashes are tested in sdk/tests. */
 class JournalTest {
-  private final Journal journal = new Journal((DataSource) Proxy.newProxyInstance(
-      getClass().getClassLoader(), new Class<?>[] {DataSource.class}, (proxy, method, values) -> {
-        throw new SQLException("refused");
-      }));
+  private final Journal journal = unreachable();
+
+  static Journal unreachable() {
+    Class<?>[] types = {DataSource.class};
+    return new Journal((DataSource) Proxy.newProxyInstance(
+        JournalTest.class.getClassLoader(), types, (proxy, method, values) -> {
+          throw new SQLException("refused");
+        }));
+  }
 
   @Test
   void nothingSentDoesNotReleaseTheKeyAfterAStepHasRun() {
@@ -32,7 +37,7 @@ class JournalTest {
   }
 
   @Test
-  void stepsRunOneAtATimeAndBeforeTheResponse() {
+  void stepsRunOutsideEachOtherAndBeforeTheResponse() {
     Attempt nested = journal.beginHeader(null);
     assertThrows(JournalException.class, () ->
         nested.callOnce("outer", String.class, () -> nested.call("inner", String.class, it -> it)));

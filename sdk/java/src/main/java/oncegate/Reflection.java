@@ -1,0 +1,67 @@
+package oncegate;
+
+import java.lang.reflect.Field;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.util.List;
+import java.util.stream.Stream;
+
+/** Calls libraries on which this one does not depend. */
+final class Reflection {
+  private Reflection() {}
+
+  /** Returns null if the class is missing. It is not initialized. */
+  static Class<?> find(String name, ClassLoader loader) {
+    try {
+      return Class.forName(name, false, loader);
+    } catch (ClassNotFoundException | LinkageError missing) {
+      return null;
+    }
+  }
+
+  /** Calls a public method, which is static if the target is a class. Its exceptions pass. */
+  static Object call(Object target, String name, Object... arguments) {
+    Class<?> type = target instanceof Class<?> itself ? itself : target.getClass();
+    try {
+      for (Method method : type.getMethods()) {
+        if (method.getName().equals(name) && accepts(method.getParameterTypes(), arguments)) {
+          return method.invoke(target, arguments);
+        }
+      }
+      throw new NoSuchMethodException(name);
+    } catch (InvocationTargetException thrown) {
+      throw rethrow(thrown.getCause());
+    } catch (ReflectiveOperationException error) {
+      throw new JournalException("this version of " + type.getName() + " is unsupported", error);
+    }
+  }
+
+  /** Returns the accessible instance fields of a class, which excludes those of the JDK. */
+  static List<Field> fields(Class<?> type) {
+    return Stream.<Class<?>>iterate(type, it -> !isOfJdk(it), Class::getSuperclass)
+        .flatMap(it -> Stream.of(it.getDeclaredFields()))
+        .filter(it -> !Modifier.isStatic(it.getModifiers()) && !it.isSynthetic())
+        .filter(Field::trySetAccessible)
+        .toList();
+  }
+
+  static boolean isOfJdk(Class<?> type) {
+    ClassLoader loader = type.getClassLoader();
+    return loader == null || loader == ClassLoader.getPlatformClassLoader();
+  }
+
+  /** Throws an exception that the compiler cannot trace to the work that declares it. */
+  @SuppressWarnings("unchecked")
+  static <X extends Throwable> RuntimeException rethrow(Throwable error) throws X {
+    throw (X) error;
+  }
+
+  private static boolean accepts(Class<?>[] parameters, Object[] arguments) {
+    boolean fits = parameters.length == arguments.length;
+    for (int index = 0; fits && index < arguments.length; index++) {
+      fits = parameters[index].isInstance(arguments[index]);
+    }
+    return fits;
+  }
+}

@@ -1,0 +1,168 @@
+package oncegate;
+
+import java.lang.reflect.Type;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.Map;
+import java.util.function.Consumer;
+import oncegate.Attempt.Work;
+import oncegate.JournalException.Blocked;
+
+/** A step whose statements commit together with its result. */
+final class TransactionStep extends RunningStep {
+  private final Work<Connection, ?, ?> work;
+  private boolean isEntered;
+  /** Set once only the commit is left. */
+  private String result;
+  private Exception workError;
+  private Runnable restoreLimit = () -> {};
+
+  /** Carries any exception through an adapter, which must roll back and must not retry. */
+  @SuppressWarnings("serial")
+  private static final class Abort extends RuntimeException {
+    private final Exception reason;
+
+    Abort(Exception reason) {
+      super("the step is rolled back: " + reason, null, true, false);
+      this.reason = reason;
+    }
+  }
+
+  TransactionStep(Attempt attempt, String name, Type type, Work<Connection, ?, ?> work) {
+    super(attempt, name, Recorder.TRANSACTION, type);
+    this.work = work;
+  }
+
+  @Override
+  StoredOutcome execute() throws Exception {
+    Connections.Loan loan = journal.pool().request(journal.adapter() == null);
+    try (loan) {
+      adapter().transact(connection -> enter(loan, connection));
+    } catch (Abort abort) {
+      if (abort.reason != workError) {
+        throw abort.reason;
+      }
+      isRolledBack = !FinalRules.isCancellation(workError)
+          && !(workError instanceof OncegateException);
+      return settle(workError, Statements.START_WITH, null);
+    } catch (Exception error) {
+      if (result != null) {
+        return settleCommit(error);
+      }
+      if (!isEntered) {
+        throw loan.refusal(error);
+      }
+      // Without a clean rollback, the work may only have noticed a lost connection.
+      throw workError != null ? workError : Session.failed(error);
+    }
+    boolean needsProof = journal.adapter() != null && recorder != null;
+    if (result == null || needsProof && !recorder.hasResult(name)) {
+      throw new JournalException("the TransactionAdapter has not committed the step " + name
+          + "; it must begin a transaction of its own, in the journal's database");
+    }
+    return new StoredOutcome(result, null);
+  }
+
+  private TransactionAdapter adapter() {
+    if (journal.adapter() != null) {
+      return journal.adapter();
+    }
+    if (Spring.HAS_ONLY_JDBC) {
+      return step -> Spring.transact(journal.pool().source(), step);
+    }
+    if (Spring.HAS_ORM) {
+      Background.warnOnce(name, "repositories and JdbcTemplate write outside the step's"
+          + " transaction, so a crash can repeat their writes; set Journal.transactions");
+    }
+    return this::transactWithJdbc;
+  }
+
+  private void transactWithJdbc(Consumer<Connection> step) throws SQLException {
+    try (Borrowed borrowed = new Borrowed(journal.pool().source(), false)) {
+      try {
+        step.accept(borrowed.connection());
+        borrowed.connection().commit();
+      } catch (Abort abort) {
+        borrowed.connection().rollback();
+        throw abort;
+      } finally {
+        restoreLimit.run();
+      }
+    }
+  }
+
+  /** A flush or a deferred constraint can refuse the commit. Spring wraps the driver's error. */
+  private StoredOutcome settleCommit(Exception error) throws Exception {
+    for (Throwable candidate : new Throwable[] {error, error.getCause()}) {
+      if (candidate instanceof Exception refusal
+          && rules.describe(refusal, started, journal.errorValues()).isPresent()) {
+        return settle(refusal, Statements.START_WITH, null);
+      }
+    }
+    throw Session.failed(error.getCause() instanceof SQLException cause ? cause : error);
+  }
+
+  private void enter(Connections.Loan loan, Connection connection) {
+    if (isEntered) {
+      throw new Abort(new JournalException("a TransactionAdapter must run a step only once"));
+    }
+    isEntered = true;
+    loan.grant();
+    try {
+      Session session = new Session(connection);
+      session.checkInTransaction();
+      if (recorder != null) {
+        limit(session);
+      }
+      result = perform(session);
+    } catch (Exception error) {
+      throw new Abort(error);
+    } finally {
+      if (journal.adapter() != null) {
+        restoreLimit.run(); // After the commit, the connection is out of reach.
+      }
+    }
+  }
+
+  /** Makes the database end the transaction if this process freezes. */
+  private void limit(Session session) {
+    Duration idle = journal.idleTimeout();
+    if (session.isMySql()) {
+      Runnable restore = session.override("wait_timeout", idle);
+      restoreLimit = Spring.afterTransaction(restore) ? restoreLimit : restore;
+    } else {
+      session.run(Statements.LIMIT, Map.of("idle_ms", Long.toString(idle.toMillis())));
+    }
+  }
+
+  private String perform(Session session) throws Exception {
+    boolean repeatsRejection = recorder != null && recorder.isFinished();
+    if (recorder != null && !repeatsRejection) {
+      start(session, null);
+    }
+    Object value;
+    try {
+      value = work.run(session.connection());
+    } catch (Exception error) {
+      workError = error;
+      throw error;
+    }
+    if (Spring.sourcesInUse().size() > 1) {
+      Background.warnOnce(name, "the work has used another DataSource, whose writes do not commit"
+          + " with the step; give Journal.transactions the transaction manager of that source");
+    }
+    String encoded = encode(value);
+    if (unrecordable != null) {
+      throw unrecordable;
+    } else if (repeatsRejection) {
+      throw new Blocked(name, "the request was rejected, but the step would now succeed");
+    } else if (recorder == null) {
+      // If the work swallowed an error, this fails, whereas a commit could silently roll back.
+      session.checkUsable();
+    } else {
+      recorder.recordWithin(session, name, encoded);
+    }
+    return encoded;
+  }
+}

@@ -1,0 +1,180 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import oncegate.Attempt;
+import oncegate.FinalException;
+import oncegate.Journal;
+import oncegate.JournalException;
+import oncegate.OncegateClient;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.springframework.dao.DuplicateKeyException;
+import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+
+/** The journal with Spring and HikariCP. ../test_journal_go_java.py provides the database. */
+final class DatabaseTest {
+  private static final boolean IS_MYSQL = Database.URL.getScheme().equals("mysql");
+
+  private final String id = UUID.randomUUID().toString();
+  private final String header = "\"%s\"; since=%d; digest=\"d\"; retention=9999; provider=9999"
+      .formatted(id, System.currentTimeMillis());
+  private final AtomicInteger runs = new AtomicInteger();
+  private Database.Template db = new Database.Template(1);
+
+  @BeforeAll
+  static void createTables() {
+    new Database().journal().createTables();
+  }
+
+  @Test
+  void theReadmeRefundsOnce() throws Exception {
+    db = new Database.Spring(1);
+    db.jdbc.execute("CREATE TABLE tickets (seat int UNIQUE, charge text)");
+    Shop shop = new Shop(db.jdbc, new Shop.Provider(new ArrayList<>()));
+    Journal journal = db.journal();
+    assertEquals(201, shop.checkout(journal.beginHeader(null), new Shop.Order(7)));
+    for (int round = 0; round < 2; round++) {
+      Attempt attempt = journal.beginHeader(header);
+      int status = shop.checkout(attempt, new Shop.Order(7));
+      assertEquals(Optional.of("complete; effects"), attempt.finish(status));
+    }
+    assertEquals(List.of("charge", "charge", "refund"), shop.provider().calls());
+  }
+
+  @Test
+  void aConstraintIsSpringsExceptionInEveryAttempt() {
+    db = new Database.Spring(1);
+    db.jdbc.execute("CREATE TABLE seats (seat int UNIQUE)");
+    Journal journal = db.journal();
+    for (int round = 0; round < 2; round++) {
+      Attempt attempt = journal.beginHeader(header).finalOn(DuplicateKeyException.class);
+      var error = assertThrows(DuplicateKeyException.class, () -> attempt.transaction(
+          "save", int.class, it -> save(it) + db.jdbc.update("INSERT INTO seats VALUES (1), (1)")));
+      assertTrue(((SQLException) error.getMostSpecificCause()).getSQLState().startsWith("23"));
+      assertEquals(Optional.of("complete"), attempt.finish(409));
+    }
+    assertEquals(List.of(1, 0, 1), List.of(runs.get(), rows(), journal.errors(id).size()));
+    String isRestored = "SELECT @@session.wait_timeout = @@global.wait_timeout";
+    assertTrue(!IS_MYSQL || db.jdbc.queryForObject(isRestored, Boolean.class));
+  }
+
+  @Test
+  void aDeferredConstraintIsFinalToo() {
+    String timing = IS_MYSQL ? "" : "DEFERRABLE INITIALLY DEFERRED";
+    db.jdbc.execute("CREATE TABLE rooms (room int UNIQUE " + timing + ")");
+    Attempt attempt = db.journal().beginHeader(header)
+        .finalOn(SQLException.class, it -> it.getSQLState().startsWith("23"));
+    var error = assertThrows(SQLException.class, () -> attempt.transaction("save", int.class,
+        it -> it.createStatement().executeUpdate("INSERT INTO rooms VALUES (1), (1)")));
+    assertEquals(IS_MYSQL ? "23000" : "23505", error.getSQLState());
+    assertEquals(Optional.of("complete"), attempt.finish(201));
+  }
+
+  @Test
+  void aTransactionAroundAStepIsRefusedBeforeTheWork() {
+    db = new Database.Spring(1);
+    for (String given : new String[] {header, null}) {
+      Attempt attempt = db.journal().beginHeader(given);
+      assertFails("@Transactional", () -> db.transactionTemplate.execute(
+          status -> attempt.call("charge", int.class, key -> runs.incrementAndGet())));
+    }
+    Attempt withoutAdapter = new Database().journal().beginHeader(header);
+    assertFails("@Transactional", () -> db.transactionTemplate.execute(
+        status -> withoutAdapter.transaction("save", int.class, this::save)));
+    assertEquals(0, runs.get());
+  }
+
+  @Test
+  void aTransactionOfTheJournalsSourceIsSuspended() {
+    db = new Database.Template(2);
+    Journal journal = new Journal(new TransactionAwareDataSourceProxy(db.dataSource));
+    db.transactionTemplate.execute(status -> {
+      status.setRollbackOnly();
+      db.insert(null, id, "outer");
+      return journal.beginHeader(header).transaction("save", int.class, this::save);
+    });
+    assertEquals(1, rows());
+  }
+
+  @Test
+  void anAdapterThatDoesNotCommitTheStepFailsIt() {
+    Attempt silent = db.journal().transactions(step -> db.transactionTemplate.execute(status -> {
+      step.accept(DataSourceUtils.getConnection(db.dataSource));
+      status.setRollbackOnly();
+      return null;
+    })).beginHeader(header);
+    assertFails("not committed", () -> silent.transaction("save", int.class, this::save));
+    assertEquals(Optional.of("incomplete"), silent.finish(201));
+    Attempt outside = db.journal().transactions(step -> {
+      try (Connection connection = db.dataSource.getConnection()) {
+        step.accept(connection);
+      }
+    }).beginHeader(header);
+    assertFails("no transaction", () -> outside.transaction("save", int.class, this::save));
+    assertEquals(0, rows());
+  }
+
+  @Test
+  void aStarvedPoolFailsWithTheRemedyButKeepsAKnownOutcome() throws Exception {
+    Journal journal = db.journal();
+    Attempt attempt = journal.beginHeader(header);
+    List<Future<?>> others = new ArrayList<>();
+    attempt.callOnce("mail", boolean.class, () -> {
+      Connection held = db.dataSource.getConnection();
+      return others.add(JournalApplication.fork(() -> {
+        try (held) {
+          Thread.sleep(500);
+          assertFails("is starved", () -> journal.beginHeader(header));
+          return Thread.interrupted();
+        }
+      }));
+    });
+    assertEquals(false, others.get(0).get());
+    assertEquals(Optional.of("complete"), attempt.finish(201));
+  }
+
+  @Test
+  void aBusyPoolIsWaitedFor() throws Exception {
+    Journal journal = db.journal();
+    List<Future<Attempt>> others = new ArrayList<>();
+    journal.beginHeader(header).transaction("save", int.class, it -> {
+      others.add(JournalApplication.fork(() -> journal.beginHeader(header)));
+      Thread.sleep(3500); // A starved pool would have failed by then.
+      return save(it);
+    });
+    assertEquals(1, others.get(0).get().transaction("save", int.class, this::save));
+  }
+
+  @Test
+  void aWorkerEndsWithItsRejection() {
+    var payouts = OncegateClient.inMemory().operation("payouts", int.class);
+    assertThrows(FinalException.class, () -> payouts.finalOn(IllegalStateException.class)
+        .run(id, 1, grant -> db.journal().begin(grant).transaction("debit", int.class, it -> {
+          throw new IllegalStateException("insufficient funds");
+        })));
+  }
+
+  private int save(Connection connection) {
+    db.insert(connection, id, "step");
+    return runs.incrementAndGet();
+  }
+
+  private int rows() {
+    return db.jdbc.queryForObject("SELECT count(*) FROM payments WHERE id = ?", Integer.class, id);
+  }
+
+  private static void assertFails(String advice, Runnable action) {
+    String message = assertThrows(JournalException.class, action::run).getMessage();
+    assertTrue(message.contains(advice), message);
+  }
+}
