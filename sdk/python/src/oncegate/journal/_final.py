@@ -76,7 +76,8 @@ class Rule:
         # A deploy has moved the class, or another language's client has stored the error.
         namesakes = {it for it in declared if type_name(it) == stored["type"]}
         if self._predicate and not namesakes:
-            namesakes = {it for it in family([Exception]) if it.__name__ == stored["type"]}
+            bases = list(_loaded(lineage[1:2])) or [Exception]
+            namesakes = {it for it in family(bases) if it.__name__ == stored["type"]}
         if len(namesakes) == 1:
             yield from namesakes
         yield from _loaded(lineage[1:])
@@ -160,7 +161,7 @@ def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
 
 
 def _form(value: object, chain: tuple[Exception, ...]) -> object:
-    """The stored form of a part of the last error in `chain`, or None if it has none."""
+    """The stored form of a part of the last error in `chain`. What has none becomes None."""
 
     def convert(part: object) -> object:
         if part is chain[-1]:
@@ -169,6 +170,10 @@ def _form(value: object, chain: tuple[Exception, ...]) -> object:
             return _describe(part, chain) | {TAG: ["error"]} if len(chain) < _MAX_DEPTH else None
         if isinstance(part := flatten(part), Mapping):
             return {k: None if _PRIVATE.fullmatch(str(k)) else v for k, v in part.items()}
+        try:
+            simplify(part, lambda it: it if it is part else None)  # Its own parts come later.
+        except TypeError:
+            return None
         return part
 
     try:

@@ -63,9 +63,11 @@ async def guarding(step: str, own: object) -> AsyncIterator[None]:
             yield
         finally:
             _writes.reset(token)
-        pending = [it for identity, it in _pending().items() if identity not in before]
+        after = _pending()
+    pending = [it for identity, it in after.items() if identity not in before]
     foreign = [it for it in writes if it and it.connection is not own]
-    uncommitted = [it for it in foreign if it.is_active]
+    # A mere read in the step can flush what the request had changed before it.
+    uncommitted = [it for it in foreign if it.is_active and before.keys() <= after.keys()]
     for session, instance in pending:
         if instance in session:
             session.expunge(instance)

@@ -38,6 +38,8 @@ def flatten(value: Any) -> object:
             case "Adyen", "AdyenResult":
                 fields = {it: getattr(value, it) for it in ("message", "status_code", "psp")}
                 return fields | {TAG: ["adyen"]}
+            case "django", "Promise":  # A lazy translation.
+                return str(value)
             case "httpx" | "requests" as library, "Response":
                 headers = {it: value.headers[it] for it in _RESPONSE_HEADERS if it in value.headers}
                 fields = {"status": value.status_code, "headers": headers, "body": value.content}
