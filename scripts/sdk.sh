@@ -11,6 +11,7 @@ set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
+export ONCEGATE_CHECKOUT=$root
 export LANGUAGES=${LANGUAGES:-python typescript rust go java}
 tools=$ONCEGATE_TOOLS/sdk
 work=$(mktemp -d)

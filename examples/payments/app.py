@@ -1,52 +1,47 @@
-"""A payments API that charges a card and saves the payment, once, wherever it crashes."""
+"""A payments API that charges a card, and then saves the payment or refunds it, once."""
 
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
+from typing import Annotated
 
-import httpx
-from fastapi import FastAPI, HTTPException, Request
+import stripe
+from fastapi import Depends, FastAPI, HTTPException, Request
+from models import Base, Order, Payment, Receipt, Reservation
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import AsyncJournal
-from pydantic import BaseModel, Field
-from sqlalchemy import Column, Integer, MetaData, Table, Text
-from sqlalchemy.ext.asyncio import AsyncConnection, create_async_engine
+from sqlalchemy import delete, select
+from sqlalchemy.exc import IntegrityError
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 
 engine = create_async_engine(os.environ["DATABASE_URL"])
-journal = AsyncJournal(engine)
-provider = httpx.AsyncClient(
-    base_url=os.environ["PROVIDER_URL"],
-    headers={"authorization": os.environ["STRIPE_API_KEY"]},
-    trust_env=False,
+# With its own pool, the journal never waits for a connection that a request's session holds.
+journal_engine = create_async_engine(os.environ["DATABASE_URL"])
+journal = AsyncJournal(async_sessionmaker(journal_engine))
+
+stripe.enable_telemetry = False
+provider = stripe.StripeClient(
+    os.environ["STRIPE_API_KEY"],
+    base_addresses={"api": os.environ["PROVIDER_URL"]},
+    http_client=stripe.HTTPXClient(timeout=10),
 )
-payments = Table(
-    "payments",
-    MetaData(),
-    Column("id", Integer, primary_key=True),
-    Column("reference", Text, nullable=False),
-    Column("cents", Integer, nullable=False),
-    Column("charge", Text, nullable=False),
-)
-
-
-class Order(BaseModel):
-    reference: str = Field(pattern=r"^[\w-]{1,64}$")
-    cents: int = Field(gt=0, lt=1 << 31)
-
-
-class Payment(Order):
-    id: int
-    charge: str
+intents, refunds = provider.v1.payment_intents, provider.v1.refunds
 
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as db:
-        await db.run_sync(payments.metadata.create_all)
+        await db.run_sync(Base.metadata.create_all)
     await journal.create_tables()
-    async with provider:
-        yield
+    yield
     await engine.dispose()
+    await journal_engine.dispose()
+
+
+async def session() -> AsyncIterator[AsyncSession]:
+    async with AsyncSession(engine) as db:
+        yield db
 
 
 app = FastAPI(lifespan=lifespan)
@@ -54,33 +49,71 @@ app.add_middleware(JournalMiddleware)
 
 
 @app.post("/payments", status_code=201)
-async def pay(order: Order, request: Request) -> Payment:
+async def pay(order: Order, request: Request) -> Receipt:
     attempt = await journal.begin(request)
-    charge = await attempt.call("charge", lambda key: charge_card(order, key))
-    if charge is None:
-        raise HTTPException(402, "the card was declined")
-    row = await attempt.transaction("save", lambda db: save(db, order, charge))
-    return Payment(id=row, charge=charge, **order.model_dump())
+    try:
+        await attempt.transaction("reserve", partial(reserve, order), final_on=IntegrityError)
+    except IntegrityError:
+        raise HTTPException(409, "The order is paid, or is being paid.") from None
+
+    try:
+        intent = await attempt.call("charge", partial(charge, order), final_on=is_refusal)
+    except stripe.StripeError as error:
+        if not is_refusal(error):
+            raise
+        await attempt.transaction("free", partial(free, order))
+        raise HTTPException(402, error.user_message) from None
+
+    try:
+        work = partial(save, order, intent.id)
+        return await attempt.transaction("save", work, final_on=IntegrityError)
+    except IntegrityError:
+        await attempt.call("refund", partial(refund, intent.id))
+        await attempt.transaction("free", partial(free, order))
+        raise HTTPException(409, "The seat is taken, so the charge was refunded.") from None
 
 
 @app.get("/payments")
-async def find(reference: str) -> list[Payment]:
-    async with engine.connect() as db:
-        rows = await db.execute(payments.select().where(payments.c.reference == reference))
-        return [Payment(**row) for row in rows.mappings()]
+async def find(reference: str, db: Annotated[AsyncSession, Depends(session)]) -> list[Receipt]:
+    payments = await db.scalars(select(Payment).where(Payment.reference == reference))
+    return [Receipt.model_validate(it) for it in payments]
 
 
-async def charge_card(order: Order, key: str) -> str | None:
-    """Return the charge's ID. A decline is a result too; an exception means "try again"."""
-    headers = {"idempotency-key": key}
-    response = await provider.post(
-        "/v1/payment_intents",
-        data={"amount": order.cents, "metadata[order]": order.reference},
-        headers=headers,
+async def reserve(order: Order, db: AsyncSession) -> None:
+    db.add(Reservation(reference=order.reference))  # The reference is the primary key.
+
+
+async def free(order: Order, db: AsyncSession) -> None:
+    await db.execute(delete(Reservation).where(Reservation.reference == order.reference))
+
+
+async def save(order: Order, intent: str, db: AsyncSession) -> Receipt:
+    payment = Payment(reference=order.reference, cents=order.cents, seat=order.seat, charge=intent)
+    db.add(payment)
+    await db.flush()
+    return Receipt.model_validate(payment)
+
+
+async def charge(order: Order, key: str) -> stripe.PaymentIntent:
+    return await intents.create_async(
+        {
+            "amount": order.cents,
+            "currency": "eur",
+            "payment_method": order.card,
+            "metadata": {"order": order.reference},
+            "confirm": True,
+            "error_on_requires_action": True,
+            "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
+        },
+        {"idempotency_key": key},
     )
-    return None if response.status_code == 402 else str(response.raise_for_status().json()["id"])
 
 
-async def save(db: AsyncConnection, order: Order, charge: str) -> int:
-    insert = payments.insert().values(charge=charge, **order.model_dump())
-    return int((await db.execute(insert.returning(payments.c.id))).scalar_one())
+async def refund(intent: str, key: str) -> stripe.Refund:
+    return await refunds.create_async({"payment_intent": intent}, {"idempotency_key": key})
+
+
+def is_refusal(error: Exception) -> bool:
+    if isinstance(error, stripe.InvalidRequestError):
+        return error.code in ("resource_missing", "amount_too_small", "amount_too_large")
+    return isinstance(error, stripe.CardError)

@@ -64,17 +64,22 @@ class Stack:
         for node in self.nodes:
             node.wait_until_ready()
 
-    def pay(self, reference: str, cents: int = 1200, gateway: int = 0) -> httpx.Response:
-        headers = {"authorization": "Bearer dev", "idempotency-key": reference}
-        order = {"reference": reference, "cents": cents}
+    def pay(
+        self, reference: str, gateway: int = 0, key: str = "", **details: str
+    ) -> httpx.Response:
+        headers = {"authorization": "Bearer dev", "idempotency-key": key or reference}
+        order = {"reference": reference, "cents": 1200, "card": "pm_card_visa"} | details
         return http.post(f"http://{self.gateways[gateway]}/payments", json=order, headers=headers)
 
-    def pay_and_kill(self, reference: str) -> tuple[httpx.Response, Process]:
-        """Kill the replica that handles this payment, as soon as the card has been charged."""
+    def pay_and_kill(
+        self, reference: str, in_refund: bool = False, seat: str = ""
+    ) -> tuple[httpx.Response, Process]:
+        """Kill the replica that handles this payment, as soon as the provider has acted."""
         replicas = {it.env["STRIPE_API_KEY"]: it for it in self.replicas}
-        self.provider.after_charge[reference] = lambda api_key: replicas[api_key].kill()
-        response = self.pay(reference)
-        if reference in self.provider.after_charge:
+        faults = self.provider.after_refund if in_refund else self.provider.after_charge
+        faults[reference] = lambda api_key: replicas[api_key].kill()
+        response = self.pay(reference, seat=seat or reference)
+        if reference in faults:
             sys.exit(f"the payment did not reach the provider: {response.text}")
         return response, max(self.replicas, key=lambda it: it.killed_at)
 
@@ -89,6 +94,7 @@ class Stack:
             f"http://127.0.0.1:{port}/payments?reference=",
             DATABASE_URL=database,
             PROVIDER_URL=self.provider.url,
+            no_proxy="127.0.0.1",
             PORT=str(port),
             # The key tells the provider which replica is in mid-payment.
             STRIPE_API_KEY=f"sk_test_{port}",

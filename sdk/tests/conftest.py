@@ -4,9 +4,10 @@ import subprocess
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 
 import pytest
-from databases import Relay, Servers
+from databases import Relay, Servers, connect, query
 from harness import Cluster, Driver, LossyProxy, Upstream
 from journal_harness import (
     COMPACT_VARIANTS,
@@ -16,6 +17,7 @@ from journal_harness import (
     Request,
     create_database,
 )
+from oncegate.journal import Journal, schema
 
 # The words in a test's ID that tell which client it needs.
 CLIENTS = {it: it for it in ("python", "typescript", "rust", "go", "java")}
@@ -103,6 +105,20 @@ def new(app: Application, control: Control) -> Callable[[], Request]:
 @pytest.fixture
 def it(new: Callable[[], Request]) -> Request:
     return new()
+
+
+@pytest.fixture
+def url(request: pytest.FixtureRequest, databases: Servers) -> str:
+    """A new database with the journal's tables."""
+    url = databases.create(getattr(request, "param", "postgresql"))
+    for statement in [*schema(url.partition(":")[0]), "CREATE TABLE payments (id integer)"]:
+        query(url, statement)
+    return url
+
+
+@pytest.fixture
+def journal(url: str) -> Journal:
+    return Journal(partial(connect, url))
 
 
 @pytest.fixture

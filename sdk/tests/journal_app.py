@@ -98,7 +98,7 @@ class Declined(Exception):
 def options(step: Json) -> Json:
     rule = Declined if FRAMEWORK == "asyncio" else lambda error: isinstance(error, Declined)
     key = {"key": step["key"]} if "key" in step else {}
-    return key | {"final_on": rule if step.get("final") else ()}
+    return key | ({"final_on": rule} if step.get("final") else {})
 
 
 def answer(response: bytes) -> Any:

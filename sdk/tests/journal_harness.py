@@ -21,6 +21,7 @@ from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 # Saves loading the system's certificates for each request.
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
+HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention={DAY}; provider={DAY}'
 CHARGE, RECEIPT, SAVE = ("call", "charge"), ("call_once", "receipt"), ("transaction", "save")
 STEPS = [CHARGE, RECEIPT, SAVE]
 REFUND = ("call", "refund")

@@ -1,12 +1,8 @@
-"""What only the Python journal has, and the payments example."""
+"""What only the Python journal has."""
 
 import asyncio
-import os
 import re
 import sqlite3
-import subprocess
-import sys
-import time
 from contextlib import closing, nullcontext, suppress
 from decimal import Decimal
 from functools import partial
@@ -16,7 +12,7 @@ import psycopg
 import pytest
 from databases import connect, query
 from harness import HERE
-from journal_harness import background
+from journal_harness import HEADER, background
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import AsyncJournal, BlockedError, Journal, JournalError, _sql, schema
 from oncegate.testing import InMemoryClient
@@ -27,26 +23,7 @@ from starlette.routing import Route
 from starlette.testclient import TestClient
 
 ROOT = HERE.parent.parent
-HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention=86400; provider=86400'
 INSERT = "INSERT INTO payments VALUES (1)"
-
-
-@pytest.fixture
-def url(request, databases):
-    url = databases.create(getattr(request, "param", "postgresql"))
-    for statement in [*schema(url.partition(":")[0]), "CREATE TABLE payments (id integer)"]:
-        query(url, statement)
-    return url
-
-
-@pytest.fixture
-def journal(url):
-    return Journal(partial(connect, url))
-
-
-def test_the_example_survives_its_crash():
-    demo = [sys.executable, ROOT / "examples/payments/demo.py", os.environ["ONCEGATE_BINARY"]]
-    assert "Charges: 1. Rows: 1." in subprocess.check_output(demo, text=True)
 
 
 def test_the_published_statements_are_the_ones_that_run():
@@ -115,7 +92,7 @@ def test_nested_and_cancelled_steps_do_not_finish(url):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("url", ["postgresql", "mysql", "sqlite"], indirect=True)
+@pytest.mark.parametrize("url", ["postgresql", "mariadb", "sqlite"], indirect=True)
 def test_work_that_ends_its_own_transaction_is_never_applied_twice(url, journal):
     def roll_back(db):
         db.rollback()
@@ -147,7 +124,7 @@ def test_a_silent_rollback_is_an_error(journal, header):
             journal.begin(header).transaction("save", work)
 
 
-@pytest.mark.parametrize("url", ["postgresql", "mysql", "sqlite"], indirect=True)
+@pytest.mark.parametrize("url", ["postgresql", "mariadb", "sqlite"], indirect=True)
 def test_a_connection_inside_a_transaction_is_refused(url):
     with closing(connect(url)) as db:
         db.cursor().execute("BEGIN")
@@ -155,7 +132,7 @@ def test_a_connection_inside_a_transaction_is_refused(url):
             Journal(lambda: nullcontext(db)).inspect("k")
 
 
-@pytest.mark.parametrize("url", ["mysql"], indirect=True)
+@pytest.mark.parametrize("url", ["mariadb"], indirect=True)
 def test_a_lent_connection_keeps_its_settings(url):
     with closing(connect(url)) as db, db.cursor() as cursor:
         cursor.execute("SET wait_timeout = 1234")
@@ -180,25 +157,6 @@ def test_a_session_commits_only_with_its_step(url):
     journal.begin(HEADER).transaction("save", lambda session: session.add(Payment(id=2)))
     engine.dispose()
     assert query(url, "SELECT id FROM payments") == [(2,)]
-
-
-@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
-def test_django_refuses_steps_inside_an_atomic_block(url):
-    import django
-    from django.conf import settings
-    from django.db import connection, transaction
-
-    name = url.removeprefix("sqlite:///")
-    settings.configure(
-        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": name}}
-    )
-    django.setup()
-    journal = Journal(connection)
-    for kind in ("call", "transaction"):
-        step = getattr(journal.begin(HEADER), kind)
-        with transaction.atomic(), pytest.raises((JournalError, RuntimeError), match="atomic"):
-            step("step", pytest.fail)
-    assert [journal.begin(HEADER).transaction("step", lambda _, n=n: n) for n in (1, 2)] == [1, 1]
 
 
 def test_error_pages_are_marked_wherever_the_middleware_is(journal):

@@ -1,0 +1,315 @@
+"""The Python journal beside an application's sessions and pools, and beside its last release."""
+
+import asyncio
+import os
+import sqlite3
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, nullcontext
+from pathlib import Path
+from typing import Annotated, Any
+
+import asyncpg
+import pytest
+from databases import Servers, connect, query
+from fastapi import Depends, FastAPI
+from fastapi import Request as HttpRequest
+from harness import HERE, TIMEOUT, wait_for
+from journal_harness import (
+    CHARGE,
+    HEADER,
+    REFUNDING,
+    REFUSED,
+    Application,
+    Control,
+    Request,
+    background,
+    blocked,
+    create_database,
+    marker,
+)
+from oncegate.asgi import JournalMiddleware
+from oncegate.journal import (
+    Adapter,
+    AsyncJournal,
+    BlockedError,
+    Journal,
+    JournalError,
+    _admin,
+    _pools,
+)
+from psycopg_pool import AsyncConnectionPool, ConnectionPool
+from sqlalchemy import Engine, create_engine, orm, text
+from sqlalchemy.exc import IntegrityError
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from starlette.testclient import TestClient
+
+Engines = Callable[..., Engine]
+ONE = {"pool_size": 1, "max_overflow": 0}
+REMEDY = "a pool of its own"
+RELEASE = "b39db48f"
+
+
+class Payment(orm.declarative_base()):
+    __tablename__ = "payments"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+
+@pytest.fixture
+def engines(url: str) -> Iterator[Engines]:
+    made: list[Engine] = []
+
+    def make(**options: object) -> Engine:
+        made.append(create_engine(url.replace(":", "+psycopg:", 1), **options))
+        return made[-1]
+
+    yield make
+    for it in made:
+        it.dispose()
+
+
+@pytest.fixture
+def short_stall(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_pools, "_STALL_SECONDS", 0.1)
+
+
+def shop(
+    engine: Engine, handler: Callable[[HttpRequest, orm.Session], object]
+) -> Callable[..., Any]:
+    """Return a function that pays at a FastAPI application, and returns the marker."""
+    app = FastAPI()
+    app.add_middleware(JournalMiddleware)
+
+    def session() -> Iterator[orm.Session]:
+        with orm.Session(engine) as db:
+            yield db
+
+    @app.post("/")
+    def pay(request: HttpRequest, db: Annotated[orm.Session, Depends(session)]) -> None:
+        handler(request, db)
+
+    client = TestClient(app, raise_server_exceptions=False)
+    return lambda key="k": marker(
+        client.post("/", headers={"idempotency-journal": HEADER.replace('"k"', f'"{key}"')})
+    )
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_requests_that_fill_the_pool_starve_only_a_journal_that_shares_it(
+    engines: Engines, url: str, is_shared: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    engine, full = engines(max_overflow=15), threading.Barrier(20)
+    journal = Journal(orm.sessionmaker(engine if is_shared else engines(**ONE)))
+
+    def handler(request: HttpRequest, db: orm.Session) -> None:
+        db.get(Payment, 1)
+        number = full.wait(TIMEOUT)
+        journal.begin(request).transaction("save", lambda own: own.add(Payment(id=number)))
+
+    pay = shop(engine, handler)
+    markers = [it.result() for it in [background(pay, n) for n in range(20)]]
+    assert len(query(url, "SELECT id FROM payments")) == markers.count("complete")
+    assert caplog.text.count(REMEDY) == 20 - markers.count("complete")
+    assert ("incomplete" in markers) == is_shared
+    wait_for(lambda: not engine.pool.checkedout())
+
+
+def test_a_busy_pool_is_not_starved(engines: Engines, url: str) -> None:
+    def read_behind_a_queue(source: Any, borrow: Any) -> object:
+        def use() -> None:
+            with borrow():
+                time.sleep(0.2)
+
+        journal, users = Journal(source), [background(use) for _ in range(20)]
+        wait_for(lambda: any(it.done() for it in users))
+        return journal.unfinished(), {it.result() for it in users}
+
+    with ConnectionPool(url, min_size=1) as pool:
+        sources = (pool, pool.connection), (engine := engines(**ONE), engine.connect)
+        for future in [background(read_behind_a_queue, *it) for it in sources]:
+            assert future.result() == ([], {None})
+
+
+@pytest.mark.usefixtures("short_stall")
+def test_every_kind_of_pool_reports_starvation_and_recovers(url: str) -> None:
+    async def main() -> None:
+        engine = create_async_engine(url.replace(":", "+asyncpg:", 1), **ONE)
+        async with (
+            asyncpg.create_pool(url, min_size=1, max_size=1) as first,
+            AsyncConnectionPool(url, min_size=1, open=False) as second,
+        ):
+            for pool, borrow in (
+                (first, first.acquire),
+                (second, second.connection),
+                (engine, engine.connect),
+            ):
+                journal = AsyncJournal(pool)
+                async with borrow():
+                    with pytest.raises(JournalError, match=REMEDY):
+                        await journal.unfinished()
+                assert await journal.unfinished() == []
+        await engine.dispose()
+
+    asyncio.run(main())
+    with ConnectionPool(url, min_size=1) as pool:
+        journal = Journal(pool)
+        with pool.connection(), pytest.raises(JournalError, match=REMEDY):
+            journal.unfinished()
+        wait_for(lambda: pool.get_stats()["pool_available"])
+        assert journal.unfinished() == []
+
+
+@pytest.mark.usefixtures("short_stall")
+def test_a_starved_engine_does_not_drop_an_outcome(engines: Engines, url: str) -> None:
+    async def main() -> None:
+        engine = create_async_engine(url.replace(":", "+asyncpg:", 1), **ONE)
+        attempt = await AsyncJournal(engine).begin(HEADER.replace('"k"', '"other"'))
+        async with AsyncSession(engine) as db:
+            await attempt.call_once("receipt", lambda: db.scalar(text("SELECT 7")))
+        await engine.dispose()
+
+    asyncio.run(main())
+    with orm.Session(engine := engines(**ONE)) as db:
+        Journal(engine).begin(HEADER).call_once("receipt", lambda: db.scalar(text("SELECT 7")))
+    assert query(url, "SELECT result FROM oncegate_steps") == [("7",)] * 2
+
+
+def test_a_step_cannot_leave_its_writes_in_the_requests_session(
+    engines: Engines, url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    query(url, "INSERT INTO payments VALUES (1)")
+    journal = Journal(orm.sessionmaker(engines()))
+
+    def pay(work: Callable[[orm.Session, Payment], object], key: str = "k") -> str:
+        def handler(request: HttpRequest, db: orm.Session) -> None:
+            row = db.get(Payment, 1)
+            try:
+                journal.begin(request).transaction("save", lambda _: bool(work(db, row)))
+            finally:
+                db.commit()
+
+        return shop(engines(), handler)(key)
+
+    for mistake in (
+        lambda db, row: db.add(Payment(id=2)),
+        lambda db, row: db.add(Payment(id=2)) or db.flush(),
+        lambda db, row: db.execute(text("update payments set id = 2")),
+        lambda db, row: db.delete(row),
+        lambda db, row: setattr(row, "id", 2),
+    ):
+        assert (pay(mistake), query(url, "SELECT id FROM payments")) == (blocked("save"), [(1,)])
+    assert pay(lambda db, row: db.get(Payment, 2)) == "complete"
+    assert "a crash would repeat" not in caplog.text
+    assert pay(lambda db, row: db.add(Payment(id=2)) or db.commit(), "other") == "complete"
+    assert "a crash would repeat" in caplog.text
+
+    def read_after_a_change(request: HttpRequest, db: orm.Session) -> None:
+        db.add(Payment(id=3))
+        journal.begin(request).transaction("read", lambda _: db.get(Payment, 4))
+
+    assert shop(engines(), read_after_a_change)("read") == "complete"
+
+
+def test_asynchronous_sessions_are_checked_and_flushed(url: str) -> None:
+    query(url, "ALTER TABLE payments ADD CONSTRAINT positive CHECK (id > 0)")
+
+    async def add(db: AsyncSession) -> None:
+        db.add(Payment(id=-1))
+
+    async def main() -> None:
+        engine = create_async_engine(url.replace(":", "+asyncpg:", 1))
+        journal = AsyncJournal(sessions := async_sessionmaker(engine))
+        async with sessions() as db:
+            for mistake in (lambda _: add(db), lambda _: db.execute(text("DELETE FROM payments"))):
+                with pytest.raises(BlockedError, match="another session"):
+                    await (await journal.begin(HEADER)).transaction("save", mistake)
+        for work in (add, pytest.fail):
+            with pytest.raises(IntegrityError) as raised:
+                await (await journal.begin(HEADER)).transaction(
+                    "save", work, final_on=IntegrityError
+                )
+            assert raised.value.orig.__cause__.constraint_name == "positive"
+        await engine.dispose()
+
+    asyncio.run(main())
+
+
+class Sqlite(Adapter):
+    dialect, placeholder = "sqlite", "?{}"
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self.db = db
+
+    def execute(self, sql: str, parameters: tuple[object, ...]) -> tuple[int, list[Any]]:
+        cursor = self.db.execute(sql, parameters)
+        return cursor.rowcount, cursor.fetchall()
+
+    @contextmanager
+    def transaction(self) -> Iterator[sqlite3.Cursor]:
+        with self.db:
+            yield self.db.execute("BEGIN IMMEDIATE")
+
+
+def test_an_adapter_hands_the_step_its_own_transaction() -> None:
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+        db.execute("CREATE TABLE payments (id)")
+        (journal := Journal(lambda: nullcontext(Sqlite(db)))).create_tables()
+        insert = "INSERT INTO payments VALUES (1)"
+        for _ in range(2):
+            attempt = journal.begin(HEADER)
+            with pytest.raises(TypeError):
+                attempt.transaction("a", lambda it: int(it.execute(insert)), final_on=TypeError)
+            assert attempt.transaction("b", lambda it: it.execute(insert).lastrowid) == 1
+        assert db.execute("SELECT id FROM payments").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mariadb"], indirect=True)
+def test_a_locked_table_is_migrated_later(
+    journal: Journal, url: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    query(url, "ALTER TABLE oncegate_steps DROP COLUMN error, DROP COLUMN provider_key")
+    with closing(connect(url)) as db, monkeypatch.context() as patch:
+        patch.setattr(_admin, "_MIGRATION_TRIES", 1)
+        db.cursor().execute("BEGIN")
+        db.cursor().execute("SELECT * FROM oncegate_steps")
+        journal.create_tables()
+    assert "ADD COLUMN error" in caplog.text
+    with pytest.raises(JournalError, match="ADD COLUMN error"):
+        journal.begin(HEADER).call("charge", pytest.fail, key="own")
+    for future in [background(journal.create_tables) for _ in range(4)]:
+        future.result()
+    assert journal.begin(HEADER).call("charge", str, key="own") == "own"
+
+
+def test_the_released_library_shares_a_journal(
+    databases: Servers, control: Control, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/python/src"]
+    if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", HERE / "../..")).returncode:
+        pytest.skip("this clone lacks the history of 0.4.0")
+    database = create_database(databases, variant := "threads-psycopg-postgresql")
+    with monkeypatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(tmp_path / "old.zip"))
+        old = Application(variant, database, control)
+    with closing(old), closing(Application(variant, database, control)) as new:
+        old.database = new.database = database
+        lost = {"sent:charge": 500}
+        for first, second, plan, expected, effects in (
+            (old, new, {"fails": lost}, "complete", (1, 1, 1)),
+            (new, old, {"fails": lost}, "complete", (1, 1, 1)),
+            (
+                new,
+                old,
+                {"fails": lost, "steps": [(*CHARGE, {"key": "a"})]},
+                blocked("charge"),
+                (1, 0, 0),
+            ),
+            (new, old, {"fails": REFUSED, "steps": REFUNDING}, blocked("save"), (1, 0, 0)),
+        ):
+            it = Request(first, control)
+            assert it.send(**plan, status=500) == "incomplete"
+            it.url = second.url
+            plain = {"steps": [step[:2] for step in plan["steps"]]} if "steps" in plan else {}
+            assert (it.send(**plain), it.count()) == (expected, effects)

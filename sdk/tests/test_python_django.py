@@ -1,0 +1,92 @@
+"""The journal with Django's ORM and Django REST framework."""
+
+from importlib import import_module
+from typing import Any
+from unittest.mock import DEFAULT
+
+import django
+import pytest
+from django.conf import settings
+from django.core.exceptions import ValidationError
+from django.db import IntegrityError, connection, transaction
+from journal_harness import HEADER, marker
+from oncegate.journal import BlockedError, JournalError
+
+
+@pytest.fixture(scope="session")
+def shop() -> Any:
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
+    settings.configure(
+        ALLOWED_HOSTS=["testserver"],
+        DATABASES={"default": database},
+        MIDDLEWARE=["oncegate.django.JournalMiddleware"],
+        REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": [], "UNAUTHENTICATED_USER": None},
+        ROOT_URLCONF="django_shop",
+        SECRET_KEY="test",
+    )
+    django.setup()
+    shop = import_module("django_shop")
+    shop.journal.create_tables()
+    with connection.schema_editor() as editor:
+        editor.create_model(shop.Order)
+    return shop
+
+
+@pytest.fixture
+def header(key: str) -> str:
+    return HEADER.replace('"k"', f'"{key}"')
+
+
+def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> None:
+    client = import_module("django.test").Client(raise_request_exception=False)
+    order = {"reference": "resumed", "amount": "12.00"}
+
+    def post(value: str) -> Any:
+        return client.post("/orders", order, headers={"idempotency-journal": value})
+
+    shop.charge.side_effect = [ConnectionError, DEFAULT]
+    shop.ship.delay.side_effect = [ConnectionError, DEFAULT]
+    responses = [post(header) for _ in range(4)]
+    assert [marker(it) for it in responses] == ["incomplete"] * 2 + ["complete"] * 2
+    saved = shop.Order.objects.get(reference="resumed")
+    assert responses[2].json() == responses[3].json() == order | {"id": saved.id}
+    for lost, repeated in (shop.charge.call_args_list, shop.ship.delay.call_args_list):
+        assert lost == repeated
+    for response in (post(HEADER), post(HEADER)):
+        assert (response.status_code, marker(response)) == (400, "complete")
+        assert response.json() == {"reference": ["order with this reference already exists."]}
+
+
+def test_errors_of_the_orm_keep_their_details(shop: Any, header: str) -> None:
+    shop.Order.objects.create(reference="taken", amount=1)
+    twin = shop.Order(reference="taken", amount=1)
+    for _ in range(2):
+        step = shop.journal.begin(header).transaction
+        with pytest.raises(ValidationError) as raised:
+            step("clean", lambda _: twin.full_clean(), final_on=ValidationError)
+        assert raised.value.messages == ["Order with this Reference already exists."]
+        with pytest.raises(IntegrityError) as raised:
+            step("save", lambda _: twin.save(), final_on=IntegrityError)
+        assert raised.value.__cause__.sqlite_errorname == "SQLITE_CONSTRAINT_UNIQUE"
+        with pytest.raises(shop.Order.DoesNotExist):
+            step("get", lambda _: shop.Order.objects.get(id=0), final_on=lambda _: True)
+
+
+def test_on_commit_and_models_are_reported(
+    shop: Any, header: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    attempt = shop.journal.begin(header)
+    attempt.transaction("task", lambda _: transaction.on_commit(list))
+    assert "step 'task' uses on_commit" in caplog.text
+    with pytest.raises(BlockedError, match=r"step 'save'.*Order"):
+        attempt.transaction("save", lambda _: shop.Order.objects.create(reference="m", amount=1))
+    assert not shop.Order.objects.filter(reference="m")
+
+
+def test_steps_inside_an_atomic_block_are_refused(shop: Any, header: str) -> None:
+    begin = shop.journal.begin
+    for kind in ("call", "transaction"):
+        step = getattr(begin(header), kind)
+        with transaction.atomic(), pytest.raises((JournalError, RuntimeError), match="atomic"):
+            step("step", pytest.fail)
+    assert [begin(header).transaction("step", lambda _, n=n: n) for n in (1, 2)] == [1, 1]
