@@ -47,7 +47,23 @@ export class FinalError extends Error {
     this.type = options.type ?? new.target.name;
     this.data = options.data ?? null;
   }
+
+  /**
+   * A journal cannot find a subclass by its name, so a recorded error regains its subclass when the
+   * handler tests for it.
+   * @internal
+   */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    const isInstance = (): boolean => Function.prototype[Symbol.hasInstance].call(this, value);
+    if (recordedClasses.get(value as object)?.includes(this.name) && !isInstance()) {
+      Object.setPrototypeOf(value, this.prototype);
+    }
+    return isInstance();
+  }
 }
+
+/** The names of the classes that a `FinalError` had before a journal recorded it. */
+export const recordedClasses = new WeakMap<object, unknown[]>();
 
 const consumed = new WeakSet<object>();
 

@@ -3,7 +3,7 @@
 import { FinalError, isConsumed, NothingSent } from "./errors.js";
 import { jsonForm, toBase64 } from "./json.js";
 
-type ErrorClass = abstract new (...args: never[]) => Error;
+export type ErrorClass = abstract new (...args: never[]) => Error;
 
 /** Error classes with their subclasses, or a test, for example of an error's `code`. */
 export type ErrorRule = readonly ErrorClass[] | ((error: unknown) => boolean);
@@ -15,7 +15,7 @@ export interface Policy {
   finalOn?: ErrorRule;
 }
 
-interface Stored {
+export interface Stored {
   type: string;
   message: string;
   data?: unknown;
@@ -99,11 +99,11 @@ export function rebuild(body: string, { finalOn }: Policy): Error {
   return Object.defineProperties(error, Object.getOwnPropertyDescriptors(members));
 }
 
-function listed(rule?: ErrorRule): readonly ErrorClass[] {
+export function listed(rule?: ErrorRule): readonly ErrorClass[] {
   return typeof rule === "function" ? [] : (rule ?? []);
 }
 
-function classesOf(value: unknown): ErrorClass[] {
+export function classesOf(value: unknown): ErrorClass[] {
   const prototype = typeof value === "object" && value && (Object.getPrototypeOf(value) as object);
   if (!prototype || !Object.getPrototypeOf(prototype)) return [];
   return [prototype.constructor as ErrorClass, ...classesOf(prototype)];
@@ -133,6 +133,6 @@ function orNull(value: unknown): unknown {
 }
 
 /** Other languages cannot decode a lone surrogate. */
-function wellFormed(text: string): string {
+export function wellFormed(text: string): string {
   return text.replace(/\p{Surrogate}/gu, "\ufffd");
 }

@@ -132,7 +132,8 @@ async function runWork(
   }
   attemptSlots.delete(lease.grant);
   const isKnown = effect === "result" || effect === "final";
-  const { marker, failure } = slot.attempt ? await slot.attempt.end(isKnown ? 200 : 500) : {};
+  const ending = slot.attempt?.end(isKnown ? 200 : 500, effect === "final");
+  const { marker, failure } = ending ? await ending : {};
   lease.marker = marker;
   if (isKnown && failure) [outcome, effect] = [failure, "unknown"];
   if (effect === "result") return outcome;

@@ -1,26 +1,33 @@
-/** A journal of steps in PostgreSQL, for operations with `on_unknown = "resume"`. */
+/** A journal of steps in PostgreSQL or MySQL, for operations with `on_unknown = "resume"`. */
 
 import type { ServerResponse } from "node:http";
 
 import { holdResponse } from "./buffering.js";
+import type { ErrorClass } from "./failures.js";
+import type { Adapter } from "./journal/adapter.js";
+import { type Connection, pgAdapter, type Pool } from "./journal/adapters/drivers.js";
 import { Attempt } from "./journal/attempt.js";
-import {
-  type Connection,
-  Database,
-  encodeResult,
-  type Loaded,
-  type Pool,
-  run,
-  type StepKind,
-} from "./journal/database.js";
+import { Database, type Loaded, type StepKind } from "./journal/database.js";
 import { JournalError } from "./journal/errors.js";
+import { checkRules } from "./journal/final.js";
 import { identify, providerKey } from "./journal/header.js";
 import * as sql from "./journal/statements.js";
+import { createTables } from "./journal/tables.js";
+import { encodeResult } from "./journal/values.js";
 import type { Json } from "./json.js";
 import { attemptSlots, type Grant, JOURNAL } from "./lease.js";
 
-export type { Attempt, Connection, Pool };
+export type { Adapter, Attempt, Connection, Pool };
+export { mysql2Adapter, postgresAdapter } from "./journal/adapters/drivers.js";
+export { drizzleAdapter } from "./journal/adapters/drizzle.js";
+export { knexAdapter } from "./journal/adapters/knex.js";
+export { prismaAdapter } from "./journal/adapters/prisma.js";
+export { typeormAdapter } from "./journal/adapters/typeorm.js";
+export type { CallOptions } from "./journal/attempt.js";
+export { type Dialect, schema } from "./journal/dialect.js";
 export { BlockedError, JournalError, SupersededError } from "./journal/errors.js";
+export type { StepOptions } from "./journal/final.js";
+export { isConstraintViolation } from "./journal/sqlstate.js";
 export { SCHEMA } from "./journal/statements.js";
 
 export interface JournalOptions {
@@ -29,13 +36,24 @@ export interface JournalOptions {
    * another attempt can take over; 10 s by default.
    */
   idleTimeoutMs?: number;
+  /** How long a statement waits for a pool that makes no progress at all; 5 s by default. */
+  poolTimeoutMs?: number;
+  /** The `errorClasses` of every step. */
+  errorClasses?: readonly ErrorClass[];
 }
 
 /** The journal of one request. */
 export interface JournalRecord {
   state: Loaded["state"];
-  /** In the order in which they started. A step has no `result` while its outcome is unknown. */
-  steps: { name: string; kind: StepKind; ageMs: number; providerKey?: string; result?: Json }[];
+  /** In the order in which they started. Without `result` or `error`, the outcome is unknown. */
+  steps: {
+    name: string;
+    kind: StepKind;
+    ageMs: number;
+    providerKey?: string;
+    result?: Json;
+    error?: Json;
+  }[];
 }
 
 const begun = new WeakSet<ServerResponse>();
@@ -45,15 +63,21 @@ const begun = new WeakSet<ServerResponse>();
  * effect. It needs no access to the cluster. The methods for operators name a request by the whole
  * value of its `Idempotency-Journal` header, or only by the key in it.
  */
-export class Journal<C extends Connection = Connection> {
+export class Journal<C = Connection> {
   readonly #database: Database<C>;
+  readonly #errorClasses: readonly ErrorClass[];
 
-  constructor(pool: Pool<C>, { idleTimeoutMs = 10_000 }: JournalOptions = {}) {
-    if (typeof pool?.connect !== "function") throw new TypeError("a journal needs a pool");
-    if (!Number.isInteger(idleTimeoutMs) || idleTimeoutMs < 1) {
-      throw new TypeError("idleTimeoutMs must be a positive integer");
+  /** Takes a `Pool` of `pg`, or an adapter such as `prismaAdapter(prisma)`. */
+  constructor(source: Pool<C> | Adapter<C>, options: JournalOptions = {}) {
+    const { idleTimeoutMs = 10_000, poolTimeoutMs = 5000, errorClasses = [] } = options;
+    for (const [name, value] of Object.entries({ idleTimeoutMs, poolTimeoutMs })) {
+      if (!Number.isInteger(value) || value < 1) {
+        throw new TypeError(`${name} must be a positive integer`);
+      }
     }
-    this.#database = new Database(pool, idleTimeoutMs);
+    checkRules({ errorClasses });
+    this.#database = new Database(adapterOf(source), idleTimeoutMs, poolTimeoutMs);
+    this.#errorClasses = errorClasses;
   }
 
   /**
@@ -67,7 +91,7 @@ export class Journal<C extends Connection = Connection> {
     if (!slot || slot.attempt) {
       throw new JournalError("begin takes a response or the grant of running work, and only once");
     }
-    return (slot.attempt = new Attempt(this.#database, target.journal)).begin();
+    return (slot.attempt = this.#attempt(target.journal)).begin();
   }
 
   /**
@@ -76,20 +100,19 @@ export class Journal<C extends Connection = Connection> {
    * `marker` of the error that this throws.
    */
   beginHeader(header: string | null | undefined): Promise<Attempt<C>> {
-    return new Attempt(this.#database, header ?? undefined).begin();
+    return this.#attempt(header ?? undefined).begin();
   }
 
-  /** Applies `SCHEMA` if the tables are missing. Replicas may call it together. */
-  async createTables(): Promise<void> {
-    if (await this.#database.count(sql.HAS_TABLES)) return;
-    await this.#database.transact((it) => run(it, `${sql.LOCK_SCHEMA};${sql.SCHEMA}`));
+  /** Creates the tables, or adds the columns that they lack. Replicas may call it together. */
+  createTables(): Promise<void> {
+    return createTables(this.#database);
   }
 
   /** Deletes the finished and closed journals whose retention has passed, and counts them. */
   async prune(): Promise<number> {
-    const [time] = await this.#database.rows<object>(sql.NOW);
+    const [{ now }] = await this.#database.rows<{ now: string }>(sql.NOW);
     for (let total = 0; ; ) {
-      const deleted = await this.#database.count(sql.PRUNE, time);
+      const deleted = await this.#database.count(sql.PRUNE, { now: BigInt(now) });
       if (!deleted) return total;
       total += deleted;
     }
@@ -100,12 +123,13 @@ export class Journal<C extends Connection = Connection> {
     const key = keyOf(request);
     const found = await this.#database.load(key);
     if (!found) return undefined;
-    const steps = [...found.steps].map(([name, { kind, ageMs, result }]) => ({
+    const steps = [...found.steps].map(([name, { kind, ageMs, result, error, sentKey }]) => ({
       name,
       kind,
       ageMs,
-      providerKey: kind === "call" ? providerKey(key, found.began, name) : undefined,
+      providerKey: kind === "call" ? providerKey(key, found.began, name) : sentKey,
       result: result === null ? undefined : (JSON.parse(result) as Json),
+      error: result === null && error ? (JSON.parse(error) as Json) : undefined,
     }));
     return { state: found.state, steps };
   }
@@ -129,7 +153,7 @@ export class Journal<C extends Connection = Connection> {
 
   /** Records the result of a blocked step that took effect. The journal must be closed. */
   async resolve(request: string, step: string, result: unknown): Promise<void> {
-    await this.#repair(request, sql.RECORD, step, encodeResult(result));
+    await this.#repair(request, sql.RECORD, step, encodeResult(result, step));
   }
 
   /**
@@ -140,14 +164,19 @@ export class Journal<C extends Connection = Connection> {
     await this.#repair(request, sql.DISCARD, step);
   }
 
+  #attempt(header?: string): Attempt<C> {
+    return new Attempt(this.#database, this.#errorClasses, header);
+  }
+
   #beginResponse(res: ServerResponse): Promise<Attempt<C>> {
     if (res.headersSent || begun.has(res)) {
       throw new JournalError("the request already has an attempt or a response");
     }
     begun.add(res);
     const header = res.req.headers[JOURNAL]?.toString();
-    const attempt = new Attempt(this.#database, header);
+    const attempt = this.#attempt(header);
     if (header !== undefined) mark(res, attempt).catch((error: Error) => res.destroy(error));
+    else res.once?.("finish", () => attempt.review(res.statusCode));
     return attempt.begin();
   }
 
@@ -165,6 +194,14 @@ export class Journal<C extends Connection = Connection> {
       throw new JournalError(`the step ${JSON.stringify(name)} has not started, or has a result`);
     }
   }
+}
+
+function adapterOf<C>(source: Pool<C> | Adapter<C>): Adapter<C> {
+  const { dialect, transaction, connect } = Object(source) as Record<string, unknown>;
+  const hasDialect = dialect === "postgresql" || dialect === "mysql";
+  if (hasDialect && typeof transaction === "function") return source as Adapter<C>;
+  if (typeof connect === "function") return pgAdapter(source as Pool) as Adapter<C>;
+  throw new TypeError("a journal needs a pool of pg, or an adapter such as prismaAdapter(prisma)");
 }
 
 function keyOf(request: string): string {

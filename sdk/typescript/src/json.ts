@@ -9,7 +9,7 @@ type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | Ar
 
 /**
  * A result of type `T` after a trip through JSON: a `Date` is a string, a `Map` is empty, and an
- * instance has no methods.
+ * instance has no methods. Only a journal's steps can return a `bigint`.
  */
 export type Jsonified<T> = unknown extends T
   ? T
@@ -20,7 +20,7 @@ export type Jsonified<T> = unknown extends T
       : T extends { toJSON(): infer Form }
         ? Jsonified<Form>
         : T extends bigint
-          ? never
+          ? T
           : T extends Opaque
             ? Record<never, never>
             : T extends readonly unknown[]

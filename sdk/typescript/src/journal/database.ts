@@ -1,33 +1,35 @@
-/** Runs the journal's statements on the application's connections. */
+/** Runs the journal's statements through the application's database library. */
 
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { Adapter, Result } from "./adapter.js";
+import { outsideSteps } from "./context.js";
+import {
+  bind,
+  type Dialect,
+  EARLY_COMMIT,
+  EARLY_ROLLBACK,
+  migrationAdvice,
+  RESTORE_LIMITS,
+} from "./dialect.js";
 import { JournalError } from "./errors.js";
+import { isDefinite, isMissingColumn } from "./sqlstate.js";
 import * as sql from "./statements.js";
+import { Watchdog } from "./watchdog.js";
 
-const NOW_MS = "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)";
+/** These follow a call, whose outcome only this process knows. They are safe to repeat. */
+const REPEATED = [sql.RECORD, sql.RESULT, sql.FAIL, sql.WITHDRAW];
+const REPEAT_MS = 5000;
 
-interface Result {
-  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in the drivers' own types
-  rows: any[];
-  rowCount: number | null;
+export type StepKind = "call" | "keyed_call" | "call_once" | "transaction" | "failed";
+
+export interface StoredStep {
+  kind: StepKind;
+  result: string | null;
+  ageMs: number;
+  sentKey?: string;
+  error?: string;
 }
-
-/** A connection that is checked out of a pool, such as a `PoolClient` of `pg`. */
-export interface Connection {
-  query(text: string, values?: unknown[]): Promise<Result>;
-  /** Returns the connection to its pool, or closes it if `destroy` is true. */
-  release(destroy?: boolean): void;
-  on?(event: "error", listener: () => void): unknown;
-  off?(event: "error", listener: () => void): unknown;
-}
-
-/** A pool of connections to the primary, such as a `Pool` of `pg`. */
-export interface Pool<C extends Connection = Connection> {
-  connect(): Promise<C>;
-  /** Never called. It lets TypeScript infer `C` from a driver that also takes a callback. */
-  connect(callback: never): unknown;
-}
-
-export type StepKind = "call" | "call_once" | "transaction";
 
 export interface Loaded {
   holder: string | null;
@@ -36,89 +38,160 @@ export interface Loaded {
   since: bigint;
   digest: string;
   /** In the order in which they started. */
-  steps: Map<string, { kind: StepKind; result: string | null; ageMs: number }>;
+  steps: Map<string, StoredStep>;
 }
 
-/** Drivers return a `bigint` column as text, unless they are configured otherwise. */
 type Row = Pick<Loaded, "holder" | "state" | "digest"> &
-  Record<"began" | "since" | "age_ms", string | number | bigint> &
+  Record<"began" | "since" | "agems", string> &
   Record<"name" | "result", string | null> & { kind: StepKind };
+type Details = { name: string } & Record<"providerkey" | "error", string | null>;
 
-function failed(cause: unknown): never {
-  throw new JournalError(`the journal's database failed: ${String(cause)}`, { cause });
-}
+/** Runs a statement in a transaction, and returns the number of rows that it changed. */
+export type Run = (statement: string, values?: object) => Promise<number>;
 
-/** Runs a statement that is in the notation of the journal contract. */
-export function run(connection: Connection, statement: string, named = {}): Promise<Result> {
-  const values: string[] = [];
-  const bind = (name: string): string => `$${values.push(`${Reflect.get(named, name.slice(1))}`)}`;
-  const text = statement.replace(/:[a-z_]+/g, bind).replaceAll("NOW_MS", NOW_MS);
-  return connection.query(text, values).catch(failed);
-}
+/** `COMMIT` failed, perhaps on a deferred constraint. The cause is the library's error. */
+export class CommitError extends JournalError {}
 
-export function encodeResult(value: unknown): string {
-  const text = JSON.stringify(value ?? null) as string | undefined;
-  if (text === undefined) throw new TypeError("a step's result must have a JSON form");
-  return text;
-}
+export class Database<C> {
+  readonly dialect: Dialect;
+  readonly #watchdog: Watchdog;
 
-export class Database<C extends Connection> {
   constructor(
-    private readonly pool: Pool<C>,
-    readonly idleTimeoutMs: number,
-  ) {}
+    private readonly adapter: Adapter<C>,
+    private readonly idleTimeoutMs: number,
+    poolTimeoutMs: number,
+  ) {
+    this.dialect = adapter.dialect;
+    this.#watchdog = new Watchdog(adapter, poolTimeoutMs);
+  }
 
-  /** Returns the number of rows that the statement changed or selected. */
-  async count(statement: string, values?: object): Promise<number> {
-    return (await this.#borrow((it) => run(it, statement, values))).rowCount ?? 0;
+  /** Returns the number of changed rows. If this rejects, `undo` runs after the statement ends. */
+  async count(statement: string, values?: object, undo?: string): Promise<number> {
+    let isSettled = false;
+    const pending = this.#alone(statement, values).finally(() => (isSettled = true));
+    try {
+      return (await this.#watchdog.watch(pending)).rowCount ?? 0;
+    } catch (error) {
+      if (!undo) throw error;
+      const undone = pending.finally(() => this.count(undo, values)).catch(() => undefined);
+      if (isSettled) await undone;
+      throw error;
+    }
   }
 
   async rows<T>(statement: string, values?: object): Promise<T[]> {
-    return (await this.#borrow((it) => run(it, statement, values))).rows as T[];
+    return (await this.#watchdog.watch(this.#alone(statement, values))).rows.map(normalize) as T[];
   }
 
   async load(key: string): Promise<Loaded | undefined> {
     const rows = await this.rows<Row>(sql.LOAD, { key });
     if (!rows.length) return undefined;
+    const [{ holder, state, since, digest }] = rows;
+    const began = BigInt(rows[0].began);
+    const hasDetails = rows.some(({ kind }) => kind === "keyed_call" || kind === "failed");
+    const found = hasDetails ? await this.rows<Details>(sql.DETAILS, { key, began }) : [];
+    const details = new Map(found.map((it) => [it.name, it]));
     const steps: Loaded["steps"] = new Map();
-    for (const { name, kind, result, age_ms } of rows) {
-      if (name !== null) steps.set(name, { kind, result, ageMs: Number(age_ms) });
+    for (const { name, kind, result, agems } of rows) {
+      if (name === null) continue;
+      const { providerkey, error } = details.get(name) ?? {};
+      const rest = { sentKey: providerkey ?? undefined, error: error ?? undefined };
+      steps.set(name, { kind, result, ageMs: Number(agems), ...rest });
     }
-    const [{ holder, state, began, since, digest }] = rows;
-    return { holder, state, began: BigInt(began), since: BigInt(since), digest, steps };
+    return { holder, state, began, since: BigInt(since), digest, steps };
   }
 
-  transact<T>(work: (connection: C) => Promise<T>): Promise<T> {
-    return this.#borrow(async (connection) => {
-      await run(connection, "BEGIN");
-      try {
-        const result = await work(connection);
-        await run(connection, "COMMIT");
-        return result;
-      } catch (error) {
-        await run(connection, "ROLLBACK").catch(() => undefined);
-        throw error;
-      }
-    });
+  /**
+   * Runs `work` in a transaction that begins with the statement `limit`. Throws the work's own
+   * error, whatever the library makes of it, or else a `JournalError`.
+   */
+  async transact<T>(limit: string | undefined, work: (db: C, run: Run) => Promise<T>): Promise<T> {
+    let outcome: Promise<T> | undefined;
+    let [isOver, isAbandoned] = [false, false];
+    let onBegun = (): void => undefined;
+    const begun = new Promise<void>((resolve) => (onBegun = resolve));
+    const body = async (db: C): Promise<void> => {
+      if (isAbandoned || outcome) throw new JournalError("the transaction is no longer needed");
+      const run: Run = async (statement, values) => {
+        if (isOver) throw new JournalError("the transaction ended before its step");
+        return (await this.#query(statement, values, db)).rowCount ?? 0;
+      };
+      const limited = (): Promise<T> => this.#limited(limit, run, () => work(db, run));
+      outcome = this.#watchdog.during(this.idleTimeoutMs, limited);
+      onBegun();
+      await outcome;
+    };
+    const ended = outsideSteps(async () => await this.adapter.transaction(body))
+      .then(
+        () => undefined,
+        (cause: unknown) => ({ cause }),
+      )
+      .finally(() => (isOver = true));
+    await this.#watchdog.watch(Promise.race([begun, ended])).finally(() => (isAbandoned = true));
+    const failure = await ended;
+    if (!outcome) throw this.#failed(failure?.cause);
+    const value = await outcome;
+    if (failure) throw new CommitError(`the commit failed: ${String(failure.cause)}`, failure);
+    return value;
   }
 
-  /** After a failure the connection is closed, so that leftover work cannot commit through it. */
-  async #borrow<T>(work: (connection: C) => Promise<T>): Promise<T> {
-    const connection = await this.pool.connect().catch(failed);
-    if (typeof connection?.release !== "function") {
-      throw new JournalError("a journal needs a pool, and not a single connection");
-    }
-    // Without a listener, the idle timeout would end the process. The next query reports it.
-    const ignore = (): void => undefined;
-    connection.on?.("error", ignore);
-    let hasFailed = true;
+  /**
+   * MySQL's limits belong to the session. They must last as long as the locks, but a library
+   * returns the connection as soon as it commits. So this ends the transaction itself, restores
+   * the limits, and leaves an empty transaction to the library.
+   */
+  async #limited<T>(limit: string | undefined, run: Run, work: () => Promise<T>): Promise<T> {
+    if (limit) await run(limit, { idle_ms: String(this.idleTimeoutMs) });
+    if (!limit || this.dialect !== "mysql") return work();
     try {
-      const result = await work(connection);
-      hasFailed = false;
-      return result;
+      const value = await work();
+      await run(EARLY_COMMIT);
+      return value;
+    } catch (error) {
+      await run(EARLY_ROLLBACK).catch(() => undefined);
+      throw error;
     } finally {
-      connection.release(hasFailed);
-      connection.off?.("error", ignore);
+      await run(RESTORE_LIMITS).catch(() => undefined);
     }
   }
+
+  async #alone(statement: string, values?: object): Promise<Result> {
+    let deadline: number | undefined;
+    for (let pause = 10; ; pause = Math.min(2 * pause, 200)) {
+      try {
+        return await outsideSteps(() => this.#query(statement, values));
+      } catch (error) {
+        deadline ??= performance.now() + REPEAT_MS;
+        const isLate = performance.now() >= deadline;
+        if (!REPEATED.includes(statement) || isDefinite(error) || isLate) throw error;
+        await sleep(pause);
+      }
+    }
+  }
+
+  async #query(statement: string, values?: object, transaction?: C): Promise<Result> {
+    try {
+      return await this.adapter.query(...bind(this.dialect, statement, values), transaction);
+    } catch (cause) {
+      throw this.#failed(cause);
+    }
+  }
+
+  #failed(cause: unknown): JournalError {
+    if (cause instanceof JournalError) return cause;
+    const reason = isMissingColumn(cause) ? migrationAdvice(this.dialect) : String(cause);
+    return new JournalError(`the journal's database failed: ${reason}`, { cause });
+  }
+}
+
+/**
+ * Libraries can be set to rename columns, and differ in the types of their values. This returns
+ * text under lowercase names without underscores.
+ */
+function normalize(row: Record<string, Uint8Array | string | number | bigint | null>): object {
+  const entries = Object.entries(row).map(([name, value]) => {
+    const text = (value instanceof Uint8Array ? Buffer.from(value) : value)?.toString() ?? null;
+    return [name.replaceAll("_", "").toLowerCase(), text] as const;
+  });
+  return Object.fromEntries(entries);
 }

@@ -27,3 +27,13 @@ export class SupersededError extends JournalError {
     super("another attempt or an operator has taken the journal");
   }
 }
+
+const MAX_WARNINGS = 100;
+const warned = new Set<string>();
+
+/** Logs each text once. The limit is for step names that contain an ID. */
+export function warn(text: string): void {
+  if (warned.has(text) || warned.size >= MAX_WARNINGS) return;
+  warned.add(text);
+  process.emitWarning(text, "OncegateWarning");
+}

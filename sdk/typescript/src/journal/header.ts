@@ -17,6 +17,7 @@ export interface Identity {
   provider_ms: bigint;
   expires_at: bigint;
   restored: number;
+  released: number;
   attempt: string;
 }
 
@@ -27,7 +28,7 @@ export function identify(header: string): Identity {
     throw new JournalError(`the Idempotency-Journal header is malformed: ${shown}`);
   };
   const [, key, parameters] = ITEM.exec(header.trim()) ?? malformed();
-  const given = new Map([["restored", "?0"]]);
+  const given = new Map(["restored", "released"].map((flag) => [flag, "?0"]));
   for (const [, name, value = "?1"] of parameters.matchAll(PARAMETER)) given.set(name, value);
   const read = (name: string, form: RegExp): string => {
     const match = given.get(name)?.match(form);
@@ -43,6 +44,7 @@ export function identify(header: string): Identity {
     provider_ms: 1000n * integer("provider"),
     expires_at: since + retention_ms,
     restored: Number(read("restored", /\?([01])/)),
+    released: Number(read("released", /\?([01])/)),
     attempt: randomBytes(16).toString("hex"),
   };
 }

@@ -1,6 +1,6 @@
 /** The statements of the journal contract, which docs/reference/journal.md explains. */
 
-/** Creates the journal's tables. Add it to your migrations, or call `createTables`. */
+/** Creates the tables in PostgreSQL. Add it to your migrations, or call `createTables`. */
 export const SCHEMA: string = `
 CREATE TABLE IF NOT EXISTS oncegate_journals (
     journal_key varchar(128) PRIMARY KEY,
@@ -21,9 +21,17 @@ CREATE TABLE IF NOT EXISTS oncegate_steps (
     started_by varchar(64) NOT NULL,
     started_at bigint NOT NULL,
     result text,
+    provider_key varchar(255),
+    error text,
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
 );
+`;
+
+/** Adds the columns that the tables of 0.4.0 lack. */
+export const MIGRATION = `
+ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
+ALTER TABLE oncegate_steps ADD COLUMN error text;
 `;
 
 export const CREATE = `
@@ -32,6 +40,10 @@ INSERT INTO oncegate_journals
 SELECT :key, :since, :since, :digest, 'open', :attempt, :retention_ms, :expires_at
 WHERE NOW_MS < :expires_at
 ON CONFLICT DO NOTHING`;
+
+export const REVIVE = `
+UPDATE oncegate_journals SET state = 'open', holder = NULL, since = :since
+WHERE journal_key = :key AND digest = :digest AND state = 'finished' AND since < :since`;
 
 export const TAKE_OVER = `
 UPDATE oncegate_journals
@@ -57,9 +69,20 @@ LEFT JOIN oncegate_steps s ON s.journal_key = j.journal_key AND s.began = j.bega
 WHERE j.journal_key = :key
 ORDER BY s.started_at, s.name`;
 
+export const DETAILS = `
+SELECT name, provider_key, error FROM oncegate_steps WHERE journal_key = :key AND began = :began`;
+
 export const START = `
 INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at)
 SELECT journal_key, began, :name, :kind, holder, NOW_MS FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`;
+
+export const START_WITH = `
+INSERT INTO oncegate_steps
+    (journal_key, began, name, kind, started_by, started_at, provider_key, error)
+SELECT journal_key, began, :name, :kind, holder, NOW_MS, :provider_key, :error
+FROM oncegate_journals
 WHERE journal_key = :key AND holder = :attempt AND state = 'open'
 FOR UPDATE`;
 
@@ -69,6 +92,14 @@ WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL`
 
 export const RESULT = `
 SELECT result FROM oncegate_steps WHERE journal_key = :key AND began = :began AND name = :name`;
+
+export const FAIL = `
+UPDATE oncegate_steps SET kind = 'failed', error = :error, provider_key = :provider_key
+WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`;
 
 export const WITHDRAW = `
 DELETE FROM oncegate_steps
@@ -110,8 +141,12 @@ UPDATE oncegate_journals SET state = 'open' WHERE journal_key = :key AND state =
 export const NOW = `
 SELECT NOW_MS AS now`;
 
-export const HAS_TABLES = `
-SELECT 1 WHERE to_regclass('oncegate_steps') IS NOT NULL`;
+export const COLUMNS = `
+SELECT CAST(attname AS text) AS name FROM pg_attribute
+WHERE attrelid = to_regclass('oncegate_steps')`;
+
+export const LIMIT_LOCK = `
+SELECT set_config('lock_timeout', '2s', true)`;
 
 export const LOCK_SCHEMA = `
-SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))`;
+SELECT 1 FROM pg_advisory_xact_lock(hashtext('oncegate_journals'))`;

@@ -1,0 +1,43 @@
+import type { Adapter, Result } from "../adapter.js";
+import { checkStrayWrite } from "../context.js";
+import { checkRoot, dialectOf, fromMysql, isWrite, observe } from "./shared.js";
+
+type Listener = (query: { sql: string }) => void;
+
+interface Statements {
+  raw(text: string, values: (string | null)[]): PromiseLike<unknown>;
+  client: { dialect: string; prependListener(event: string, listener: Listener): unknown };
+}
+
+interface Knex<T> extends Statements {
+  on(event: string, listener: Listener): unknown;
+  isTransaction?: boolean;
+  transaction(work: (trx: T) => Promise<void>): Promise<unknown>;
+}
+
+/** A transaction's client emits each query, and a listener passes it on to the Knex instance. */
+const insideSteps = new WeakSet<object>();
+
+/** Takes a Knex instance. A transaction step gets a `Knex.Transaction`. */
+export function knexAdapter<T extends Statements>(knex: Knex<T>): Adapter<T> {
+  checkRoot(knex?.client && !knex.isTransaction, "a Knex instance");
+  const dialect = dialectOf(knex.client.dialect);
+  return {
+    dialect,
+    async query(text, values, trx) {
+      const reply = await (trx ?? knex).raw(text.replace(/\$\d+/g, "?"), values);
+      return dialect === "mysql" ? fromMysql(reply) : (reply as Result);
+    },
+    transaction: (work) =>
+      knex.transaction((trx) => {
+        trx.client.prependListener("query", (query) => insideSteps.add(query));
+        return work(trx);
+      }),
+    progress: observe(knex, (count) => {
+      knex.on("query-response", count);
+      knex.on("query", (query) => {
+        if (!insideSteps.has(query) && isWrite(query.sql)) checkStrayWrite();
+      });
+    }),
+  };
+}

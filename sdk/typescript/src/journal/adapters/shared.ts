@@ -1,0 +1,90 @@
+/** What the adapters have in common. They describe each library's types, and import none. */
+
+import type { Result } from "../adapter.js";
+import type { Dialect } from "../dialect.js";
+import { JournalError } from "../errors.js";
+
+type Method = (...args: unknown[]) => unknown;
+
+const STATEMENT_METHODS: unknown[] = ["query", "execute", "unsafe", "file", "savepoint", "begin"];
+const counters = new WeakMap<object, () => number>();
+
+export function dialectOf(name: unknown): Dialect {
+  if (name === "postgres" || name === "postgresql") return "postgresql";
+  if (name === "mysql" || name === "mariadb") return "mysql";
+  throw new TypeError(`a journal needs PostgreSQL, MySQL or MariaDB, and not ${String(name)}`);
+}
+
+/** Inside a transaction of the application, a rollback would erase the record of a call. */
+export function checkRoot(isRoot: unknown, expected: string): void {
+  if (isRoot) return;
+  throw new TypeError(`this adapter takes ${expected}, and not a connection or a transaction`);
+}
+
+export function isWrite(statement: unknown): boolean {
+  return /^\s*(insert|update|delete|merge|replace)\b/i.test(String(statement));
+}
+
+export function fromMysql(reply: unknown): Result {
+  const [first] = reply as [object[] | { affectedRows: number }];
+  if (Array.isArray(first)) return { rows: first, rowCount: null };
+  return { rows: [], rowCount: first.affectedRows };
+}
+
+/** Installs hooks once for each client, and returns how often they have called `count`. */
+export function observe(client: object, install: (count: () => void) => void): () => number {
+  const known = counters.get(client);
+  if (known) return known;
+  let total = 0;
+  const read = (): number => total;
+  install(() => void total++);
+  counters.set(client, read);
+  return read;
+}
+
+/** Wraps a method, if it exists, for a library that has no hooks. */
+export function intercept(
+  target: object,
+  name: string,
+  wrapper: (proceed: () => unknown, args: unknown[], receiver: unknown) => unknown,
+): void {
+  const original = Reflect.get(target, name) as Method | undefined;
+  if (typeof original !== "function") return;
+  Reflect.set(target, name, function (this: unknown, ...args: unknown[]) {
+    return wrapper(() => original.apply(this, args), args, this);
+  });
+}
+
+export function transactionEnded(): JournalError {
+  return new JournalError("the step's transaction has ended, so it takes no more statements");
+}
+
+/**
+ * Lends a connection to `work`. A statement that comes later, such as from the other branch of a
+ * failed `Promise.all`, would commit by itself after the rollback, so it throws instead.
+ */
+export async function lend<C extends object>(
+  connection: C,
+  work: (connection: C) => Promise<void>,
+  isLost = (): boolean => false,
+): Promise<void> {
+  let isReturned = false;
+  const call = (method: Method, args: unknown[], isStatement: boolean): unknown => {
+    if (isStatement && (isReturned || isLost())) throw transactionEnded();
+    return method.apply(connection, args);
+  };
+  const loan = new Proxy(connection, {
+    apply: (target, _, args) => call(target as Method, args, true),
+    get(target, name) {
+      const member: unknown = Reflect.get(target, name);
+      if (typeof member !== "function" || name === "constructor") return member;
+      const isStatement = STATEMENT_METHODS.includes(name);
+      return new Proxy(member as Method, { apply: (it, _, args) => call(it, args, isStatement) });
+    },
+  });
+  try {
+    await work(loan);
+  } finally {
+    isReturned = true;
+  }
+}

@@ -1,0 +1,71 @@
+/**
+ * The stored form of results. It is JSON, in which a `bigint` is a number with the exponent `E0`.
+ * `JSON.stringify` never writes that, so no other value can be mistaken for one.
+ */
+
+import { randomUUID } from "node:crypto";
+import { types } from "node:util";
+
+import { classesOf } from "../failures.js";
+import { warn } from "./errors.js";
+
+/** Marks a `bigint` while it passes through the JSON functions as a string. It is never stored. */
+const TAG = randomUUID();
+const TAGGED = new RegExp(`"${TAG}(-?\\d+)"`, "g");
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** The properties in which HTTP clients keep a request, with its credentials. */
+export const REQUEST = /^_?(raw_?)?(req|request|config|options)$/i;
+
+/** Throws if the value has no JSON form. `convert` also sees each member before its `toJSON`. */
+export function encode(
+  value: unknown,
+  convert: (form: unknown, original: unknown) => unknown = (form) => form,
+): string {
+  const text = JSON.stringify(value ?? null, function (this: object, name, form: unknown) {
+    return typeof form === "bigint" ? `${TAG}${form}` : convert(form, Reflect.get(this, name));
+  }) as string | undefined;
+  if (text === undefined) throw new TypeError("a step's result must have a JSON form");
+  return text.replace(TAGGED, "$1E0");
+}
+
+export function decode(text: string): unknown {
+  if (!/\dE0/.test(text)) return JSON.parse(text);
+  const tagged = text.replace(STRING_OR_NUMBER, (it) => it.replace(/^(-?\d+)E0$/, `"${TAG}$1"`));
+  return JSON.parse(tagged, (_, it: unknown) =>
+    typeof it === "string" && it.startsWith(TAG) ? BigInt(it.slice(TAG.length)) : it,
+  );
+}
+
+export function encodeResult(value: unknown, step: string): string {
+  return encode(value, (form, original) => {
+    if (isLossy(form)) {
+      const type = classesOf(form)[0]?.name ?? String(form);
+      warn(
+        `the result of the step "${step}" contains a value (${type}) whose content is not ` +
+          "recorded; return plain data, such as `await response.json()`",
+      );
+    }
+    if (!isObject(form) || Array.isArray(form)) return form;
+    // Plain data of this shape is the application's own, and stays whole.
+    const isRequest = ([name, it]: [string, unknown]): boolean =>
+      REQUEST.test(name) &&
+      isObject(it) &&
+      "headers" in it &&
+      [original, it, it.headers].some((part) => classesOf(part).length);
+    const members = Object.entries(form);
+    if (!members.some(isRequest)) return form;
+    return Object.fromEntries(members.filter((it) => !isRequest(it)));
+  });
+}
+
+export function isObject(value: unknown): value is object {
+  return typeof value === "object" && value !== null;
+}
+
+function isLossy(form: unknown): boolean {
+  if (typeof form === "number") return !Number.isFinite(form);
+  if (!isObject(form) || Array.isArray(form) || types.isBoxedPrimitive(form)) return false;
+  if (!classesOf(form).length) return false;
+  return types.isNativeError(form) || Symbol.toStringTag in form || !Object.keys(form).length;
+}
