@@ -33,11 +33,13 @@ python_package() (
     "$tools/bin/ruff" format --check --quiet --config ruff.toml . ../examples
     is_selected python || return 0
     "$tools/bin/mypy" --strict python/src examples tests/driver.py
-    "$tools/bin/mypy" --strict ../examples/payments tests/databases.py
+    "$tools/bin/mypy" --strict ../examples/{payments,express} tests/databases.py
 )
 
 typescript_package() (
     export npm_config_loglevel=error npm_config_audit=false npm_config_fund=false
+    local orms=$ONCEGATE_TOOLS/orms/node_modules
+    scripts/test-tools.sh orms
     cd "$work/sdk/typescript"
     npm ci --ignore-scripts
     npm pack --pack-destination "$work"
@@ -45,11 +47,17 @@ typescript_package() (
     # The application has the packed client, and finds Express and the types one level up.
     mv node_modules "$work"
     mkdir "$work/app"
-    cp test/* examples/* "$work/app"
+    cp test/* examples/* "$work"/examples/express/*.ts "$work/app"
     cd "$work/app"
     echo '{"type": "module"}' >package.json
     npm install --legacy-peer-deps "$work"/*.tgz
-    ln -st node_modules "$tools"/node_modules/{bullmq,jest}
+    ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
+        "$orms"/{@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,stripe,typeorm}
+    sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
+    # Generating needs no migration engine, so none is downloaded.
+    for schema in *.prisma; do
+        CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/false "$orms/.bin/prisma" generate --no-hints --schema "$schema"
+    done
     "$work/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext ./*.ts
 )
 

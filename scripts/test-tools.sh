@@ -21,6 +21,7 @@ for name in "$@"; do
     fi
     if [[ -f $app/package.json ]]; then
         cp "$app/package.json" "$app/package-lock.json" "$target"
+        [[ ! -f $app/.npmrc ]] || cp "$app/.npmrc" "$target"
         (cd "$target" && npm ci --loglevel error --no-audit --no-fund)
     fi
     echo "$wanted" >"$target/installed"

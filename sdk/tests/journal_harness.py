@@ -55,6 +55,12 @@ COMPACT_VARIANTS = [
     "django-django-postgresql",
     "django-django-mysql",
     # TypeScript
+    "typescript-prisma-postgresql",
+    "typescript-typeorm-mysql",
+    "typescript-knex-postgresql",
+    "typescript-drizzle-postgresql",
+    "typescript-postgres-postgresql",
+    "typescript-mysql2-mysql",
     # Go
     "go-gorm-mysql",
     # Java

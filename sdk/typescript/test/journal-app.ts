@@ -7,15 +7,25 @@ import express from "express";
 import { Client, NothingSent } from "oncegate";
 import { idempotency } from "oncegate/express";
 import { type Attempt, Journal } from "oncegate/journal";
-import pg from "pg";
+
+import { open } from "./libraries.js";
+
+interface Step {
+  kind: "call" | "call_once" | "transaction";
+  name: string;
+  key?: string;
+  final?: boolean;
+  undo?: Step[];
+}
 
 interface Plan {
   run: string;
-  steps: { kind: "call" | "call_once" | "transaction"; name: string }[];
+  steps: Step[];
   status: number;
   catch?: boolean;
   throw?: boolean;
   reject?: number;
+  together?: boolean;
 }
 
 interface Command {
@@ -25,35 +35,62 @@ interface Command {
   result: unknown;
 }
 
-const { DATABASE_URL, CONTROL_URL, ONCEGATE_URL, IDLE_SECONDS } = process.env;
-const pool = new pg.Pool({ connectionString: DATABASE_URL, max: 20 }).on("error", console.error);
-const journal = new Journal(pool, { idleTimeoutMs: 1000 * Number(IDLE_SECONDS) });
+class Declined extends Error {
+  constructor(readonly code: string) {
+    super("declined");
+  }
+}
+
+const { ADAPTER, DATABASE_URL, CONTROL_URL, ONCEGATE_URL, IDLE_SECONDS } = process.env;
+const library = await open(ADAPTER || "pg", String(DATABASE_URL), 20);
+const journal = new Journal(library.source, { idleTimeoutMs: 1000 * Number(IDLE_SECONDS) });
 const client = new Client(String(ONCEGATE_URL), { apiKey: "dev" });
 
 async function control<T>(path: string, body: object): Promise<T> {
   const response = await fetch(CONTROL_URL + path, { method: "POST", body: JSON.stringify(body) });
   const text = await response.text();
+  if (response.status === 402) throw new Declined(JSON.parse(text).code);
   if (response.status !== 200) throw response.status === 503 ? new NothingSent() : new Error(text);
   return JSON.parse(text) as T;
 }
 
-async function follow(id: string, plan: Plan, attempt: Attempt<pg.PoolClient>): Promise<object> {
+function perform(id: string, run: string, step: Step, attempt: Attempt<unknown>): Promise<unknown> {
+  const { kind, name, key, final } = step;
+  const finalOn = final ? [Declined] : undefined;
+  const effect = async (key?: string): Promise<unknown> => {
+    const result = await control("/effect", { run, name, key });
+    return result === "unrecordable" ? Symbol() : result;
+  };
+  if (kind === "call") return attempt.call(name, effect, { key, finalOn });
+  if (kind === "call_once") return attempt.callOnce(name, effect, { finalOn });
+  const save = async (db: unknown): Promise<unknown> => {
+    await library.insert(db, { id, run });
+    return effect();
+  };
+  return attempt.transaction(name, save, { finalOn });
+}
+
+async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promise<object> {
   const { run } = plan;
   const results: Record<string, unknown> = {};
-  for (const { kind, name } of plan.steps) {
-    await control("/at", { run, point: `before:${name}` });
-    const effect = (key?: string): Promise<unknown> => control("/effect", { run, name, key });
-    const save = async (db: pg.PoolClient): Promise<unknown> => {
-      await db.query("INSERT INTO payments (id, run) VALUES ($1, $2)", [id, run]);
-      return effect();
-    };
-    const step = {
-      call: () => attempt.call(name, effect),
-      call_once: () => attempt.callOnce(name, effect),
-      transaction: () => attempt.transaction(name, save),
-    }[kind]();
-    results[name] = await (plan.catch ? step.catch(() => null) : step);
+  async function inOrder(steps: Step[]): Promise<void> {
+    for (const step of steps) {
+      await control("/at", { run, point: `before:${step.name}` });
+      try {
+        results[step.name] = await perform(id, run, step, attempt);
+      } catch (error) {
+        if (step.undo && error instanceof Declined) {
+          results[step.name] = { declined: error.code };
+          return inOrder(step.undo);
+        }
+        if (!plan.catch) throw error;
+        results[step.name] = null;
+      }
+    }
   }
+  const branches = (plan.together ? plan.steps.map((it) => [it]) : [plan.steps]).map(inOrder);
+  await Promise.allSettled(branches);
+  await Promise.all(branches);
   await control("/at", { run, point: "end" });
   if (plan.throw) throw new Error("planned");
   return results;

@@ -17,11 +17,10 @@ test("an unsent step does not release the key after another has run", async () =
   await expect(client.run("jobs", "k", 1, () => 1)).rejects.toThrow(IndeterminateError);
 });
 
-test("steps run one at a time and before the response", async () => {
+test("steps run outside each other and before the response", async () => {
   const work = jest.fn();
-  const [parallel, ended] = [await journal.beginHeader(null), await journal.beginHeader(null)];
-  const steps = [parallel.call("first", () => 1), parallel.call("second", work)];
-  await expect(Promise.all(steps)).rejects.toThrow(JournalError);
+  const [nested, ended] = [await journal.beginHeader(null), await journal.beginHeader(null)];
+  await expect(nested.call("outer", () => nested.call("inner", work))).rejects.toThrow(/inside/);
   expect(await ended.finish(200)).toBeUndefined();
   await expect(ended.call("late", work)).rejects.toThrow(JournalError);
   expect(work).not.toHaveBeenCalled();

@@ -1,0 +1,73 @@
+"""The TypeScript journal with real libraries. The assertions are in sdk/typescript/test."""
+
+import os
+import re
+import runpy
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from databases import Servers, query
+from harness import APP, HERE, TIMEOUT
+
+EXAMPLES = HERE.parent.parent / "examples"
+RELEASE = "b39db48f"
+ORMS = ["prisma", "typeorm", "knex", "drizzle"]
+LIBRARIES = {
+    "postgresql": [*ORMS, "pg", "postgres", "postgres3", "drizzleJs"],
+    "mysql": [*ORMS, "mysql2"],
+}
+DEFERRED = """
+CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_violation; END';
+CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON payments INITIALLY DEFERRED
+FOR EACH ROW WHEN (NEW.run = 'deferred') EXECUTE FUNCTION refuse()
+"""
+
+
+def node(*arguments: str) -> None:
+    command = ["node", "--test-reporter=spec", *arguments]
+    subprocess.run(command, cwd=APP, check=True, timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize("kind", LIBRARIES)
+def test_adapters(databases: Servers, kind: str) -> None:
+    url = databases.create(kind)
+    query(url, "CREATE TABLE payments (id text, run varchar(64) PRIMARY KEY)")
+    query(url, "INSERT INTO payments VALUES ('', 'taken')")
+    if kind == "postgresql":
+        query(url, DEFERRED)
+    node("adapter-checks.js", url, *LIBRARIES[kind])
+
+
+def test_steps(databases: Servers) -> None:
+    with runpy.run_path(str(EXAMPLES / "payments/provider.py"))["Provider"]() as provider:
+        try:
+            node("step-checks.js", databases.create("postgresql"), str(provider.server_port))
+        finally:
+            provider.shutdown()
+
+
+def test_a_journal_is_shared_with_the_released_client(databases: Servers, tmp_path: Path) -> None:
+    archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/typescript"]
+    if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", EXAMPLES.parent)).returncode:
+        pytest.skip("the checkout lacks the history of 0.4.0")
+    shutil.unpack_archive(tmp_path / "old.zip", tmp_path)
+    subprocess.run([APP.parent / "node_modules/.bin/tsc", "--noCheck"], cwd=tmp_path, check=True)
+    node("released-checks.js", databases.create("postgresql"), str(tmp_path / "dist/journal.js"))
+
+
+def test_the_express_example_survives_its_crashes() -> None:
+    demo = [sys.executable, EXAMPLES / "express/express_demo.py", "--app", APP / "app.js"]
+    env = os.environ | {"PYTHONPATH": str(EXAMPLES / "payments")}
+    output = subprocess.check_output([*demo, env["ONCEGATE_BINARY"]], env=env, text=True)
+    counts = re.findall(r"Charges: (\d+). Rows: (\d+). Refunds: (\d+)", output)
+    assert counts == [("1", "1", "0"), ("1", "1", "0"), ("1", "0", "1")]
+
+
+def test_the_readme_shows_the_code_of_the_example() -> None:
+    readme = (HERE.parent / "typescript/README.md").read_text()
+    blocks = re.findall(r"```ts\n(.*?)```", readme.partition("## Journal")[2], re.DOTALL)
+    source = (EXAMPLES / "express/app.ts").read_text()
+    assert blocks and [it for it in "\n".join(blocks).split("\n\n") if it not in source] == []

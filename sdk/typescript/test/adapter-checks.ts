@@ -1,0 +1,187 @@
+/** What each library does with constraints, mistakes and pools. `payments.run` is unique. */
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { after, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import * as oncegate from "oncegate/journal";
+import { type Attempt, isConstraintViolation, Journal, JournalError } from "oncegate/journal";
+
+import { type Library, open } from "./libraries.js";
+import { gate, newHeader } from "./support.js";
+
+const POOL_SIZE = 3;
+const [url, ...names] = process.argv.slice(2);
+const isMysql = url.startsWith("mysql:");
+const newRow = (): { id: string; run: string } => ({ id: randomUUID(), run: randomUUID() });
+
+const observer = await open("knex", url, 2);
+async function rowsOf({ id }: { id: string }): Promise<number> {
+  const adapter = observer.source as oncegate.Adapter<unknown>;
+  return (await adapter.query("SELECT run FROM payments WHERE id = $1", [id])).rows.length;
+}
+
+function begin(it: Library, header = newHeader(), options = {}): Promise<Attempt<unknown>> {
+  return new Journal(it.source, { poolTimeoutMs: 60_000, ...options }).beginHeader(header);
+}
+
+async function violationIsFinal(it: Library): Promise<void> {
+  // In PostgreSQL, a trigger refuses the second value at COMMIT.
+  for (const run of isMysql ? ["taken"] : ["taken", "deferred"]) {
+    const [header, row] = [newHeader(), newRow()];
+    let runs = 0;
+    const save = async (db: unknown): Promise<void> => {
+      runs++;
+      await it.insert(db, row);
+      await it.insert(db, { ...row, run });
+    };
+    for (const refund of ["💳", "second"]) {
+      const attempt = await begin(it, header);
+      const saved = attempt.transaction("save", save, { finalOn: isConstraintViolation });
+      await assert.rejects(saved, isConstraintViolation);
+      assert.equal(await attempt.call("refund", () => refund), "💳");
+      assert.equal(await attempt.finish(409), "complete; effects");
+    }
+    assert.deepEqual([runs, await rowsOf(row)], [1, 0]);
+  }
+}
+
+async function leftoverWorkCommitsNothing(it: Library): Promise<void> {
+  const [row, attempt] = [newRow(), await begin(it)];
+  let leftover = Promise.resolve();
+  const insertMany = async (db: unknown): Promise<void> => {
+    for (let n = 0; n < 10; n++) await it.insert(db, { ...row, run: randomUUID() });
+  };
+  const save = (db: unknown): Promise<unknown> =>
+    Promise.all([(leftover = insertMany(db)), Promise.reject(new RangeError())]);
+  await assert.rejects(attempt.transaction("save", save), RangeError);
+  await assert.rejects(leftover);
+  assert.equal(await rowsOf(row), 0);
+}
+
+async function stalledWorkWritesNothingAfterATakeover(it: Library): Promise<void> {
+  const [header, row, arrived, released] = [newHeader(), newRow(), gate(), gate()];
+  const first = await begin(it, header, { idleTimeoutMs: 1000 });
+  const stalled = first.transaction("save", async (db) => {
+    arrived.open();
+    await released.opened;
+    await it.insert(db, { ...row, run: randomUUID() });
+  });
+  await arrived.opened;
+  const second = await begin(it, header);
+  await second.transaction("save", async (db) => void (await it.insert(db, row)));
+  await Promise.all(Array.from({ length: POOL_SIZE }, () => begin(it)));
+  released.open();
+  await assert.rejects(stalled);
+  assert.deepEqual([await second.finish(201), await rowsOf(row)], ["complete", 1]);
+}
+
+async function strayWriteIsRefused(it: Library, name: string): Promise<void> {
+  const row = newRow();
+  const write = async (db: unknown): Promise<void> => void (await it.insert(db, row));
+  const mistakes = [() => write(it.root), ...(name === "mysql2" ? [] : [() => it.hold(write)])];
+  for (const mistake of mistakes) {
+    const attempt = await begin(it);
+    await assert.rejects(attempt.transaction("save", mistake), /"save" writes outside/);
+    assert.deepEqual([await attempt.finish(400), await rowsOf(row)], ["incomplete", 0]);
+  }
+  await (await begin(it)).call("log", () => write(it.root));
+  assert.equal(await rowsOf(row), 1);
+}
+
+async function savepointsBelongToTheStep(it: Library, name: string): Promise<void> {
+  const method = name.startsWith("postgres") ? "savepoint" : "transaction";
+  const row = newRow();
+  const saved = (await begin(it)).transaction("save", async (db) => {
+    const write = async (inner: unknown): Promise<void> => void (await it.insert(inner, row));
+    await (db as Record<string, Library["hold"]>)[name === "prisma" ? `$${method}` : method](write);
+    await it.insert(db, { ...row, run: randomUUID() });
+    throw new RangeError();
+  });
+  await assert.rejects(saved, RangeError);
+  assert.equal(await rowsOf(row), 0);
+}
+
+async function adapterRefusesATransaction(it: Library, name: string): Promise<void> {
+  const adapter = Reflect.get(oncegate, `${name.replace(/3|Js/, "")}Adapter`);
+  await it.hold(async (db) => assert.throws(() => adapter(db), /not a connection or a trans/));
+}
+
+async function starvedPoolFailsAndLosesNoOutcome(it: Library): Promise<void> {
+  const [sent, unsent, released, starved] = [newHeader(), newHeader(), gate(), gate()];
+  const options = { poolTimeoutMs: 2500 };
+  const [first, second] = [await begin(it, sent, options), await begin(it, unsent, options)];
+  const holders: Promise<unknown>[] = [];
+  const recorded = first.callOnce("receipt", async () => {
+    for (const held of Array.from({ length: POOL_SIZE }, gate)) {
+      holders.push(it.hold(() => Promise.all([held.open(), released.opened])));
+      await held.opened;
+    }
+    starved.open();
+    return "sent";
+  });
+  await Promise.race([starved.opened, recorded]);
+  const never = (): never => assert.fail("the work ran");
+  const steps = [recorded, second.callOnce("receipt", never), second.transaction("save", never)];
+  const failures = steps.map((step) => assert.rejects(step, /pool of its own/));
+  await Promise.all(failures).finally(released.open);
+  await Promise.all(holders);
+  const journal = new Journal(it.source);
+  while ((await journal.inspect(sent))?.steps[0].result !== "sent") await sleep(20);
+  while ((await journal.inspect(unsent))?.steps.length) await sleep(20);
+}
+
+async function busyPoolDoesNotFail(it: Library): Promise<void> {
+  const use = (db: unknown): Promise<unknown> => sleep(200).then(() => it.insert(db, newRow()));
+  const queue = Array.from({ length: 16 * POOL_SIZE }, () => it.hold(use));
+  await queue[0];
+  await Promise.all([begin(it, newHeader(), { poolTimeoutMs: 2500 }), ...queue]);
+}
+
+async function moreRequestsThanConnectionsFinish(it: Library): Promise<void> {
+  const { id } = newRow();
+  const pay = async (): Promise<void> => {
+    const attempt = await begin(it);
+    const save = async (db: unknown): Promise<void> => {
+      await it.insert(db, { id, run: randomUUID() });
+    };
+    await Promise.all([attempt.transaction("save", save), attempt.call("charge", (key) => key)]);
+    assert.equal(await attempt.finish(201), "complete");
+    await assert.rejects(attempt.transaction("late", save), JournalError);
+  };
+  await Promise.all(Array.from({ length: 20 }, pay));
+  assert.equal(await rowsOf({ id }), 20);
+  if (!isMysql) return;
+  const limit = "SELECT 1 FROM DUAL WHERE @@SESSION.wait_timeout <> @@GLOBAL.wait_timeout";
+  assert.equal((await (it.source as oncegate.Adapter<unknown>).query(limit, [])).rows.length, 0);
+}
+
+/** Each check, and the libraries to which it does not apply. */
+const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
+  [violationIsFinal, []],
+  [leftoverWorkCommitsNothing, []],
+  [stalledWorkWritesNothingAfterATakeover, []],
+  [strayWriteIsRefused, ["pg", "postgres", "postgres3"]],
+  [savepointsBelongToTheStep, ["pg", "mysql2"]],
+  [adapterRefusesATransaction, ["pg"]],
+  [starvedPoolFailsAndLosesNoOutcome, []],
+  [busyPoolDoesNotFail, []],
+  [moreRequestsThanConnectionsFinish, []],
+];
+
+const libraries: Library[] = [];
+for (const name of names) libraries.push(await open(name, url, POOL_SIZE));
+const journals = libraries.map((it) => new Journal(it.source, { poolTimeoutMs: 60_000 }));
+await Promise.all(journals.map((it) => it.createTables()));
+
+describe("adapters", { concurrency: true }, () => {
+  after(() => Promise.all([observer, ...libraries].map((it) => it.close())));
+  for (const [index, name] of names.entries()) {
+    describe(name, { concurrency: false }, () => {
+      for (const [check] of CHECKS.filter(([, exempt]) => !exempt.includes(name))) {
+        test(check.name, { timeout: 40_000 }, () => check(libraries[index], name));
+      }
+    });
+  }
+});

@@ -1,0 +1,165 @@
+/** Results, final errors and concurrent steps, with PostgreSQL and Stripe's library. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { after, test } from "node:test";
+
+import express from "express";
+import { FinalError, type Jsonified, NothingSent } from "oncegate";
+import { type Attempt, Journal, type StepOptions } from "oncegate/journal";
+import { InMemoryClient } from "oncegate/testing";
+import pg from "pg";
+import Stripe from "stripe";
+
+import { gate, newHeader, warningsOf } from "./support.js";
+
+const API_KEY = "sk_test_dummy";
+const [connectionString, port] = process.argv.slice(2);
+const stripe = new Stripe(API_KEY, { host: "127.0.0.1", port, protocol: "http", telemetry: false });
+const { StripeCardError, StripeError } = Stripe.errors;
+const pool = new pg.Pool({ connectionString });
+const journal: Journal<pg.PoolClient> = new Journal(pool);
+await journal.createTables();
+after(() => pool.end());
+
+const never = (): never => assert.fail("the work ran again");
+
+function charge(payment_method: string): Promise<Stripe.Response<Stripe.PaymentIntent>> {
+  return stripe.paymentIntents.create({ amount: 1200, currency: "eur", payment_method });
+}
+
+/** Checks a call without a journal, in a first attempt and in a replay. Returns what is stored. */
+async function everywhere<T>(
+  work: () => T | Promise<T>,
+  check: (step: Promise<Jsonified<T>>) => Promise<unknown>,
+  options?: StepOptions,
+): Promise<string> {
+  const header = newHeader();
+  for (const [n, given] of [undefined, header, header].entries()) {
+    const attempt: Attempt = await journal.beginHeader(given);
+    await check(attempt.call<T>("charge", n < 2 ? work : never, options));
+    assert.equal(await attempt.finish(402), given && "complete");
+  }
+  const stored = JSON.stringify(await journal.inspect(header));
+  assert.ok(!stored.includes(API_KEY), stored);
+  return stored;
+}
+
+test("a Stripe result is recorded", async () => {
+  const check = async (step: Promise<{ amount: number }>): Promise<void> =>
+    assert.equal((await step).amount, 1200);
+  assert.equal(await warningsOf(() => everywhere(() => charge("pm_card_visa"), check)), "");
+});
+
+test("a Stripe error keeps its fields, and the class that the step names", async () => {
+  const decline = (): Promise<unknown> => charge("pm_card_chargeDeclined");
+  const finalOn = (error: unknown): boolean => error instanceof StripeCardError;
+  const fields = { type: "StripeCardError", decline_code: "generic_decline", message: /declined/ };
+  for (const [options, kind] of [
+    [{ finalOn: [StripeCardError] }, StripeCardError],
+    [{ finalOn: [StripeError] }, StripeError],
+    [{ finalOn, errorClasses: [StripeError, StripeCardError] }, StripeCardError],
+    [{ finalOn }, FinalError],
+  ] as const) {
+    const check = (step: Promise<unknown>): Promise<unknown> =>
+      Promise.all([assert.rejects(step, kind), assert.rejects(step, fields)]);
+    const warnings = await warningsOf(() => everywhere(decline, check, options));
+    assert.equal(warnings.includes("add StripeCardError to errorClasses"), kind === FinalError);
+  }
+});
+
+test("an HTTP client's request is not recorded, and a large error is cut", async () => {
+  const config = { headers: { authorization: API_KEY } };
+  class HttpError extends Error {
+    readonly #status = 402;
+    config = config;
+    client = stripe;
+    response = { config, data: { owed: 5n }, error: this };
+    page = "é".repeat(20_000);
+    get status(): number {
+      return this.#status;
+    }
+  }
+  const fields = { status: 402, response: { data: { owed: 5n } } };
+  const fail = (): Promise<never> => Promise.reject(new HttpError());
+  const check = (step: Promise<unknown>): Promise<void> => assert.rejects(step, fields);
+  assert.doesNotMatch(await everywhere(fail, check, { finalOn: [HttpError] }), /page/);
+  await everywhere(() => Object.assign(new Error(), { config }), (step) => step);
+});
+
+test("a subclass of FinalError needs no rule, and ends a worker", async () => {
+  class Declined extends FinalError {}
+  const fail = (): Promise<never> => Promise.reject(new Declined("no", { data: { code: 51 } }));
+  await everywhere(fail, async (step) => {
+    await assert.rejects(step, (it) => it instanceof Declined);
+    await assert.rejects(step, (it) => !(it instanceof class Other extends FinalError {}));
+    await assert.rejects(step, { type: "Declined", data: { code: 51 } });
+  });
+  const client = new InMemoryClient();
+  for (const replayed of [false, true]) {
+    const run = client.run("jobs", 1, 1, async (it) => (await journal.begin(it)).call("a", fail));
+    await assert.rejects(run, { type: "Declined", replayed });
+  }
+});
+
+test("cancellations, unsent calls and failing tests are not final", async () => {
+  for (const [error, finalOn] of [
+    [AbortSignal.abort().reason, [Error]],
+    [new NothingSent(), () => true],
+    [new Error(), never],
+  ] as const) {
+    const attempt = await journal.beginHeader(newHeader());
+    const step = attempt.call("charge", () => Promise.reject(error), { finalOn });
+    await assert.rejects(step, (it) => it === error);
+    assert.equal(await attempt.finish(402), "incomplete");
+  }
+});
+
+test("a bigint stays one, and nothing else becomes one", async () => {
+  const value = { id: 2n ** 70n, all: [-1n, 0n, 1e21, 1.5, "1E0", '"1E0\\'], "2E0": 1 };
+  const check = async (step: Promise<typeof value>): Promise<void> =>
+    assert.deepEqual(await step, value);
+  await everywhere(() => value, check);
+  await everywhere(() => 7n, async (step) => assert.equal((await step) + 1n, 8n));
+});
+
+test("lossy results and misused options are logged once", async () => {
+  const attempt = await journal.beginHeader(newHeader());
+  const values = [new Response("paid"), new Map([[1, 2]]), Promise.resolve(), NaN, new Date(), {}];
+  const warnings = await warningsOf(async () => {
+    await attempt.call("lossy", () => [values, values], { fallbackKey: "order-1" });
+    await attempt.transaction("save", () => 1);
+  });
+  assert.deepEqual(warnings.match(/\(\w+\)/g), ["(Response)", "(Map)", "(Promise)", "(NaN)"]);
+  assert.match(warnings, /pass it as `key`.*"lossy".*"save" does not take/s);
+});
+
+test("without a journal, a response that would not finish is logged", async (context) => {
+  const app = express().post("/", async (_, res) => {
+    const attempt = await journal.begin(res);
+    await attempt.call("pay", () => charge("pm_card_chargeDeclined")).catch(() => undefined);
+    res.sendStatus(402);
+  });
+  const server = app.listen(0, "127.0.0.1");
+  context.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const warnings = await warningsOf(() => fetch(url, { method: "POST" }));
+  assert.match(warnings, /would not finish: the step "pay" .* StripeCardError.* finalOn/);
+});
+
+test("when Promise.all rejects early, the next attempt finds the other outcomes", async () => {
+  const [header, sending, sent] = [newHeader(), gate(), gate()];
+  const decline = (): Promise<never> => sending.opened.then(() => Promise.reject(new FinalError()));
+  for (const expected of ["incomplete", "complete; effects"]) {
+    const attempt = await journal.beginHeader(header);
+    const steps = [
+      attempt.call("charge", decline),
+      attempt.callOnce("notice", () => Promise.all([sending.open(), sent.opened])),
+    ];
+    await assert.rejects(Promise.all(steps), FinalError);
+    setTimeout(sent.open, 100);
+    assert.equal(await attempt.finish(402), expected);
+  }
+});
