@@ -72,7 +72,6 @@ pub(crate) mod reconcile;
 mod route;
 mod route_match;
 mod schema;
-pub(crate) mod storage;
 pub(crate) mod syntax;
 pub mod terms;
 #[cfg(test)]

@@ -6,7 +6,8 @@
 //! for services that run the work themselves.
 //!
 //! Modules are layered, and each imports only from those before it: [`telemetry`], [`problem`],
-//! [`net`], [`config`], [`auth`], [`service`], then [`gateway`] and [`api`], `server`, [`cli`].
+//! [`net`], `protocols`, [`config`], [`auth`], [`service`], then [`gateway`] and [`api`], `server`,
+//! [`cli`].
 
 #![forbid(unsafe_code)]
 
@@ -18,6 +19,7 @@ pub mod config;
 pub mod gateway;
 pub mod net;
 pub mod problem;
+mod protocols;
 mod server;
 pub mod service;
 pub mod telemetry;

@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod event_stream;
 pub(crate) mod fair_share;
 pub(crate) mod file_watch;
+pub(crate) mod form;
 pub(crate) mod idle;
 pub(crate) mod json;
 pub(crate) mod json_rpc;

@@ -3,6 +3,7 @@
 pub(super) mod body_rules;
 pub(super) mod callers;
 pub(super) mod echo;
+mod effect_rules;
 pub(super) mod fingerprint;
 pub(super) mod lint;
 pub(super) mod natural;

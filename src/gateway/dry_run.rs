@@ -4,18 +4,15 @@ use bytes::Bytes;
 use http::request::Parts;
 use protocol::Timestamp;
 
-use super::classify::{Decision, KeyInput, RouteAction};
-use super::key_search::misspelled_route;
-use super::request;
+pub(crate) use super::decision::Reason;
+use super::decision::{Buffered, Decision, EntryPoint, Facts, Pass, Routed, decide};
 use crate::auth::tenant::{Identity, Tenants};
 use crate::config::{Policy, RouteMatch};
-use crate::net::body::budget::BodyMemory;
+use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::decompress::Content;
-use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::service::claim_input::HttpRequest;
 use crate::service::naming::NamedRecord;
-use crate::service::traffic::OperationTraffic;
 
 /// The largest body that a gateway can be configured to accept.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
@@ -33,13 +30,7 @@ pub(crate) struct DryRun<'a> {
 /// What happens to a request that is not rejected.
 pub(crate) enum Verdict {
     Protect,
-    Observe,
-    /// Its method, route or kind of message is never protected.
-    Pass,
-    /// It would be protected if it had a key where the operation reads one.
-    PassKeyless {
-        ignores_key: bool,
-    },
+    Pass(Pass),
 }
 
 /// How far the caller is known.
@@ -53,7 +44,7 @@ pub(crate) enum Identification {
 
 impl<'a> DryRun<'a> {
     pub(crate) async fn of(policy: &'a Policy, head: &Parts, body: &Bytes, now: Timestamp) -> Self {
-        let (route, decision) = Decision::of_head(policy, head, head.uri.path());
+        let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         let tenants = Tenants::new(policy);
         let identified = tenants.identify_offline(head, &route.settings.callers, now).await;
         let (caller, identification) = match identified {
@@ -62,54 +53,36 @@ impl<'a> DryRun<'a> {
             Err(problem) => (tenants.typical_caller(), Identification::Failed(problem)),
         };
         let record = decode(head, body).and_then(|it| NamedRecord::current(&route, &caller, &it));
-        let verdict = decide(policy, &route, decision, head, body).and_then(|verdict| {
-            if matches!(verdict, Verdict::Protect) {
-                validate::check_protected(head)?;
-                if let Identification::Failed(problem) = &identification {
-                    return Err(problem.clone());
+        let (request, mut facts) =
+            (Routed::new(EntryPoint::Gateway, policy, &route, head), Facts::none());
+        let verdict = loop {
+            match decide(&request, &facts) {
+                Decision::NeedBody(extent) => {
+                    let (bytes, limit) = (Some(body.clone()), BODY_BYTES_MAX as u64);
+                    let body = Buffered { extent, bytes, limit, reservation: reservation() };
+                    facts.body = Some(body.read(route.settings, HttpRequest::of_head(head)));
                 }
-                request::reject_duplicate_content_type(&head.headers)?;
-                record.as_ref().map_err(Problem::clone)?;
+                Decision::NeedFormerRecord => facts.has_former_record = Some(false),
+                Decision::NeedCaller => {
+                    facts.caller = Some(match &identification {
+                        Identification::Known | Identification::Remote(_) => Ok(()),
+                        Identification::Failed(problem) => Err(problem.clone()),
+                    });
+                }
+                Decision::Protect { .. } => break record.clone().map(|_| Verdict::Protect),
+                Decision::Pass(pass) => break Ok(Verdict::Pass(pass)),
+                Decision::Reject(problem) => break Err(problem),
             }
-            Ok(verdict)
-        });
+        };
         Self { route, verdict, caller, identification, record: record.ok() }
     }
 }
 
-/// Completes the decision that was made from the head.
-fn decide(
-    policy: &Policy,
-    route: &RouteMatch<'_>,
-    mut decision: Decision,
-    head: &Parts,
-    body: &Bytes,
-) -> Result<Verdict, Problem> {
-    validate::method(&head.method)?;
-    request::refuse_hidden(&head.headers, route.settings)?;
-    match decision.key_input(route, head) {
-        None => decision.unread = misspelled_route(policy, head, route, &decision),
-        Some(KeyInput::Head) => {
-            decision.refine(policy, &HttpRequest::of_head(head), !body.is_empty())?;
-        }
-        Some(KeyInput::Body) => decision.refine(policy, &decode(head, body)?, false)?,
-    }
-    if decision.protects() {
-        return Ok(Verdict::Protect);
-    }
-    let ignores_key = decision.pass(&head.headers, &OperationTraffic::new(""))?;
-    Ok(match decision.action {
-        RouteAction::Observe => Verdict::Observe,
-        RouteAction::PassKeyless if decision.message.is_some() && decision.call().is_none() => {
-            Verdict::Pass
-        }
-        RouteAction::PassKeyless if !decision.is_harmless() => Verdict::PassKeyless { ignores_key },
-        _ => Verdict::Pass,
-    })
+fn reservation() -> Reservation {
+    BodyMemory::new(BodyMemory::DEFAULT).for_new_work()
 }
 
 fn decode(head: &Parts, body: &Bytes) -> Result<HttpRequest, Problem> {
-    let reservation = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
-    let content = Content::held(&head.headers, body, BODY_BYTES_MAX as u64, reservation)?;
+    let content = Content::held(&head.headers, body, BODY_BYTES_MAX as u64, reservation())?;
     Ok(HttpRequest { content, ..HttpRequest::of_head(head) })
 }

@@ -19,22 +19,24 @@ use protocol::policy::{Effect, ResponseSource};
 use protocol::response::StoredBody;
 use protocol::{Fence, RecordName, Timestamp};
 
-use super::classify::{Decision, KeyInput};
+use super::decision::{
+    BodyFacts, Buffered, Coverage, Decision, EntryPoint, Facts, Pass, Routed, decide,
+};
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::pipeline::response_options;
-use super::request::{echoed_key, ignores_key, reject_duplicate_content_type};
+use super::prepare::parse_body;
+use super::request::key_receipt;
 use super::response::render;
 use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
-use crate::config::storage::RequestShape;
 use crate::config::{CallerKind, Mode, OperationSettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::body::decompress::Content;
 use crate::net::json_rpc::Call;
-use crate::net::listener::validate;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
+use crate::protocols::{Extent, Protocol, RequestShape};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
@@ -78,79 +80,101 @@ pub(crate) struct Forwarding {
 impl Incoming {
     /// The request's operation, and the headers to add to every response.
     pub(crate) fn matched<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, HeaderMap) {
-        let (route, decision) = self.classify(policy);
-        let sent = &self.head.headers;
-        let mut added = route.settings.echo.of_request(sent);
-        let is_ignored = match decision.protects() {
-            true => {
-                added.extend(echoed_key(sent, route.settings).map(|key| (headers::KEY, key)));
-                ignores_key(sent, route.settings)
+        let (route, sent) = (self.route(policy), &self.head.headers);
+        let (request, mut added) =
+            (self.routed(policy, &route), route.settings.echo.of_request(sent));
+        added.extend(match request.coverage() {
+            Coverage::Protected => key_receipt(sent, route.settings),
+            Coverage::Unprotected(reason) => {
+                request.ignores_header(reason).then_some((headers::STATUS, headers::IGNORED))
             }
-            false => decision.ignores_header(sent),
-        };
-        added.extend(is_ignored.then_some((headers::STATUS, headers::IGNORED)));
+        });
         (route, added)
     }
 
-    fn classify<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, Decision) {
-        let path = self.route_path.as_deref().unwrap_or(self.head.uri.path());
-        Decision::of_head(policy, &self.head, path)
+    fn path(&self) -> &str {
+        self.route_path.as_deref().unwrap_or(self.head.uri.path())
     }
 
-    /// Finds the request's record. If it has none, the decision goes to [`Self::pass`].
+    fn route<'a>(&self, policy: &'a Policy) -> RouteMatch<'a> {
+        policy.matching_request(&self.head.method, self.path(), &self.head.headers)
+    }
+
+    fn routed<'a>(&'a self, policy: &'a Policy, route: &'a RouteMatch<'a>) -> Routed<'a> {
+        Routed { entry: EntryPoint::Middleware, policy, route, head: &self.head, path: self.path() }
+    }
+
+    /// Finds the request's record, or the reason to let it [`pass`].
     pub(crate) async fn locate(
         self: &Arc<Self>,
         policy: &Arc<Policy>,
         store: &Store,
         deadline: Instant,
-    ) -> Result<(Decision, Option<Located>), Problem> {
-        let (incoming, active) = (Arc::clone(self), Arc::clone(policy));
-        let bytes = self.body.as_ref().map_or(0, Bytes::len);
-        let (decision, subject) = offload::run(bytes, move || incoming.subject(&active)).await?;
-        let Some(subject) = subject else { return Ok((decision, None)) };
-        let (caller, is_linearizable) = (self.caller(), self.is_retry);
+    ) -> Result<Result<Located, Pass>, Problem> {
+        let (route, caller, is_linearizable) = (self.route(policy), self.caller(), self.is_retry);
         let search =
             Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
-        let located = search.locate_if(decision.protects(), subject).await?;
-        if self.is_former && !located.as_ref().is_some_and(|it| it.is_former) {
+        let (request, mut facts, mut former) = (self.routed(policy, &route), Facts::none(), None);
+        let located = loop {
+            match decide(&request, &facts) {
+                Decision::NeedBody(extent) => {
+                    facts.body = Some(self.read_body(&route, extent).await)
+                }
+                Decision::NeedFormerRecord => {
+                    former = Box::pin(self.former_record(search)).await?;
+                    facts.has_former_record = Some(former.is_some());
+                }
+                // A former naming may accept a caller that the active one rejects.
+                Decision::NeedCaller if !policy.former.is_empty() => facts.caller = Some(Ok(())),
+                Decision::NeedCaller => facts.caller = Some(caller.identify(&route).map(drop)),
+                Decision::Protect { .. } => match former {
+                    Some(located) => break Ok(located),
+                    None => break Ok(search.locate(self.subject().await?).await?),
+                },
+                Decision::Pass(pass) => break Err(pass),
+                Decision::Reject(problem) => return Err(problem),
+            }
+        };
+        if self.is_former && !located.as_ref().is_ok_and(|it| it.is_former) {
             return Err(SubmitError::ConfigMismatch.into());
         }
-        Ok((decision, located))
+        Ok(located)
     }
 
-    /// Decides whether to protect the request, and decodes it if it may have a record.
-    fn subject(&self, policy: &Policy) -> Result<(Decision, Option<Subject>), Problem> {
-        let (head, (route, mut decision)) = (&self.head, self.classify(policy));
-        policy.disabled.check_request(&head.method, head.uri.path())?;
-        if let Some(input) = decision.key_input(&route, head) {
-            let empty = Bytes::new();
-            let read = if input == KeyInput::Body { self.body.as_ref() } else { Some(&empty) };
-            let omits_body = input == KeyInput::Head && self.body.as_ref() != Some(&empty);
-            decision.refine(policy, &self.decode(read)?, omits_body)?;
-        }
-        if !decision.protects() {
-            let is_candidate =
-                !decision.is_harmless() && former_input(policy, &self.without_body()).is_some();
-            return match is_candidate.then(|| self.decode(self.body.as_ref())).transpose() {
-                Err(problem) if problem.code() == Code::BodyTooLarge => Ok((decision, None)),
-                decoded => Ok((decision, decoded?.map(Subject::Request))),
-            };
-        }
-        validate::check_protected(head)?;
-        if policy.former.is_empty() {
-            self.caller().identify(&route)?;
-        }
-        reject_duplicate_content_type(&head.headers)?;
-        Ok((decision, Some(Subject::Request(self.decode(self.body.as_ref())?))))
+    async fn read_body(
+        &self,
+        route: &RouteMatch<'_>,
+        extent: Extent,
+    ) -> Result<BodyFacts, Problem> {
+        let bytes = self.body.clone().filter(|body| body.len() <= REQUEST_BYTES_MAX);
+        let (limit, reservation) = (REQUEST_BYTES_MAX as u64, self.memory.for_new_work());
+        parse_body(Buffered { extent, bytes, limit, reservation }, route, &self.head).await
     }
 
-    /// The request's JSON-RPC call, if its operation has that profile.
-    pub(crate) async fn json_rpc_call(self: &Arc<Self>, policy: &Arc<Policy>) -> Option<Call> {
-        let (incoming, policy) = (Arc::clone(self), Arc::clone(policy));
-        let read = move || {
-            let request = incoming.decode(incoming.body.as_ref()).ok()?;
-            request.json_rpc(request.route(&policy).settings)?.call().cloned()
-        };
+    /// The record of a request that the active policy does not protect.
+    async fn former_record(
+        self: &Arc<Self>,
+        search: Search<'_>,
+    ) -> Result<Option<Located>, Problem> {
+        if former_input(search.policy, &self.without_body()).is_none() {
+            return Ok(None);
+        }
+        match self.subject().await {
+            // No request with a body over the limit has been protected.
+            Err(problem) if problem.code() == Code::BodyTooLarge => Ok(None),
+            subject => search.locate_if(false, subject?).await,
+        }
+    }
+
+    async fn subject(self: &Arc<Self>) -> Result<Subject, Problem> {
+        let (incoming, bytes) = (Arc::clone(self), self.body.as_ref().map_or(0, Bytes::len));
+        offload::run(bytes, move || incoming.decode().map(Subject::Request)).await
+    }
+
+    /// The call that responses to this request have to name, if its protocol has one.
+    pub(crate) async fn call(self: &Arc<Self>, protocol: Protocol) -> Option<Call> {
+        let incoming = protocol.has_envelope().then(|| Arc::clone(self))?;
+        let read = move || protocol.message(&incoming.decode().ok()?.content.body).call().cloned();
         offload::run(self.body.as_ref()?.len(), read).await
     }
 
@@ -164,7 +188,7 @@ impl Incoming {
         policy: &Policy,
         Located { mut record, store, subject, .. }: Located,
     ) -> Result<(PreparedClaim, Store, Forwarding), Problem> {
-        let (route, origin) = (self.classify(policy).0, Origin::of(&self.head.headers));
+        let (route, origin) = (self.route(policy), Origin::of(&self.head.headers));
         let claim = ClaimBuilder::new(policy, &route, &record)
             .attempt(&self.attempt)
             .origin(Some(&origin))
@@ -173,22 +197,8 @@ impl Incoming {
         Ok((claim, store, Forwarding { key, origin }))
     }
 
-    /// Lets a request without a record pass, and returns the headers to add to its response.
-    ///
-    /// # Errors
-    ///
-    /// If its key field cannot be read and its operation must not run unprotected.
-    pub(crate) fn pass(
-        &self,
-        decision: &Decision,
-        traffic: &OperationTraffic,
-    ) -> Result<HeaderMap, Problem> {
-        let is_ignored = decision.pass(&self.head.headers, traffic)?;
-        Ok(HeaderMap::from_iter(is_ignored.then_some((headers::STATUS, headers::IGNORED))))
-    }
-
-    fn decode(&self, body: Option<&Bytes>) -> Result<HttpRequest, Problem> {
-        let Some(body) = body.filter(|body| body.len() <= REQUEST_BYTES_MAX) else {
+    fn decode(&self) -> Result<HttpRequest, Problem> {
+        let Some(body) = self.body.as_ref().filter(|body| body.len() <= REQUEST_BYTES_MAX) else {
             return Err(Problem::new(Code::BodyTooLarge, "the request body exceeds 1 MiB"));
         };
         let (head, reservation) = (&self.head, self.memory.for_new_work());
@@ -218,6 +228,12 @@ impl Forwarding {
         let changed = all.iter().filter(|(name, _)| all.get_all(*name) != sent.get_all(*name));
         changed.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
+}
+
+/// Counts a request that has no record, and returns the headers to add to its response.
+pub(crate) fn pass(pass: Pass, traffic: &OperationTraffic) -> HeaderMap {
+    pass.count(traffic);
+    HeaderMap::from_iter(pass.ignores_key().then_some((headers::STATUS, headers::IGNORED)))
 }
 
 /// The client's response for a completed key.
@@ -295,7 +311,7 @@ impl Finished<'_> {
 
     fn store_policy(&self, memory: BodyMemory) -> StorePolicy {
         // Middleware callers are named or anonymous, and both kinds have the same rules.
-        let rules = self.route.storage_rules(CallerKind::Named, ResponseSource::Application);
+        let rules = self.route.effect_rules(CallerKind::Named, ResponseSource::Application);
         let mut policy =
             StorePolicy::new(self.route.settings, rules.for_request(self.shape), memory);
         policy.continues_journal = self.continues_journal;

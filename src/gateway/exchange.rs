@@ -15,12 +15,14 @@ use tracing::Instrument;
 
 use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::live_stream::StreamWriter;
+use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{Connection, Reply, SendError, Upstream};
-use super::{metrics, rpc};
 use crate::net::body::budget::Reservation;
+use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
+use crate::protocols::grpc;
 use crate::telemetry::trace;
 
 /// Buffer limit for a response that is not stored. It must be complete before the key is released,
@@ -154,7 +156,7 @@ pub(crate) fn send(
     waiting: ClientPresence,
 ) -> impl Future<Output = ExchangeEvent> + Send + 'static {
     let mut request = outgoing.under(attempt);
-    let call = store_policy.json_rpc().map(|_| Box::new(outgoing.clone()));
+    let call = store_policy.shape().finishes_in_body().then(|| Box::new(outgoing.clone()));
     let span = trace::upstream(&mut request);
     async move {
         let started = Instant::now();
@@ -231,7 +233,7 @@ async fn receive(
         tracing::warn!("{why}");
         return ExchangeEvent::Broken;
     }
-    let is_bare_status = match rpc::receive(&mut head, &mut body).await {
+    let is_bare_status = match begin_frames(&mut head, &mut body).await {
         Ok(is_bare_status) => is_bare_status,
         Err(error) => return lost_body(&error),
     };
@@ -267,7 +269,7 @@ async fn receive(
         }
         Ok(BufferOutcome::More(bytes, has_rest)) => {
             // A call that has run out of time is judged by what has arrived.
-            let is_late = store_policy.json_rpc().is_some() && Instant::now() >= ends;
+            let is_late = store_policy.shape().finishes_in_body() && Instant::now() >= ends;
             let effect = store_policy.effect(&head, is_late.then_some(&bytes[..]), attempt_no);
             let rest = has_rest.then(|| body.released_at_end());
             let body = StreamingBody::new(bytes, rest, store_policy.max_execution);
@@ -276,6 +278,16 @@ async fn receive(
         Err(error) => return lost_body(&error),
     };
     ExchangeEvent::Answered(Box::new(UpstreamResponse { head, effect, body }))
+}
+
+/// Converts an RPC response for storage, and waits until its body begins: servers may send their
+/// headers before they start work. Returns whether the body holds nothing but a status.
+async fn begin_frames(head: &mut response::Parts, body: &mut Reply) -> Result<bool, axum::Error> {
+    let Some(framing) = RpcProtocol::of_body(&head.headers) else { return Ok(false) };
+    if grpc::convert_for_storage(&mut head.headers) {
+        body.append_trailers(trailer_frame);
+    }
+    Ok(!body.peek().await?.is_some_and(|byte| framing.starts_message(byte)))
 }
 
 fn lost_body(error: &axum::Error) -> ExchangeEvent {

@@ -18,9 +18,9 @@ use protocol::internal::journal::Journal;
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
 use crate::config::AuthSettings;
-use crate::config::storage::OUTCOME;
-use crate::config::storage::journal::JOURNAL;
 use crate::problem::PROBLEM;
+use crate::protocols::effect::OUTCOME;
+use crate::protocols::effect::journal::JOURNAL;
 pub(crate) use crate::service::naming::ForwardedKey;
 use crate::service::replay::{EXPIRES, REPLAYED, STALE};
 

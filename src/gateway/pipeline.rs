@@ -4,15 +4,15 @@
 //! |---|---|
 //! | 1. Parse and validate HTTP | `net::listener` |
 //! | 2. Select the active policy; apply CORS | `service::policy`, `cors` |
-//! | 3. Match the route: protect, observe or pass through | `classify`, `shadow`, `passthrough` |
+//! | 3. Match the route: protect, observe or pass through | `decision`, `shadow`, `passthrough` |
 //! | 4. Authenticate and rate limit | `admission`, `auth::tenant`, `service::rate_limit` |
-//! | 5. Parse the idempotency key | `service::naming`, `key_search` |
+//! | 5. Parse the idempotency key | `decision`, `service::naming` |
 //! | 6. Buffer the body; reserve capacity for the response | `admission`, `net::body` |
 //! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
 //! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
-//! | 9. Call the upstream | `exchange`, `headers`, `rpc`, `upstream` |
-//! | 10. Classify the response and commit the outcome | `config::storage`, `driver` |
-//! | 11. Render the response | `response`, `live_stream`, `compression`, `service::replay` |
+//! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
+//! | 10. Classify the response and commit the outcome | `protocols::effect`, `driver` |
+//! | 11. Render the response | `response`, `live_stream`, `protocols`, `compression` |
 //!
 //! Stages 8 to 11 run in their own task, so a client that disconnects does not cancel them.
 
@@ -21,52 +21,56 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use cluster::SubmitError;
 use futures_util::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
+use protocol::Millis;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::cancellation::RunningCall;
-use super::classify::{Decision, RouteAction};
 use super::compression::AcceptedEncodings;
+use super::decision::{Decision, EntryPoint, Facts, Pass, Reason, Routed, decide};
 use super::driver::Job;
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
 use super::metrics::InFlight;
 use super::response::ResponseOptions;
 use super::store_policy::StorePolicy;
-use super::waiting::{Duplicate, Reply, Resumed};
-use super::{Gateway, cors, grant_proof, live_stream, passthrough, request, rpc, shadow};
+use super::waiting::{Duplicate, Reply};
+use super::{Gateway, cors, grant_proof, live_stream, passthrough, request, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
-use crate::net::json_rpc::{Call, Message};
-use crate::net::listener::{Client, validate};
-use crate::net::rpc::RpcProtocol;
+use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
+use crate::protocols::{Message, Recipient, grpc};
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
 use crate::service::naming::Subject;
-use crate::service::naming::key::header_key;
 use crate::service::policy::retry::{self, BufferedRequest, Next};
+use crate::service::request_log;
 use crate::service::traffic::Traffic;
-use crate::service::{json_rpc, request_log};
 use crate::telemetry::trace;
 
-/// The route and client of a request that a record decides.
+/// The route and client of a request that has been decided.
 #[derive(Clone, Copy)]
-pub(super) struct Protected<'a> {
+pub(super) struct Context<'a> {
     pub(super) matched: &'a RouteMatch<'a>,
     client: &'a Client,
     /// Whether the active policy would pass the request, so that only a former record applies.
     is_former: bool,
-    /// The request under the `json-rpc` profile.
-    rpc_call: Option<&'a Call>,
+    message: &'a Message,
 }
 
-/// How one run of stages 4 to 11 ends.
+impl<'a> Context<'a> {
+    fn recipient(&self) -> Recipient<'a> {
+        Recipient::new(self.matched.settings.protocol, self.message.call())
+    }
+}
+
+/// How one run of stages 6 to 11 ends.
 pub(super) enum Step {
     Done(Next),
     Wait(Box<Duplicate>),
@@ -92,18 +96,12 @@ impl Gateway {
         if let Some(terms) = terms.answer(policy, &head.method, head.uri.path(), &head.headers) {
             return Next::Respond(terms);
         }
-        let (matched, mut decision) = Decision::of_head(policy, &head, head.uri.path());
+        let matched = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         request_log::note_route(&matched, &head.headers);
         let echoed = matched.settings.echo.of_request(&head.headers);
-        let routed = self.route(head, body, &matched, &mut decision, client).await;
-        let mut next =
-            routed.unwrap_or_else(|it| Next::Respond(matched.settings.render_problem(it)));
+        let mut next = self.route(head, body, &matched, client).await;
         self.shared.traffic.count_if_failed(&matched.settings.name, next.response_mut());
-        let response = next.response_mut();
-        if matched.settings.json_rpc && response.extensions().get::<Code>().is_some() {
-            *response = Box::pin(json_rpc::deliver(decision.call(), take(response))).await;
-        }
-        let headers = response.headers_mut();
+        let headers = next.response_mut().headers_mut();
         matched.settings.echo.set_defaults(headers);
         headers.extend(echoed);
         if policy.cors.is_some() {
@@ -112,95 +110,136 @@ impl Gateway {
         next
     }
 
-    /// Protects, observes or passes a request. Large branches are boxed, because this future is
-    /// moved often.
+    /// Stages 3 to 5: feeds the decision, and acts on it. Large branches are boxed, because this
+    /// future is moved often.
     async fn route(
         &self,
         head: Parts,
-        body: Body,
+        mut body: Body,
         matched: &RouteMatch<'_>,
-        decision: &mut Decision,
         client: &Client,
-    ) -> Result<Next, Problem> {
-        let (policy, operation) = (&self.shared.policy, matched.settings);
-        policy.disabled.check_request(&head.method, head.uri.path())?;
-        request::refuse_hidden(&head.headers, operation)?;
-        let body = self.search_key(&head, body, matched, decision).await?;
-        if let Some(Message::Cancellation(id)) = &decision.message
-            && self.shared.resources.running_calls.contains(&head.headers, id)
-        {
-            return Ok(Next::Respond(StatusCode::ACCEPTED.into_response()));
-        }
-        let is_final = decision.protects() || decision.is_harmless() || policy.former.is_empty();
-        let (is_former, body) = match is_final {
-            true => (false, body),
-            false => Box::pin(self.has_former_record(&head, body, matched)).await?,
+    ) -> Next {
+        let request = Routed::new(EntryPoint::Gateway, &self.shared.policy, matched, &head);
+        let mut facts = Facts::none();
+        let admitted = loop {
+            match decide(&request, &facts) {
+                Decision::NeedBody(extent) => {
+                    let read = self.read_body(&head, &mut body, matched, extent);
+                    facts.body = Some(Box::pin(read).await);
+                }
+                Decision::NeedFormerRecord => {
+                    match Box::pin(self.has_former_record(&head, take(&mut body), matched)).await {
+                        Ok((found, unread)) => {
+                            (facts.has_former_record, body) = (Some(found), unread)
+                        }
+                        Err(problem) => break Err(problem),
+                    }
+                }
+                Decision::NeedCaller => facts.caller = Some(self.admit(&head, matched).await),
+                Decision::Protect { caller, is_former } => break Ok((caller, is_former)),
+                Decision::Reject(problem) => break Err(problem),
+                Decision::Pass(pass) => {
+                    let route =
+                        Context { matched, client, message: facts.message(), is_former: false };
+                    return Next::Respond(self.unprotected(head, body, route, pass).await);
+                }
+            }
         };
-        if decision.protects() || is_former {
-            let route = Protected { matched, client, is_former, rpc_call: decision.call() };
-            return Ok(Box::pin(self.protected(head, body, route)).await);
+        let is_former = matches!(admitted, Ok((_, true)));
+        let route = Context { matched, client, message: facts.message(), is_former };
+        Box::pin(self.protected(head, body, route, admitted.map(|(caller, _)| caller))).await
+    }
+
+    /// Stage 4.
+    async fn admit(&self, head: &Parts, matched: &RouteMatch<'_>) -> Result<Identity, Problem> {
+        let identity = self.identity(head, matched).await?;
+        if !retry::is_retry(&head.extensions) {
+            self.shared.rates.admit(&identity.tenant)?;
         }
-        self.admit_unprotected(&head).await?;
-        let ignored = decision.pass(&head.headers, self.shared.traffic.of(&operation.name))?;
-        let (body, watch) = match decision.action {
-            RouteAction::Observe => shadow::observe(self, &head, body, matched),
+        Ok(identity)
+    }
+
+    /// Passes a request through.
+    async fn unprotected(
+        &self,
+        head: Parts,
+        body: Body,
+        route: Context<'_>,
+        pass: Pass,
+    ) -> Response {
+        let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
+        let running = &self.shared.resources.running_calls;
+        if message.cancelled_call().is_some_and(|id| running.contains(&head.headers, id)) {
+            return StatusCode::ACCEPTED.into_response();
+        }
+        if let Err(problem) = self.admit_unprotected(&head).await {
+            return route.recipient().deliver(operation.render_problem(problem)).await;
+        }
+        pass.count(self.shared.traffic.of(&operation.name));
+        let (body, watch) = match pass.reason {
+            Reason::Observed => shadow::observe(self, &head, body, matched),
             _ => (body, None),
         };
         let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));
+        let (style, ignored) = (operation.style, pass.ignores_key());
         let response =
-            passthrough::pass(upstream, head, body, &caller, operation.style, ignored, watch).await;
-        Ok(Next::Respond(response))
+            passthrough::pass(upstream, head, body, &caller, style, ignored, watch).await;
+        let is_own_error = response.extensions().get::<Code>().is_some();
+        if is_own_error { route.recipient().deliver(response).await } else { response }
     }
 
-    /// Stages 4 to 11, and the headers of every response.
-    async fn protected(&self, head: Parts, body: Body, route: Protected<'_>) -> Next {
-        let matched = route.matched;
-        let ignored = request::ignores_key(&head.headers, matched.settings);
-        let echoed = request::echoed_key(&head.headers, matched.settings);
-        let encodings = matched.settings.compress.then(|| AcceptedEncodings::of(&head.headers));
-        let (call, version) = (RpcProtocol::of_body(&head.headers), head.version);
-        let served = match self.protect(head, body, route, None).await {
+    /// Stages 6 to 11. A request that was rejected skips to the last one.
+    async fn protected(
+        &self,
+        head: Parts,
+        body: Body,
+        route: Context<'_>,
+        admitted: Result<Identity, Problem>,
+    ) -> Next {
+        let operation = route.matched.settings;
+        let receipt = request::key_receipt(&head.headers, operation);
+        let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
+        let recipient = route.recipient().connected(&head, headers::response_headers);
+        let step = match admitted {
+            Ok(identity) => {
+                self.protect(head, body, route, identity, operation.answer_within).await
+            }
+            Err(problem) => {
+                request_log::note_request_id(&Origin::of(&head.headers).request_id.0);
+                Err(problem)
+            }
+        };
+        let served = match step {
             Ok(Step::Done(next)) => Ok(next),
             Ok(Step::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
             Err(problem) => Err(problem),
         };
-        let mut next =
-            served.unwrap_or_else(|it| Next::Respond(matched.settings.render_problem(it)));
+        let mut next = served.unwrap_or_else(|it| Next::Respond(operation.render_problem(it)));
         let response = next.response_mut();
-        if let Some(protocol) = call {
-            *response = rpc::deliver(protocol, version, take(response));
-        }
-        if route.rpc_call.is_some() {
-            *response = Box::pin(json_rpc::deliver(route.rpc_call, take(response))).await;
-        }
+        *response = recipient.deliver(take(response)).await;
         if let Some(encodings) = encodings {
             *response = Box::pin(encodings.compress(take(response))).await;
         }
-        if let Some(key) = echoed {
-            response.headers_mut().insert(headers::KEY, key);
-        }
-        if ignored {
-            response.headers_mut().insert(headers::STATUS, headers::IGNORED);
+        if let Some((name, value)) = receipt {
+            response.headers_mut().insert(name, value);
         }
         next
     }
 
+    /// One run of stages 6 to 11.
     pub(super) async fn protect(
         &self,
         head: Parts,
         body: Body,
-        Protected { matched, client, is_former, rpc_call }: Protected<'_>,
-        resumed: Option<Resumed>,
+        Context { matched, client, is_former, message }: Context<'_>,
+        identity: Identity,
+        answer_within: Millis,
     ) -> Result<Step, Problem> {
         let (operation, origin) = (matched.settings, Origin::of(&head.headers));
         request_log::note_request_id(&origin.request_id.0);
-        let (identity, answer_within) = match resumed {
-            Some(Resumed { identity, answer_within }) => (identity, answer_within),
-            None => (self.admit(&head, matched).await?, operation.answer_within),
-        };
         let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
         let reserve = |body| self.reserve(&identity.tenant, &memory, body, operation);
-        let (body, slot, reservation) = rpc::buffer_unless_open(&head, body, reserve).await?;
+        let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
         let subject = Subject::Request(self.decode(&head, &body, &memory).await?);
         let search = self.search(&head, Ok(&identity), Mode::Enforce);
         let located = search.locate_if(!is_former, subject).await;
@@ -215,17 +254,17 @@ impl Gateway {
         };
         let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
         let source = self.shared.settings.answers_from;
-        let rules = matched.storage_rules(matched.caller_kind(&identity.credential), source);
-        let rules = rules.for_request(input.shape(matched.settings).await);
+        let rules = matched.effect_rules(matched.caller_kind(&identity.credential), source);
+        let rules = rules.for_request(input.shape().await);
         let store_policy = StorePolicy::new(operation, rules, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let mut headers = headers::request_headers(&head.headers, &caller);
         origin.request_id.add_to(&mut headers);
         headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
-        rpc::adapt_headers(&mut headers, operation.max_execution);
+        grpc::adapt_headers(&mut headers, operation.max_execution);
         let (method, target) = (head.method.clone(), request::target(&head));
-        let running = self.shared.resources.running_calls.register(&head.headers, rpc_call);
+        let running = self.shared.resources.running_calls.register(&head.headers, message.call());
         let buffered = BufferedRequest::new(head, body.clone());
         // Dropped with this future, on response or client disconnect.
         let (_waits, waiting) = ClientPresence::new();
@@ -244,21 +283,6 @@ impl Gateway {
             reservation: Some(reservation),
         };
         Ok(Step::after(execute(job, matched, slot, running)?.await?, buffered, identity))
-    }
-
-    /// Stages 4 and 5: everything that can reject a request before its body is read.
-    async fn admit(&self, head: &Parts, matched: &RouteMatch<'_>) -> Result<Identity, Problem> {
-        validate::check_protected(head)?;
-        let identity = self.identity(head, matched).await?;
-        if !retry::is_retry(&head.extensions) {
-            self.shared.rates.admit(&identity.tenant)?;
-        }
-        request::reject_duplicate_content_type(&head.headers)?;
-        // A former naming may accept a key that the active one rejects.
-        if self.shared.policy.former.is_empty() {
-            header_key(&head.headers, matched)?;
-        }
-        Ok(identity)
     }
 
     fn caller<'a>(
@@ -290,7 +314,8 @@ fn execute(
     running: Option<RunningCall>,
 ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
     // A client that has part of a response could not get that of a resend.
-    let is_live = matched.settings.stream || (matched.settings.json_rpc && job.resumes.is_none());
+    let is_live = matched.settings.stream
+        || (matched.settings.protocol.relays_progress() && job.resumes.is_none());
     let stream = is_live.then(|| live_stream::attach(&mut job)).transpose()?;
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();

@@ -1,5 +1,6 @@
-//! Turns a buffered request into a claim: decodes the body and finds the record.
+//! Obtains the facts that the decision asks the gateway for, and turns a request into a claim.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,14 +11,17 @@ use http_body::Body as _;
 use protocol::execution::CLAIM_TIMEOUT;
 
 use super::Gateway;
+use super::decision::{BodyFacts, Buffered};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
+use crate::net::body::buffer;
 use crate::net::body::decompress::Content;
 use crate::net::body::peek::{self, JsonEnd};
 use crate::net::offload;
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::problem::{Code, Problem};
+use crate::protocols::{Extent, leading_operations};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
@@ -30,7 +34,58 @@ use crate::service::policy::retry;
 /// A claim, the store to submit it to, and the key to send upstream.
 pub(super) type Prepared = (PreparedClaim, Store, ForwardedKey);
 
+/// Reads a buffered body, on the blocking pool if it may be large.
+pub(super) async fn parse_body(
+    body: Buffered,
+    route: &RouteMatch<'_>,
+    head: &Parts,
+) -> Result<BodyFacts, Problem> {
+    let is_encoded = head.headers.contains_key(http::header::CONTENT_ENCODING);
+    let bytes =
+        body.bytes.as_ref().map_or(0, |it| if is_encoded { body.limit as usize } else { it.len() });
+    let (settings, request) = (Arc::clone(route.settings), HttpRequest::of_head(head));
+    offload::run(bytes, move || body.read(&settings, request)).await
+}
+
 impl Gateway {
+    /// Reads `extent` of a body. Unless this fails, `body` can still be read from its start.
+    pub(super) async fn read_body(
+        &self,
+        head: &Parts,
+        body: &mut Body,
+        route: &RouteMatch<'_>,
+        extent: Extent,
+    ) -> Result<BodyFacts, Problem> {
+        let memory = self.memory_before_admission(head).await;
+        let (limit, mut bytes) = (self.shared.settings.max_request_body.as_u64(), None);
+        if extent == Extent::FirstPart && body.size_hint().upper().is_none_or(|it| it > limit) {
+            (bytes, *body) =
+                leading_operations(&head.headers, take(body), memory.for_new_work()).await?;
+        }
+        match extent {
+            Extent::Nothing => bytes = body.is_end_stream().then(Bytes::new),
+            Extent::FirstMessage => {
+                let end = protobuf::first_message_end;
+                (bytes, *body) = peek::read(take(body), limit, memory.for_new_work(), end).await?;
+            }
+            Extent::FirstPart if bytes.is_some() => {}
+            Extent::FirstPart | Extent::Whole => {
+                let whole = buffer::read(take(body), limit, memory.for_new_work()).await?;
+                (bytes, *body) = (Some(whole.clone()), whole.into());
+            }
+        }
+        let reservation = memory.for_new_work();
+        parse_body(Buffered { extent, bytes, limit, reservation }, route, head).await
+    }
+
+    /// The budget for the body of a request that may turn out to be unprotected.
+    async fn memory_before_admission(&self, head: &Parts) -> BodyMemory {
+        match self.verified_tenant(head).await {
+            Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
+            None => self.shared.resources.memory.for_unidentified(),
+        }
+    }
+
     /// Builds the claim for the record that decides a request.
     pub(super) async fn prepare(
         &self,
@@ -77,10 +132,7 @@ impl Gateway {
         let Some(input) = input.filter(|_| body.size_hint().lower() <= limit) else {
             return Ok((false, body));
         };
-        let memory = match self.verified_tenant(head).await {
-            Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
-            None => self.shared.resources.memory.for_unidentified(),
-        };
+        let memory = self.memory_before_admission(head).await;
         // The client of a stream may wait for a response before it sends more.
         let is_stream = body.size_hint().exact().is_none();
         let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();

@@ -4,7 +4,7 @@ use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
-use super::headers::connection_options;
+use super::headers::{IGNORED, KEY, STATUS, connection_options};
 use crate::config::OperationSettings;
 use crate::problem::Problem;
 use crate::service::naming::key::{brings_key, sent_key};
@@ -14,19 +14,17 @@ use crate::service::naming::key::{brings_key, sent_key};
 const ESSENTIAL: [HeaderName; 6] =
     [AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST];
 
-/// The key to echo in the response, for clients that expect this as confirmation.
-pub(crate) fn echoed_key(
+/// What every response to a protected request says about its key header: that a natural key
+/// overrides it, or the key itself for clients that expect this as confirmation.
+pub(crate) fn key_receipt(
     headers: &HeaderMap,
     operation: &OperationSettings,
-) -> Option<HeaderValue> {
-    let heeded = operation.echo_key && operation.natural_key.is_empty();
-    let key = heeded.then(|| sent_key(headers, operation))?;
-    key.ok().map(|key| key.raw)
-}
-
-/// Whether a key header is present but overridden by a natural key.
-pub(crate) fn ignores_key(headers: &HeaderMap, operation: &OperationSettings) -> bool {
-    !operation.natural_key.is_empty() && brings_key(headers, &operation.headers)
+) -> Option<(HeaderName, HeaderValue)> {
+    if !operation.natural_key.is_empty() {
+        return brings_key(headers, &operation.headers).then_some((STATUS, IGNORED));
+    }
+    let key = operation.echo_key.then(|| sent_key(headers, operation))?;
+    key.ok().map(|key| (KEY, key.raw))
 }
 
 /// Rejects a request whose `Connection` lists a header that the claim or the upstream depends on.

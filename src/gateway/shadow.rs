@@ -32,13 +32,13 @@ pub(super) use self::verdict::register_metrics;
 use super::exchange::UNSTORED_BYTES_MAX;
 use super::{Gateway, request};
 use crate::auth::tenant::Identity;
-use crate::config::storage::{ResponseParts, StorageRules};
 use crate::config::{Mode, OperationSettings, ReplayMode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener::validate;
 use crate::net::offload;
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
+use crate::protocols::effect::{EffectRules, ResponseParts};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::{ClaimInput, HttpRequest};
@@ -91,7 +91,7 @@ enum UpstreamOutcome {
 struct Granted {
     name: RecordName,
     grant: Grant,
-    rules: StorageRules,
+    rules: EffectRules,
 }
 
 /// Evaluates one request.
@@ -132,7 +132,8 @@ pub(crate) fn observe(
     tokio::spawn(Arc::new(observer).run(copied, receiver, permit));
     let limit = gateway.shared.settings.max_request_body.as_u64();
     let settings = matched.settings;
-    let reads_success = settings.graphql || settings.json_rpc || settings.body_rules.is_some();
+    let reads_success =
+        settings.protocol != crate::protocols::Protocol::Http || settings.body_rules.is_some();
     let memory = resources.memory.for_unidentified();
     let watch = OutcomeReporter { memory, reads_success, outcome };
     (tee::tee(body, limit, resources.memory.for_unidentified().for_new_work(), copy), Some(watch))
@@ -167,7 +168,7 @@ impl OutcomeReporter {
 
 impl UpstreamOutcome {
     /// The status that the key would keep, or `None` if it would be released.
-    async fn kept_status(self, rules: &StorageRules) -> Option<u16> {
+    async fn kept_status(self, rules: &EffectRules) -> Option<u16> {
         let Self::Response { status, headers, body } = self else { return None };
         let copy = match body {
             Some(copied) => copied.await.ok(),
@@ -225,20 +226,20 @@ impl Observer {
         self.gateway.shared.policy.matching_request(method, uri.path(), headers)
     }
 
-    fn storage_rules(&self, identity: &Identity) -> StorageRules {
+    fn effect_rules(&self, identity: &Identity) -> EffectRules {
         let (matched, source) = (self.matched(), self.gateway.shared.settings.answers_from);
-        matched.storage_rules(matched.caller_kind(&identity.credential), source)
+        matched.effect_rules(matched.caller_kind(&identity.credential), source)
     }
 
     /// Returns the verdict, and the grant if the request would have executed under a key.
     async fn evaluate(self: Arc<Self>, body: Bytes) -> Result<(Verdict, Option<Granted>), Problem> {
         validate::check_protected(&self.head)?;
         let identity = self.gateway.identity(&self.head, &self.matched()).await?;
-        let rules = self.storage_rules(&identity);
+        let rules = self.effect_rules(&identity);
         let ShadowRequest { prepared, store: backend, keyed } =
             Arc::clone(&self).prepare(&body, identity).await?;
         let PreparedClaim { mut claim, input } = prepared;
-        let rules = rules.for_request(input.shape(self.matched().settings).await);
+        let rules = rules.for_request(input.shape().await);
         let mut decided = decide(&backend, &mut claim, &input).await?;
         if keyed && matches!(decided.outcome, Outcome::InProgress { .. }) {
             tokio::time::sleep(RECHECK_DELAY).await;
@@ -276,7 +277,9 @@ impl Observer {
     fn is_keyed(&self, request: &HttpRequest) -> bool {
         let matched = self.matched();
         let operation = matched.settings;
-        if request.json_rpc(operation).is_some_and(|it| it.is_harmless()) {
+        if operation.protocol.message(&request.content.body).role()
+            == crate::protocols::Role::Harmless
+        {
             return false;
         }
         !operation.natural_key.is_empty()

@@ -14,13 +14,11 @@ use sha2::{Digest, Sha256};
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::live_stream::StreamWriter;
-use super::rpc;
 use super::upstream::Reply;
-use crate::config::storage::{ResponseParts, StorageRules};
 use crate::config::{Operation, is_stored_header};
 use crate::net::body::budget::BodyMemory;
-use crate::net::event_stream::is_event_stream;
-use crate::net::json_rpc::CallKind;
+use crate::protocols::RequestShape;
+use crate::protocols::effect::{EffectRules, ResponseParts};
 use crate::service::latency::LatencyTracker;
 
 /// How long to buffer a storable body after its head arrives. A slower body is treated as a stream
@@ -30,7 +28,7 @@ const BUFFER_WAIT: Duration = Duration::from_secs(5);
 /// An operation's settings for storing responses.
 #[derive(Clone)]
 pub(crate) struct StorePolicy {
-    rules: StorageRules,
+    rules: EffectRules,
     store_headers: Vec<HeaderName>,
     /// Maximum stored body size in bytes.
     pub(crate) max_snapshot: u64,
@@ -49,10 +47,11 @@ pub(crate) struct StorePolicy {
 }
 
 impl StorePolicy {
-    pub(crate) fn new(operation: &Operation, rules: StorageRules, memory: BodyMemory) -> Self {
-        // Only the body of a JSON-RPC response shows that the call has finished.
-        let buffer_wait =
-            rules.json_rpc().map_or(BUFFER_WAIT, |_| operation.max_execution.to_std());
+    pub(crate) fn new(operation: &Operation, rules: EffectRules, memory: BodyMemory) -> Self {
+        let buffer_wait = match rules.request.finishes_in_body() {
+            true => operation.max_execution.to_std(),
+            false => BUFFER_WAIT,
+        };
         Self {
             rules,
             store_headers: operation.store_headers.clone(),
@@ -131,15 +130,12 @@ impl StorePolicy {
 
     /// Whether a response that its head would store can reach the client before its body is known.
     pub(crate) fn may_stream(&self, head: &response::Parts) -> bool {
-        let has_one_result = self
-            .json_rpc()
-            .is_some_and(|kind| kind != CallKind::AgentStream || !is_event_stream(&head.headers));
+        let has_one_result = self.shape().has_one_result(&head.headers);
         head.status.is_success() && !has_one_result && !self.rules.depends_on_body(&head.headers)
     }
 
-    /// The kind of the request, if it is a JSON-RPC call.
-    pub(super) fn json_rpc(&self) -> Option<CallKind> {
-        self.rules.json_rpc()
+    pub(super) fn shape(&self) -> RequestShape {
+        self.rules.request
     }
 
     /// The HTTP status that a response counts as. That of an RPC follows from its own status.
@@ -179,8 +175,7 @@ impl StorePolicy {
     /// The headers to store for replay, preserving duplicates.
     fn kept_headers(&self, headers: &HeaderMap) -> Vec<StoredHeader> {
         let kept = |name: &HeaderName| {
-            is_stored_header(&self.store_headers, name)
-                || rpc::is_stored_trailer(name, headers, self.rules.is_connect())
+            is_stored_header(&self.store_headers, name) || self.shape().stores_header(name, headers)
         };
         let lines = response_headers(headers.clone());
         let lines = lines.iter().filter(|(name, _)| kept(name));

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
 use super::driver::Job;
-use super::pipeline::{Protected, Step};
+use super::pipeline::{Context, Step};
 use super::{Gateway, metrics};
 use crate::auth::tenant::Identity;
 use crate::problem::{Code, Problem};
@@ -34,13 +34,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The least time that a request has after waiting: enough to commit a claim and an outcome.
 const RESPONSE_TIMEOUT_MIN: Millis = Millis::from_secs(1);
-
-/// A request that is served again after waiting.
-pub(super) struct Resumed {
-    /// The caller is not authenticated or rate limited twice.
-    pub(super) identity: Identity,
-    pub(super) answer_within: Millis,
-}
 
 /// What a job sends to the task that serves its client.
 pub(crate) enum Reply {
@@ -86,7 +79,7 @@ impl Gateway {
     pub(super) async fn wait(
         &self,
         mut duplicate: Box<Duplicate>,
-        route: Protected<'_>,
+        route: Context<'_>,
     ) -> Result<Next, Problem> {
         let (settings, started) = (route.matched.settings, Instant::now());
         let wait = settings.timing.wait.to_std();
@@ -122,9 +115,8 @@ impl Gateway {
             let waited = Millis::new(started.elapsed().as_millis() as u64);
             let answer_within = settings.answer_within.minus(waited).max(RESPONSE_TIMEOUT_MIN);
             let (head, body) = request.into_parts();
-            let resumed = Some(Resumed { identity, answer_within });
             // A failure must not report that nothing was executed: the first request may have been.
-            match self.protect(head, body, route, resumed).await {
+            match self.protect(head, body, route, identity, answer_within).await {
                 Ok(Step::Wait(again)) if wait.is_zero() => return Err(again.conflict.problem),
                 Ok(Step::Wait(again)) => duplicate = again,
                 Ok(Step::Done(Next::Respond(response)))

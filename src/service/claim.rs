@@ -117,8 +117,8 @@ impl<'a> ClaimBuilder<'a> {
             ForwardedKey::Derived { .. } => UpstreamKey::Derived,
             ForwardedKey::Scoped { .. } => UpstreamKey::Scoped,
         });
-        let is_graphql = self.route.settings.graphql;
-        NewDetails { origin, content, upstream_key, references, is_graphql, hides_key }.encode(name)
+        let protocol = self.route.settings.protocol;
+        NewDetails { origin, content, upstream_key, references, protocol, hides_key }.encode(name)
     }
 
     /// Like [`Self::build`], in the separate key space of shadow mode. There, a request without a
@@ -155,7 +155,7 @@ impl<'a> ClaimBuilder<'a> {
         let input = input
             .bound_to(record.binding())
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
-            .with_json_rpc(self.route.settings.json_rpc)
+            .with_protocol(self.route.settings.protocol)
             .requiring_match(requires_match(policy, route, tenant, credential));
         let request_digest = input.request_digest(route.settings);
         let name = name(&request_digest.fingerprint);

@@ -14,16 +14,13 @@ use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
-use crate::config::storage::{RequestShape, RootFields};
 use crate::config::{OperationSettings, Policy, RouteMatch, Source};
 use crate::net::body::decompress::Content;
 use crate::net::offload;
-use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Problem};
+use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::naming::Framework;
-use crate::service::parsed_body::ParsedBody;
-use crate::service::sub_account::{self, FieldSource};
-use crate::service::{graphql, json_rpc};
+use crate::service::sub_account;
 
 /// The length of the prefix that identifies the caller in a bound fingerprint.
 const CALLER_TAG_BYTES: usize = 8;
@@ -39,8 +36,8 @@ pub(crate) struct ClaimInput {
     may_meet_bound: bool,
     /// Whether a record that was imported without its request must not be replayed.
     requires_match: bool,
-    /// Whether a replay will get the JSON-RPC ID of this request.
-    is_json_rpc: bool,
+    /// The protocol in which a replay will be delivered.
+    protocol: Protocol,
 }
 
 /// The content to fingerprint.
@@ -96,7 +93,7 @@ impl ClaimInput {
             caller: None,
             may_meet_bound: false,
             requires_match: false,
-            is_json_rpc: false,
+            protocol: Protocol::Http,
         }
     }
 
@@ -119,9 +116,8 @@ impl ClaimInput {
         Self { requires_match, ..self }
     }
 
-    /// Notes whether the operation has the `json-rpc` profile.
-    pub(crate) fn with_json_rpc(self, is_json_rpc: bool) -> Self {
-        Self { is_json_rpc, ..self }
+    pub(crate) fn with_protocol(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
     }
 
     pub(crate) fn requires_match(&self) -> bool {
@@ -142,7 +138,9 @@ impl ClaimInput {
                           may have been executed; check its outcome before using a new key";
             return Problem::new(Code::KeyReused, detail).may_have_executed();
         }
-        if (stored.fingerprint.version == json_rpc::FINGERPRINT_VERSION) != self.is_json_rpc {
+        if Protocol::of_fingerprint(&stored.fingerprint).has_envelope()
+            != self.protocol.has_envelope()
+        {
             let detail = "the profile \"json-rpc\" was added or removed since this key was used; \
                           if this is a retry, the request may have been executed";
             return Problem::new(Code::KeyReused, detail).may_have_executed();
@@ -161,38 +159,23 @@ impl ClaimInput {
         self.content.bytes()
     }
 
-    /// What the storage rules need to know about the request.
-    pub(crate) async fn shape(self: &Arc<Self>, settings: &OperationSettings) -> RequestShape {
-        let (input, is_graphql) = (Arc::clone(self), settings.graphql);
+    /// What the meaning of a response depends on in the request.
+    pub(crate) async fn shape(self: &Arc<Self>) -> RequestShape {
+        let input = Arc::clone(self);
         let read = move || match &input.content {
-            ClaimContent::Request(request) => RequestShape {
-                rpc: RpcProtocol::of_request(&request.headers),
-                json_rpc: input
-                    .is_json_rpc
-                    .then(|| json_rpc::kind(&request.content.body))
-                    .flatten(),
-                root_fields: match is_graphql {
-                    true => graphql::root_fields(&request.fields()),
-                    false => RootFields::default(),
-                },
-            },
+            ClaimContent::Request(request) => input.protocol.shape(&request.fields()),
             ClaimContent::Payload(_) | ClaimContent::Opaque(_) => RequestShape::default(),
         };
-        offload::run(if is_graphql || self.is_json_rpc { self.bytes() } else { 0 }, read).await
+        offload::run(if self.protocol == Protocol::Http { 0 } else { self.bytes() }, read).await
     }
 
     /// Computes the digest under an operation's settings.
     pub(crate) fn request_digest(&self, settings: &OperationSettings) -> RequestDigest {
-        let version = match (settings.graphql, settings.json_rpc) {
-            (true, _) => Fingerprint::GRAPHQL_VERSION,
-            (_, true) => json_rpc::FINGERPRINT_VERSION,
-            _ => Fingerprint::VERSION,
-        };
-        self.digest(&settings.fingerprint, version)
+        self.digest(&settings.fingerprint, settings.protocol)
     }
 
-    fn digest(&self, rules: &Rules, version: u8) -> RequestDigest {
-        let mut request_digest = self.unbound_digest(rules, version);
+    fn digest(&self, rules: &Rules, protocol: Protocol) -> RequestDigest {
+        let mut request_digest = self.unbound_digest(rules, protocol);
         if let Some(caller) =
             self.caller.filter(|_| request_digest.fingerprint != Fingerprint::UNKNOWN)
         {
@@ -203,16 +186,16 @@ impl ClaimInput {
         request_digest
     }
 
-    fn unbound_digest(&self, rules: &Rules, version: u8) -> RequestDigest {
+    fn unbound_digest(&self, rules: &Rules, protocol: Protocol) -> RequestDigest {
         match &self.content {
             ClaimContent::Opaque(fingerprint) => (*fingerprint).into(),
             ClaimContent::Payload(json) => {
                 RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, self.key())
             }
-            ClaimContent::Request(request) => request.with_parts(rules, version, |parts| {
+            ClaimContent::Request(request) => request.with_parts(rules, protocol, |parts| {
                 let input = fingerprint::FingerprintInput::Request(parts);
                 let mut digest = RequestDigest::of(&input, rules, self.key());
-                if matches!(version, Fingerprint::GRAPHQL_VERSION | json_rpc::FINGERPRINT_VERSION) {
+                if let Some(version) = protocol.fingerprint_version() {
                     digest.fingerprint.version = version;
                 }
                 digest
@@ -228,11 +211,13 @@ impl ClaimInput {
         own: &RequestDigest,
     ) -> Option<RequestDigest> {
         let version = stored.fingerprint.version;
-        if version == json_rpc::FINGERPRINT_VERSION && !self.is_json_rpc {
+        let protocol = Protocol::of_fingerprint(&stored.fingerprint);
+        // The replay would be addressed to the first attempt.
+        if protocol.has_envelope() && !self.protocol.has_envelope() {
             return None;
         }
         let differs = version != own.fingerprint.version || stored.rules() != own.rules();
-        let mut request_digest = differs.then(|| self.digest(stored.rules(), version))?;
+        let mut request_digest = differs.then(|| self.digest(stored.rules(), protocol))?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
         (request_digest.fingerprint == stored.fingerprint).then_some(request_digest)
     }
@@ -245,7 +230,8 @@ impl ClaimInput {
                 stored.differences(&fingerprint::FingerprintInput::Payload(json), self.key())
             }
             ClaimContent::Request(request) => {
-                request.with_parts(stored.rules(), stored.fingerprint.version, |parts| {
+                let protocol = Protocol::of_fingerprint(&stored.fingerprint);
+                request.with_parts(stored.rules(), protocol, |parts| {
                     stored.differences(&fingerprint::FingerprintInput::Request(parts), self.key())
                 })
             }
@@ -316,15 +302,11 @@ impl HttpRequest {
     fn with_parts<T>(
         &self,
         rules: &Rules,
-        version: u8,
+        protocol: Protocol,
         take: impl FnOnce(RequestParts<'_>) -> T,
     ) -> T {
-        let FieldSource { content_type, body, .. } = self.fields();
-        let normalized = match version {
-            Fingerprint::GRAPHQL_VERSION => graphql::normalized(content_type, body),
-            json_rpc::FINGERPRINT_VERSION => json_rpc::normalized(body, rules),
-            _ => None,
-        };
+        let source @ FieldSource { content_type, body, .. } = self.fields();
+        let normalized = protocol.normalized(&source, rules);
         let headers: Vec<_> = rules
             .headers()
             .map(|name| ListedHeader {
@@ -354,8 +336,10 @@ mod tests {
         let input =
             || ClaimInput::new(ClaimContent::Opaque(Fingerprint::UNKNOWN), || unreachable!());
         let stored = RequestDigest::from(Fingerprint::UNKNOWN);
-        for (is_json_rpc, expected) in [(false, "executed=no"), (true, "executed=unknown")] {
-            let response = input().with_json_rpc(is_json_rpc).reused(&stored).into_response();
+        for (protocol, expected) in
+            [(Protocol::Http, "executed=no"), (Protocol::JsonRpc, "executed=unknown")]
+        {
+            let response = input().with_protocol(protocol).reused(&stored).into_response();
             assert!(response.headers()["idempotency-problem"].to_str().unwrap().contains(expected));
         }
     }

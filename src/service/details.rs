@@ -21,10 +21,10 @@ use protocol::{Fence, IdempotencyKey, RecordName};
 pub(crate) use self::origin::{Origin, TraceContext, name_gateway};
 pub(crate) use self::terms::{Kind, term};
 use super::claim_input::ClaimContent;
-use super::sub_account::FieldSource;
 use crate::config::operation::references::{NAME_BYTES_MAX, Reference};
 use crate::config::{Field, Source};
 use crate::net::raw_json;
+use crate::protocols::{FieldSource, Protocol};
 
 /// Format bytes from 0x80 are reserved for encrypted details.
 const FORMAT: u8 = 1;
@@ -70,8 +70,8 @@ pub(crate) struct NewDetails<'a> {
     /// `None` for the claims API, whose callers contact the upstream themselves.
     pub(crate) upstream_key: Option<UpstreamKey<'a>>,
     pub(crate) references: &'a [Reference],
-    /// Whether the pointers of references refer to the request's GraphQL operation.
-    pub(crate) is_graphql: bool,
+    /// Selects what the pointers of references refer to.
+    pub(crate) protocol: Protocol,
     /// Whether the record's name will hold only a digest of the key.
     pub(crate) hides_key: bool,
 }
@@ -144,9 +144,7 @@ impl NewDetails<'_> {
             content_type: request.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
             body,
         });
-        let operation = source.filter(|_| self.is_graphql);
-        let operation = operation.and_then(|source| super::graphql::operation(&source, &[]).ok());
-        let document = raw_json::parse(operation.unwrap_or(body));
+        let document = raw_json::parse(source.map_or(body, |it| self.protocol.json_text(&it)));
         let value = |field: &Source| match field {
             Source::Field(Field::Json(pointer)) => {
                 raw_json::scalar(raw_json::select(document?, pointer)?)

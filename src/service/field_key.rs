@@ -16,11 +16,11 @@ pub(crate) use self::unread::UnreadKey;
 use super::claim_input::HttpRequest;
 use crate::config::{Field, OperationSettings, RouteMatch, Source};
 use crate::net::raw_json::mentions;
-use crate::net::rpc::{RpcProtocol, protobuf};
+use crate::net::rpc::protobuf;
 use crate::problem::{Code, Problem};
+use crate::protocols::{ParsedBody, ParsedJson};
 
-/// Whether the body of a request with these headers can contain `field`. Clients often mislabel
-/// JSON, so only RPC frames and a multipart form other than a GraphQL upload rule it out.
+/// Whether the body of a request with these headers can contain `field`.
 pub(crate) fn may_be_in_body(
     field: &Source,
     settings: &OperationSettings,
@@ -31,14 +31,36 @@ pub(crate) fn may_be_in_body(
     };
     let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
     match field {
-        Field::Json(_) if RpcProtocol::of_body(headers).is_some() => false,
-        Field::Json(_) => settings.graphql || !is_multipart_form(media_type),
+        Field::Json(_) => settings.protocol.may_hold_json(headers),
         Field::Form(_) => is_form(media_type) || is_multipart_form(media_type),
         Field::Header(_) | Field::Query(_) => false,
     }
 }
 
 impl HttpRequest {
+    /// What the JSON pointers among `fields` refer to, or `None` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// If one of them may have a value elsewhere.
+    pub(crate) fn json<'a>(
+        &self,
+        settings: &OperationSettings,
+        fields: impl Iterator<Item = &'a Field>,
+    ) -> Result<Option<ParsedJson>, Problem> {
+        let pointers = fields.filter_map(|field| match field {
+            Field::Json(pointer) => Some(pointer),
+            _ => None,
+        });
+        let pointers: Vec<_> = pointers.collect();
+        if pointers.is_empty() {
+            return Ok(None);
+        }
+        let unshared = ParsedBody::default();
+        let parsed = self.parsed.as_deref().unwrap_or(&unshared);
+        settings.protocol.json(&self.fields(), &self.content.body, &pointers, parsed).map(Some)
+    }
+
     /// Builds the natural key of an operation. Values outside a JSON body count as JSON strings.
     ///
     /// # Errors

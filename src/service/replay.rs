@@ -11,7 +11,7 @@ use crate::config::ReplayMode;
 use crate::problem::{Code, Problem};
 
 /// Marks a replayed response.
-pub const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+pub const REPLAYED: HeaderName = crate::protocols::REPLAYED;
 
 /// Seconds until the key expires.
 pub const EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");

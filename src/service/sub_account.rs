@@ -6,31 +6,18 @@
 
 use std::fmt::Display;
 
-use http::HeaderMap;
 use http::header::HOST;
-use percent_encoding::percent_decode;
 use protocol::fields::JsonDocument;
 use protocol::fingerprint::{is_form, is_json, is_multipart_form, parts_named};
 
 use crate::config::policy::services::request_host;
 use crate::config::{Field, PathParameter, Source};
+use crate::net::form::pairs_named;
 use crate::problem::Problem;
+use crate::protocols::FieldSource;
 
 /// Maximum field length in bytes; enough for an account ID, address or domain name.
 pub(crate) const VALUE_BYTES_MAX: usize = 255;
-
-/// The request parts that fields are read from.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FieldSource<'a> {
-    /// The header lines.
-    pub(crate) headers: &'a HeaderMap,
-    /// The target in origin form.
-    pub(crate) target: &'a str,
-    /// The value of `Content-Type`.
-    pub(crate) content_type: Option<&'a [u8]>,
-    /// The body, decoded.
-    pub(crate) body: &'a [u8],
-}
 
 impl FieldSource<'_> {
     /// Returns the values of `fields`, in order.
@@ -183,20 +170,6 @@ pub(crate) fn missing(fields: &[Source]) -> Problem {
 /// The text of a JSON string; a number or a literal as it is written.
 fn text_of_scalar(canonical: &str) -> String {
     serde_json::from_str(canonical).unwrap_or_else(|_| canonical.to_owned())
-}
-
-/// The decoded values of every pair of this name. Other pairs are not copied.
-pub(super) fn pairs_named<'a>(pairs: &'a [u8], name: &'a str) -> impl Iterator<Item = Vec<u8>> {
-    pairs.split(|byte| *byte == b'&').filter_map(move |pair| {
-        let mut halves = pair.splitn(2, |byte| *byte == b'=');
-        let is_named = form_decode(halves.next()?).eq(name.bytes());
-        is_named.then(|| form_decode(halves.next().unwrap_or_default()).collect())
-    })
-}
-
-fn form_decode(text: &[u8]) -> impl Iterator<Item = u8> {
-    let words = text.split(|byte| *byte == b'+');
-    words.flat_map(|word| std::iter::once(b' ').chain(percent_decode(word))).skip(1)
 }
 
 /// Invalid UTF-8 becomes one replacement character, which [`single`] rejects. Replacing each byte

@@ -9,6 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["telemetry"],
     &["problem"],
     &["net"],
+    &["protocols"],
     &["config"],
     &["auth"],
     &["service"],

@@ -8,9 +8,9 @@ use protocol::internal::Record;
 use protocol::internal::journal::{Marker, Progress};
 use protocol::{RecordName, StoredResponse};
 
-use crate::config::storage::journal::JOURNAL;
 use crate::gateway::grant_proof::GRANT;
 use crate::problem::{Code, Problem};
+use crate::protocols::effect::journal::JOURNAL;
 use crate::service::backend::Store;
 
 /// The media type under which the clients store a worker's final error, with status 200.

@@ -24,10 +24,10 @@ use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
 use crate::gateway::grant_proof;
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
+use crate::protocols::Recipient;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
 use crate::service::journal::blocked;
-use crate::service::json_rpc::deliver;
 use crate::service::policy::retry::Next;
 use host::Interpretation;
 use messages::{
@@ -85,10 +85,7 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
     });
     let routed = host::select(&api, &call, &routing, &mut incoming).await;
     let (route, added) = incoming.matched(&api.policy);
-    let rpc_call = match route.settings.json_rpc {
-        true => incoming.json_rpc_call(&api.policy).await,
-        false => None,
-    };
+    let rpc_call = incoming.call(route.settings.protocol).await;
     let rpc_call = rpc_call.as_ref();
     let decided = async { decide(&api, &call, &incoming, &route, &added, routed?, rpc_call).await };
     let problem = match decided.await {
@@ -96,10 +93,8 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         Err(problem) => api.traffic.of(&route.settings.name).failed(problem),
     };
     let audience = Audience::of(&incoming.head.headers);
-    let mut response = audience.adapt(route.settings.render_problem(problem.clone()));
-    if route.settings.json_rpc {
-        response = deliver(rpc_call, response).await;
-    }
+    let response = audience.adapt(route.settings.render_problem(problem.clone()));
+    let mut response = Recipient::new(route.settings.protocol, rpc_call).deliver(response).await;
     route.settings.echo.set_defaults(response.headers_mut());
     if matches!(problem.code(), Code::ShardUnavailable | Code::ConfigMismatch) {
         // The middleware tries other processes, and sends this response if they all fail.
@@ -123,15 +118,15 @@ async fn decide(
     rpc_call: Option<&json_rpc::Call>,
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.settings);
-    let (decision, located) = incoming.locate(&api.policy, &api.backend, call.deadline).await?;
-    let Some(located) = located else {
-        return Ok(pass(&incoming.pass(&decision, api.traffic.of(&operation.name))?, None));
+    let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await? {
+        Ok(located) => located,
+        Err(it) => return Ok(pass(&embedded::pass(it, api.traffic.of(&operation.name)), None)),
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
     let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));
     let (PreparedClaim { claim, input }, store, forwarding) = prepared.await?;
     call.admit(api)?;
-    let shape = input.shape(route.settings).await;
+    let shape = input.shape().await;
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
     let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
@@ -148,7 +143,8 @@ async fn decide(
         Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new(), None),
         Outcome::Replay(replay) => {
             let response = embedded::replay(operation, *replay, now, &api.traffic);
-            let mut response = Audience::of(sent).adapt(addressed(rpc_call, response).await);
+            let response = Recipient::new(operation.protocol, rpc_call).deliver(response).await;
+            let mut response = Audience::of(sent).adapt(response);
             operation.echo.set_defaults(response.headers_mut());
             let added = journal::relayed(added.clone(), relays_marker.then_some(Marker::Complete));
             return respond(api, response, added).await;
@@ -231,6 +227,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     };
     let added =
         journal::relayed(added.parse().unwrap_or_default(), marker.filter(|_| relays_marker));
+    let recipient = Recipient::new(finished.route.settings.protocol, rpc_call.as_ref());
     let echo = &finished.route.settings.echo;
     match finished.delivery(decided, &api.traffic) {
         Delivery::Own(mut headers) => {
@@ -241,7 +238,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         }
         Delivery::Replaced(mut response) => {
             echo.set_defaults(response.headers_mut());
-            respond(&api, addressed(rpc_call.as_ref(), response).await, added).await
+            respond(&api, recipient.deliver(response).await, added).await
         }
     }
 }
@@ -292,11 +289,6 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
         Outcome::Released => Ok(outcome::state("released")),
         _ => Err(outcome::refused(&decided, StatusCode::CONFLICT)),
     }
-}
-
-/// Addresses a replay or a problem to the request's JSON-RPC call, if it is one.
-async fn addressed(call: Option<&json_rpc::Call>, response: Response) -> Response {
-    if call.is_some() { deliver(call, response).await } else { response }
 }
 
 /// Tells the middleware to use the application's own response.

@@ -294,8 +294,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         money: _,
         second_approval: _,
         webhook: _,
-        graphql: _,
-        json_rpc,
+        protocol,
         stream: _,
         timing: _,
         compress: _,
@@ -309,7 +308,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
     keys.are_kept_by(&new.keys)
         && old.names_by_graphql() == new.names_by_graphql()
         // The profile passes notifications, which may have records.
-        && (*json_rpc || !new.json_rpc)
+        && (protocol.has_envelope() || !new.protocol.has_envelope())
         && *is_key_scoped == new.is_key_scoped
         && *is_exempt == new.is_exempt
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)

@@ -11,6 +11,7 @@ use toml::de::DeValue;
 use crate::config::reconcile::{Condition, Test};
 use crate::config::syntax::section::Section;
 use crate::net::raw_json;
+use crate::protocols::effect::BodyEffect;
 
 /// The effects that a body can have, in order of precedence. Their names are keys of `store`.
 const EFFECTS: [Effect; 2] = [Effect::Unknown, Effect::Release];
@@ -64,8 +65,16 @@ impl BodyRules {
         (!rules.is_empty()).then(|| Arc::new(Self(rules)))
     }
 
-    /// The effect of a whole, decoded body, if it has one.
-    pub(crate) fn effect(&self, body: &[u8]) -> Option<Effect> {
+    /// The rules in the policy's syntax, with a list for each effect.
+    pub(crate) fn published(&self) -> Map<String, Value> {
+        let groups = self.0.chunk_by(|one, other| one.effect == other.effect);
+        let list = |rules: &[Rule]| rules.iter().map(Rule::published).collect::<Value>();
+        groups.map(|rules| (rules[0].effect.as_str().to_owned(), list(rules))).collect()
+    }
+}
+
+impl BodyEffect for BodyRules {
+    fn effect(&self, body: &[u8]) -> Option<Effect> {
         let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
         let document = raw_json::parse(text);
         // The client may see a match in ambiguous JSON, such as that with duplicate members.
@@ -74,13 +83,6 @@ impl BodyRules {
         }
         let applies = |rule: &&Rule| rule.conditions.iter().all(|it| holds(it, text, document));
         self.0.iter().find(applies).map(|rule| rule.effect)
-    }
-
-    /// The rules in the policy's syntax, with a list for each effect.
-    pub(crate) fn published(&self) -> Map<String, Value> {
-        let groups = self.0.chunk_by(|one, other| one.effect == other.effect);
-        let list = |rules: &[Rule]| rules.iter().map(Rule::published).collect::<Value>();
-        groups.map(|rules| (rules[0].effect.as_str().to_owned(), list(rules))).collect()
     }
 }
 

@@ -9,6 +9,7 @@ use protocol::Millis;
 use crate::config::syntax::section::{Located, Section};
 use crate::config::{Field, KeyScope, Operation, Source};
 use crate::problem::{ErrorBody, Style};
+use crate::protocols::Protocol;
 
 /// The default retention, which covers client retry windows.
 const DAY: Millis = Millis::from_secs(86_400);
@@ -160,6 +161,12 @@ pub(super) fn preset(section: &Section<'_>) -> Option<Preset> {
     // Senders redeliver for several days.
     choices.push((WEBHOOK, Preset { webhook: true, retention: Some(DAY.times(7)), ..default }));
     Some(section.effective("profile", section.choice("profile", &choices), default)?.value)
+}
+
+/// The protocol that the operation's profile selects.
+pub(super) fn protocol(section: &Section<'_>) -> Protocol {
+    let mut named = [(GRAPHQL, Protocol::Graphql), (JSON_RPC, Protocol::JsonRpc)].into_iter();
+    named.find(|(name, _)| section.is_text("profile", name)).map_or(Protocol::Http, |it| it.1)
 }
 
 /// Warns where the `stripe` profile would behave differently from Stripe. The account headers are

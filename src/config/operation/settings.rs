@@ -19,6 +19,7 @@ use crate::config::reconcile::{self, Reconcile};
 use crate::config::syntax::section::Section;
 use crate::config::{Field, Operation};
 use crate::problem::Problem;
+use crate::protocols::Protocol;
 
 /// The settings of one operation, or of `[defaults]`. New settings belong here.
 #[derive(Clone, Debug)]
@@ -38,10 +39,7 @@ pub(crate) struct OperationSettings {
     pub(crate) money: bool,
     /// Whether the profile is `webhook`.
     pub(crate) webhook: bool,
-    /// Whether the profile is `graphql`.
-    pub(crate) graphql: bool,
-    /// Whether the profile is `json-rpc`.
-    pub(crate) json_rpc: bool,
+    pub(crate) protocol: Protocol,
     /// Whether a successful response reaches the client as it arrives.
     pub(crate) stream: bool,
     /// `respond` and `wait`.
@@ -107,19 +105,18 @@ impl OperationSettings {
             compress: compress?.value,
             money: section.flag("money").is_some_and(|money| money.value),
             webhook: section.is_text("profile", WEBHOOK),
-            graphql: section.is_text("profile", GRAPHQL),
-            json_rpc: section.is_text("profile", JSON_RPC),
+            protocol: profile::protocol(section),
         };
         Some(Self { resume: resume::read(section, &settings), ..settings })
     }
 
     /// The value of `profile`.
     pub(crate) fn profile_name(&self) -> &'static str {
-        match (self.webhook, self.graphql) {
-            (true, _) => WEBHOOK,
-            (_, true) => GRAPHQL,
-            _ if self.json_rpc => JSON_RPC,
-            _ => self.profile.name(),
+        match self.protocol {
+            Protocol::Graphql => GRAPHQL,
+            Protocol::JsonRpc => JSON_RPC,
+            Protocol::Http if self.webhook => WEBHOOK,
+            Protocol::Http => self.profile.name(),
         }
     }
 
@@ -133,7 +130,7 @@ impl OperationSettings {
     pub(crate) fn names_by_graphql(&self) -> bool {
         let sources = self.scope_by.iter().chain(&self.keys.natural);
         let mut fields = sources.chain(&self.keys.client).filter_map(Source::field);
-        self.graphql && fields.any(|field| matches!(field, Field::Json(_)))
+        self.protocol.nests_json() && fields.any(|field| matches!(field, Field::Json(_)))
     }
 }
 

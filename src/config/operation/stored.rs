@@ -8,9 +8,9 @@ use protocol::policy::{STORED_HEADERS, StoreRuleError, StoreRules, check_stored_
 use super::body_rules;
 use super::lint::Draft;
 use crate::config::Operation;
-use crate::config::storage::may_follow_execution;
 use crate::config::syntax::section::Section;
 use crate::net::rpc;
+use crate::protocols::effect::may_follow_execution;
 
 /// Maximum number of additional stored headers.
 const HEADERS_MAX: usize = 32;

@@ -3,8 +3,8 @@
 use protocol::policy::{ResponseSource, StoreRules, classify};
 use serde_json::{Map, Value};
 
-use crate::config::storage::StorageRules;
 use crate::config::{CallerKind, OperationSettings};
+use crate::protocols::effect::EffectRules;
 
 const STATUSES: std::ops::RangeInclusive<u16> = 200..=599;
 
@@ -13,7 +13,7 @@ pub(super) fn overrides(
     operation: &OperationSettings,
     source: ResponseSource,
 ) -> Map<String, Value> {
-    let rules = StorageRules::new(operation, CallerKind::Verified, source);
+    let rules = EffectRules::new(operation, CallerKind::Verified, source);
     let covers = |rule: &str, status: u16| status.to_string().starts_with(rule.trim_matches('x'));
     let mut published = Map::new();
     for (rule, effect) in operation.store.entries() {
@@ -43,7 +43,7 @@ pub(super) fn unverified(
     source: ResponseSource,
 ) -> Map<String, Value> {
     let [verified, other] = [CallerKind::Verified, CallerKind::Named]
-        .map(|caller| StorageRules::new(operation, caller, source));
+        .map(|caller| EffectRules::new(operation, caller, source));
     let effects = STATUSES.map(|status| (status, other.effect_of_status(status)));
     let different =
         effects.filter(|(status, effect)| *effect != verified.effect_of_status(*status));

@@ -13,13 +13,13 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::*;
 use crate::config::OperationSettings;
-use crate::config::storage::StorageRules;
 use crate::config::{CallerKind, Operation};
 use crate::gateway::headers::ForwardedKey;
 use crate::gateway::tests::backend::{Fault, Kind, SubmitErrorKind, TestBackend};
 use crate::gateway::tests::operation;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::net::body::budget::BodyMemory;
+use crate::protocols::effect::EffectRules;
 use crate::service::backend::{ClaimStore, Clock};
 use crate::service::claim_input::ClaimContent;
 
@@ -116,7 +116,7 @@ impl Bench {
                 key: ForwardedKey::Raw(HeaderValue::from_static(key)),
                 body: Bytes::from_static(body.as_bytes()),
             },
-            store_policy: StorePolicy::new(&self.operation, self.storage_rules(), memory()),
+            store_policy: StorePolicy::new(&self.operation, self.effect_rules(), memory()),
             terms: crate::gateway::pipeline::response_options(
                 &self.settings(),
                 &Default::default(),
@@ -130,8 +130,8 @@ impl Bench {
         OperationSettings { view: self.operation.clone(), ..crate::gateway::tests::settings() }
     }
 
-    fn storage_rules(&self) -> StorageRules {
-        StorageRules::new(&self.settings(), CallerKind::Verified, ResponseSource::Application)
+    fn effect_rules(&self) -> EffectRules {
+        EffectRules::new(&self.settings(), CallerKind::Verified, ResponseSource::Application)
     }
 
     fn start(&self, body: &'static str) -> oneshot::Receiver<Reply> {

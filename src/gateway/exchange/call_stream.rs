@@ -9,16 +9,16 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
-use http::{HeaderValue, Request, Response, StatusCode, response};
+use http::{HeaderValue, Request, Response, response};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ExchangeEvent, ExtraMemory, UpstreamBody, UpstreamRequest, UpstreamResponse};
 use crate::gateway::store_policy::StorePolicy;
 use crate::gateway::upstream::{Reply, Upstream};
-use crate::net::event_stream::{Event, Parser, is_event_stream};
+use crate::net::event_stream::{Event, Parser};
 use crate::net::json::member;
-use crate::net::json_rpc::{self, CallKind};
+use crate::net::json_rpc;
 
 /// An event is buffered whole, to find out whether it is the response.
 const EVENT_BYTES_MAX: u64 = 32 << 20;
@@ -46,10 +46,7 @@ struct CallStream<'a> {
 
 /// Whether [`receive`] can read this response.
 pub(super) fn is_readable(response: &Response<Reply>, policy: &StorePolicy) -> bool {
-    policy.json_rpc().is_some_and(|kind| kind != CallKind::AgentStream)
-        && response.status() == StatusCode::OK
-        && is_event_stream(response.headers())
-        && !response.headers().contains_key(CONTENT_ENCODING)
+    policy.shape().has_progress(response.status(), response.headers())
 }
 
 /// Waits for the response to `call`. The stream is not resumed after `ends`.
@@ -139,7 +136,7 @@ impl CallStream<'_> {
         upstream: &Upstream,
         ends: Instant,
     ) -> Option<Reply> {
-        let may_resume = self.policy.json_rpc() == Some(CallKind::Tool) && Instant::now() < ends;
+        let may_resume = self.policy.shape().can_resume_progress() && Instant::now() < ends;
         let last_event_id = self.last_event_id.clone().filter(|_| may_resume)?;
         sleep(self.pause).await;
         let mut request = Request::get(call.target.clone()).body(Body::empty()).ok()?;

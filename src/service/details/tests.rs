@@ -41,7 +41,7 @@ fn encode(method: &str, text: &str, references: usize) -> Vec<u8> {
         content: &content,
         upstream_key,
         references,
-        is_graphql: false,
+        protocol: Default::default(),
         hides_key: true,
     }
     .encode(&RecordName::from_bytes(text.into()))
@@ -86,7 +86,7 @@ fn reference_is_read_from_a_protobuf_message() {
         content: &ClaimContent::Request(request),
         upstream_key: None,
         references: &[Reference { name: "proto:2".to_owned(), field }],
-        is_graphql: false,
+        protocol: Default::default(),
         hides_key: false,
     };
     assert!(details.encode(&name).ends_with(b"\x09\x07proto:2\x0a\x01o"));

@@ -12,14 +12,11 @@ use crate::net::json;
 use crate::net::raw_json;
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::problem::{Code, Problem};
+use crate::protocols::Protocol;
 use crate::service::claim_input::HttpRequest;
-use crate::service::graphql;
 
 /// How many unexpected arrays and strings are opened, each of which is read once more.
 const WRAPPERS_MAX: u8 = 2;
-
-/// How many variables are looked up in one GraphQL operation, each by a scan of all of them.
-const LOOKUPS_MAX: usize = 16;
 
 /// A request without a readable key may still have one.
 #[derive(Clone, Debug)]
@@ -31,6 +28,10 @@ pub(crate) struct UnreadKey {
 }
 
 impl UnreadKey {
+    pub(crate) fn new(settings: &OperationSettings, detail: impl Into<String>) -> Self {
+        Self { detail: detail.into(), is_refused: settings.money || settings.required }
+    }
+
     /// Fails if the request must not pass unprotected.
     pub(crate) fn check(&self) -> Result<(), Problem> {
         match self.is_refused {
@@ -49,11 +50,7 @@ impl HttpRequest {
         omits_body: bool,
     ) -> Option<UnreadKey> {
         let (fields, source) = (&settings.keys.client, self.fields());
-        let text = match settings.graphql {
-            true => graphql::operations(source.content_type, source.body),
-            false => Some(source.body),
-        };
-        let document = text.and_then(raw_json::parse);
+        let document = settings.protocol.document(&source);
         let is_any_form =
             source.content_type.is_some_and(|it| is_form(it) || is_multipart_form(it));
         let reads_body = |field: &Source| match field {
@@ -70,16 +67,16 @@ impl HttpRequest {
                 return Some((field, "cannot be read from a body in this format"));
             }
             let why = "seems to be in another place, spelling or encoding";
-            self.is_misplaced(field.field()?, document, settings.graphql).then_some((field, why))
+            self.is_misplaced(field.field()?, document, settings.protocol).then_some((field, why))
         })?;
         let header = settings.headers.first().map_or("", |name| name.as_str());
         let detail =
             format!("the key field \"{field}\" {why}; send the key in the header {header}");
-        Some(UnreadKey { detail, is_refused: settings.money || settings.required })
+        Some(UnreadKey::new(settings, detail))
     }
 
     /// Many frameworks merge the query with the body, and accept several spellings of a name.
-    fn is_misplaced(&self, field: &Field, document: Option<&RawValue>, is_graphql: bool) -> bool {
+    fn is_misplaced(&self, field: &Field, document: Option<&RawValue>, protocol: Protocol) -> bool {
         let path = match field {
             Field::Json(pointer) => raw_json::tokens(pointer),
             Field::Query(name) | Field::Form(name) => vec![name.clone()],
@@ -89,9 +86,7 @@ impl HttpRequest {
         let query = source.target.split_once('?').map_or("", |(_, query)| query);
         let is_in_body = match (document, source.content_type) {
             (Some(document), _) => {
-                let mut operations = json::elements(document).chain([document]);
-                may_hold(document, &path, WRAPPERS_MAX)
-                    || (is_graphql && operations.any(|it| is_in_mutation(it, &path)))
+                may_hold(document, &path, WRAPPERS_MAX) || protocol.hides_field(document, &path)
             }
             (None, Some(media_type)) if is_multipart_form(media_type) => {
                 has_part(source.body, &name)
@@ -115,27 +110,6 @@ fn may_hold(value: &RawValue, path: &[String], wrappers: u8) -> bool {
         (true, Err(_)) => json::elements(value).any(is_inside),
         (false, _) => json::members(value).any(|it| is_alike(it.0.bytes(), name) && is_below(it.1)),
     }
-}
-
-/// Whether a GraphQL mutation has the key in its text, or in a variable with another name.
-fn is_in_mutation(operation: &RawValue, path: &[String]) -> bool {
-    let text = json::member(operation, "query").and_then(json::string);
-    if text.as_deref().is_some_and(|it| !graphql::is_mutation(it)) {
-        return false;
-    }
-    let variables = json::member(operation, "variables").unwrap_or(RawValue::NULL);
-    let mut lookups = 0..LOOKUPS_MAX;
-    let is_set = |name: &str| {
-        lookups.next().is_none()
-            || json::member(variables, name).is_some_and(|it| !json::is_null(it))
-    };
-    let below = path.get(2..).filter(|it| !it.is_empty());
-    let is_in_variable = |below: &[String]| {
-        let mut values = json::members(variables).filter_map(|it| raw_json::follow(it.1, below));
-        values.any(|value| !json::is_null(value))
-    };
-    text.zip(path.last()).is_some_and(|(text, name)| graphql::has_argument(&text, name, is_set))
-        || below.is_some_and(is_in_variable)
 }
 
 /// Some servers also separate parameters with semicolons.

@@ -13,8 +13,8 @@ use super::key::header_key;
 use crate::config::{Field, RouteMatch, Source};
 use crate::net::listener::escape_target;
 use crate::problem::Problem;
+use crate::protocols::FieldSource;
 use crate::service::record_key::RecordKey;
-use crate::service::sub_account::FieldSource;
 
 impl Call {
     /// Checks that a request to `route` can have this call's key and sub-account.

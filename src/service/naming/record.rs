@@ -136,7 +136,8 @@ impl RequestKey {
     pub(super) fn is_read_alike(one: &OperationSettings, other: &OperationSettings) -> bool {
         fn inputs(it: &OperationSettings) -> impl PartialEq {
             let header = (&it.headers, it.key_max, it.quoted_keys);
-            let fields = (&it.keys.client, &it.keys.natural, &it.scope_by, it.graphql);
+            let fields =
+                (&it.keys.client, &it.keys.natural, &it.scope_by, it.protocol.nests_json());
             (header, fields, it.forward.derived_key, it.idempotent_downstream, &it.fingerprint)
         }
         inputs(one) == inputs(other)

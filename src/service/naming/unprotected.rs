@@ -11,7 +11,6 @@ use super::record::Subject;
 use crate::config::{Field, Mode, OperationSettings, Policy, RouteMatch, Source};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
-use crate::service::graphql;
 
 /// How much of a request the former namings read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +77,7 @@ fn protecting<'a>(
 fn input(field: &Source, settings: &OperationSettings, request: &HttpRequest) -> FormerInput {
     let headers = &request.headers;
     let is_wrapped = headers.contains_key(http::header::CONTENT_ENCODING)
-        || (settings.graphql && graphql::is_upload(headers));
+        || settings.protocol.has_json_in_part(headers);
     match field {
         Source::Field(Field::Json(_)) if is_wrapped => FormerInput::Body,
         Source::Field(Field::Json(_)) => FormerInput::Json,

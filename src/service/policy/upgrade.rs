@@ -16,6 +16,7 @@ use crate::config::policy::{baseline, route_lists};
 use crate::config::reconcile::StatusMapping;
 use crate::config::{Diagnostic, Policy};
 use crate::net::offload;
+use crate::protocols::Protocol;
 use crate::service::backend::Store;
 
 /// The timeout for scanning the shards' records.
@@ -85,7 +86,7 @@ fn setting_after_0_3(policy: &Policy) -> Option<&'static str> {
         (any().any(|it| it.is_key_scoped), "operation.forward.key = \"scoped\""),
         (policy.listed().any(|it| it.resume.is_some()), "operation.on_unknown = \"resume\""),
         (any().any(|it| it.body_rules.is_some()), "operation.store with a condition on the body"),
-        (any().any(|it| it.json_rpc), "operation.profile = \"json-rpc\""),
+        (any().any(|it| it.protocol == Protocol::JsonRpc), "operation.profile = \"json-rpc\""),
         (any().any(|it| it.reads_protobuf()), "a \"proto:\" field"),
         (any().any(|it| it.echo.is_set()), "operation.echo_headers"),
         (policy.admin_options.sso.as_ref().is_some_and(|it| it.scopes.is_some()), "sso.scopes"),

@@ -159,7 +159,7 @@ impl Stored {
             }),
             upstream_key: Some(self.forwarded),
             references: &operation.references,
-            is_graphql: false,
+            protocol: Default::default(),
             hides_key: false,
         };
         let mut generation = Generation {

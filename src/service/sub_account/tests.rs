@@ -1,5 +1,4 @@
-use http::HeaderName;
-use http::HeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::fields::JsonPointer;
 
 use super::*;

@@ -17,11 +17,11 @@ use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
 use crate::config::Policy;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
-use crate::config::storage::RequestShape;
 use crate::net::json::short_list;
 use crate::net::json_rpc::Call;
 use crate::net::listener::escape_target;
 use crate::problem::{Code, Problem};
+use crate::protocols::RequestShape;
 
 /// The header limits of the gateway's listener and upstream client.
 const HEADER_LINES_MAX: usize = 128;

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
+use http::HeaderMap;
 use http::request::Parts;
-use http::{HeaderMap, Method};
 use protocol::policy::ResponseSource;
 use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 
 use crate::config::{CallerKind, KeyScope, OperationSettings, Policy, ReplayMode, duration_text};
-use crate::gateway::dry_run::{DryRun, Identification, Verdict};
-use crate::net::rpc::RpcProtocol;
+use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
 use crate::service::naming::ForwardedKey;
 use crate::telemetry::text::printable;
@@ -42,7 +41,7 @@ impl Report {
         run: &DryRun<'_>,
         source: ResponseSource,
     ) -> Self {
-        let (action, result) = result(policy, run, &head.method);
+        let (action, result) = result(run);
         let is_known = matches!(run.identification, Identification::Known);
         let mut report = Self {
             operation: run.route.name.to_string(),
@@ -53,7 +52,11 @@ impl Report {
             statuses: BTreeMap::new(),
             explanation: vec![("Operation", operation(run)), ("Request", result)],
         };
-        if matches!(run.verdict, Ok(Verdict::Pass)) || !policy.honours(&run.route) {
+        let could_be_protected = match run.verdict {
+            Ok(Verdict::Pass(pass)) => matches!(pass.reason, Reason::Keyless | Reason::Observed),
+            Ok(Verdict::Protect) | Err(_) => true,
+        };
+        if !could_be_protected || !policy.honours(&run.route) {
             return report;
         }
         let (scope, value) = run.record.as_ref().and_then(|it| it.name.parts()).unzip();
@@ -70,7 +73,7 @@ impl Report {
 
     fn add_responses(&mut self, run: &DryRun<'_>, headers: &HeaderMap, source: ResponseSource) {
         let settings = run.route.settings;
-        let rules = run.route.storage_rules(run.route.caller_kind(&run.caller.credential), source);
+        let rules = run.route.effect_rules(run.route.caller_kind(&run.caller.credential), source);
         for status in 200..=599 {
             let ranges = self.statuses.entry(rules.effect_of_status(status).as_str()).or_default();
             match ranges.last_mut() {
@@ -92,19 +95,10 @@ impl Report {
         }
         let mut exceptions =
             "Idempotency-Outcome or a proxy's error page can override the status.".to_owned();
-        if RpcProtocol::of_request(headers).is_some() {
-            exceptions += " The RPC status of this call takes the place of its HTTP status.";
-        }
-        if settings.json_rpc {
-            exceptions += " The JSON-RPC result or error decides, and a 2xx without one is \
-                           unknown. Most of oncegate's errors are sent as JSON-RPC errors.";
-        }
+        exceptions.extend(settings.protocol.describe_evidence(headers).flat_map(|it| [" ", it]));
         if settings.resume.is_some() {
             exceptions += " The journal overrides it too: if the handler has begun and not \
                            finished, even an error response counts as a crash.";
-        }
-        if settings.graphql {
-            exceptions += " This operation also reads the outcome from the response body.";
         }
         for (effect, conditions) in settings.body_rules.iter().flat_map(|it| it.published()) {
             exceptions += &format!(" A body that matches {conditions} means \"{effect}\".");
@@ -142,28 +136,26 @@ fn operation(run: &DryRun<'_>) -> String {
 }
 
 /// The action, and the sentences that explain it.
-fn result(policy: &Policy, run: &DryRun<'_>, method: &Method) -> (&'static str, String) {
+fn result(run: &DryRun<'_>) -> (&'static str, String) {
     const BELOW: &str = "The rest describes a protected request.";
     let passes = |why: &str| ("pass", format!("It passes through unprotected, because {why}"));
     match &run.verdict {
         Ok(Verdict::Protect) => ("protect", "It is protected.".to_owned()),
-        Ok(Verdict::Observe) => {
-            ("observe", format!("It passes through, and shadow mode only observes it. {BELOW}"))
-        }
-        Ok(Verdict::PassKeyless { ignores_key: false }) => {
-            passes(&format!("it has no key. {BELOW}"))
-        }
-        Ok(Verdict::PassKeyless { .. }) => {
-            passes(&format!("it has no key that this operation can read. {BELOW}"))
-        }
-        Ok(Verdict::Pass) if !matches!(*method, Method::POST | Method::PATCH) => {
-            passes("only POST and PATCH are protected.")
-        }
-        Ok(Verdict::Pass) if run.route.settings.is_exempt => passes("of protect = false."),
-        Ok(Verdict::Pass) if policy.honours(&run.route) => {
-            passes("its profile exempts such a message.")
-        }
-        Ok(Verdict::Pass) => passes("of protect = \"listed\"."),
+        Ok(Verdict::Pass(pass)) => match pass.reason {
+            Reason::Observed => {
+                ("observe", format!("It passes through, and shadow mode only observes it. {BELOW}"))
+            }
+            Reason::Keyless if pass.ignores_key() => {
+                passes(&format!("it has no key that this operation can read. {BELOW}"))
+            }
+            Reason::Keyless => passes(&format!("it has no key. {BELOW}")),
+            Reason::Method => passes("only POST and PATCH are protected."),
+            Reason::Route if run.route.settings.is_exempt => passes("of protect = false."),
+            Reason::Route => passes("of protect = \"listed\"."),
+            Reason::Harmless | Reason::Unprotectable => {
+                passes("its profile exempts such a message.")
+            }
+        },
         Err(problem) => {
             let error = error(run.route.settings, problem.clone());
             ("reject", format!("It is rejected with {error}: {}.", problem.detail()))

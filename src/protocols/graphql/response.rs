@@ -9,11 +9,14 @@ use std::borrow::Cow;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use protocol::fingerprint::is_json;
+use protocol::policy::Effect;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::ResponseParts;
 use crate::net::json::{elements, is_array, is_null, member, members, string};
+use crate::protocols::Protocol;
+use crate::protocols::effect::evidence::Evidence;
+use crate::protocols::effect::{EffectRules, ResponseParts, declared_outcome};
 
 /// The media type of servers that report a rejection with status 400.
 const GRAPHQL_RESPONSE: &[u8] = b"application/graphql-response+json";
@@ -67,13 +70,31 @@ struct OperationResult<'a> {
 #[derive(Clone, Copy)]
 struct GraphqlError<'a>(&'a RawValue);
 
+impl EffectRules {
+    pub(in crate::protocols) fn graphql_evidence(
+        &self,
+        response: &ResponseParts<'_>,
+        by_status: Effect,
+    ) -> Option<Evidence> {
+        if self.protocol != Protocol::Graphql {
+            return None;
+        }
+        let fields = self.request.root_fields;
+        if is_rejected(response, fields) {
+            return declared_outcome(response.headers).is_none().then_some(Evidence::NotExecuted);
+        }
+        (by_status == Effect::Release && may_have_executed(response, fields))
+            .then_some(Evidence::MayHaveExecuted)
+    }
+}
+
 /// Whether a response with these headers can show that nothing executed.
-pub(super) fn is_readable(headers: &HeaderMap) -> bool {
+pub(in crate::protocols) fn is_readable(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|it| is_json(it.as_bytes()))
 }
 
 /// Whether every operation was rejected before it began to execute.
-pub(super) fn is_rejected(response: &ResponseParts<'_>, fields: RootFields) -> bool {
+fn is_rejected(response: &ResponseParts<'_>, fields: RootFields) -> bool {
     let body = response.body.filter(|_| is_readable(response.headers)).unwrap_or_default();
     let is_rejected = |it: OperationResult<'_>| it.is_rejected(response, fields);
     serde_json::from_slice(body).is_ok_and(|it| is_true_of_all(results(it), is_rejected))
@@ -81,7 +102,7 @@ pub(super) fn is_rejected(response: &ResponseParts<'_>, fields: RootFields) -> b
 
 /// Whether a resolver may have done work, although the status is one such as 401 or 429. Another
 /// resolver, or another operation of a batch, may have set that status.
-pub(super) fn may_have_executed(response: &ResponseParts<'_>, fields: RootFields) -> bool {
+fn may_have_executed(response: &ResponseParts<'_>, fields: RootFields) -> bool {
     let body = response.body.unwrap_or_default();
     let Ok(document) = serde_json::from_slice::<&RawValue>(body) else {
         // Results also come in multipart bodies and event streams.
@@ -183,8 +204,9 @@ mod tests {
     use protocol::policy::Effect::{Release, Store, Unknown};
     use protocol::policy::ResponseSource::Application;
 
-    use super::super::tests::{effect, rules};
-    use super::super::{RequestShape, RootFields};
+    use super::RootFields;
+    use crate::protocols::RequestShape;
+    use crate::protocols::effect::tests::{effect, rules};
 
     const JSON: &str = "content-type: application/json; charset=utf-8";
     const PROFILE: &str = "profile = 'graphql'";

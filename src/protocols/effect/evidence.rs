@@ -14,7 +14,7 @@ const SEARCHED_BYTES_MAX: usize = 16 << 10;
 
 /// What a generated error shows about the request. Of several findings, the greatest applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Evidence {
+pub(in crate::protocols) enum Evidence {
     /// It never reached the API.
     NotExecuted,
     /// Another oncegate rejected it because an earlier request holds the key there.
@@ -50,7 +50,7 @@ const SENDERS: [fn(&Reply<'_>) -> Option<Evidence>; 11] = [
 ];
 
 /// What a response shows, or `None` if it may be the API's own.
-pub(super) fn of(response: &ResponseParts<'_>) -> Option<Evidence> {
+pub(in crate::protocols) fn of(response: &ResponseParts<'_>) -> Option<Evidence> {
     let body = response.body.unwrap_or_default();
     if response.status < 400 || (response.headers.is_empty() && body.is_empty()) {
         return None;

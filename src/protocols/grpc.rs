@@ -6,32 +6,32 @@
 
 mod delivery;
 mod request;
+mod response;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderMap, HeaderName, HeaderValue, response};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::policy::check_stored_header;
 
 pub(super) use self::delivery::deliver;
-pub(super) use self::request::{adapt_headers, buffer_unless_open};
-use super::upstream::Reply;
-use crate::net::rpc::{RpcProtocol, STATUS, trailer_frame};
+pub(crate) use self::request::{adapt_headers, buffer_unless_open};
+use crate::net::rpc::{RpcProtocol, STATUS};
 
 const GRPC: &str = "application/grpc";
 const GRPC_WEB: &str = "application/grpc-web";
 
-/// Converts an upstream response for storage, and waits until its body begins: servers may send
-/// their headers before they start work. Returns whether the body holds nothing but a status.
-pub(super) async fn receive(
-    head: &mut response::Parts,
-    body: &mut Reply,
-) -> Result<bool, axum::Error> {
-    let Some(protocol) = RpcProtocol::of_body(&head.headers) else { return Ok(false) };
-    if protocol == RpcProtocol::Grpc && !head.headers.contains_key(STATUS) {
-        replace_media_type(&mut head.headers, GRPC_WEB);
-        head.headers.remove(CONTENT_LENGTH);
-        body.append_trailers(trailer_frame);
+/// Removes the trailers that must not reach a client.
+pub(crate) type TrailerFilter = fn(HeaderMap) -> HeaderMap;
+
+/// Converts the headers of a response for storage. Returns whether its trailers then have to be
+/// appended to its body, as a [frame](crate::net::rpc::trailer_frame).
+pub(crate) fn convert_for_storage(headers: &mut HeaderMap) -> bool {
+    let has_trailers =
+        RpcProtocol::of_body(headers) == Some(RpcProtocol::Grpc) && !headers.contains_key(STATUS);
+    if has_trailers {
+        replace_media_type(headers, GRPC_WEB);
+        headers.remove(CONTENT_LENGTH);
     }
-    Ok(!body.peek().await?.is_some_and(|byte| protocol.starts_message(byte)))
+    has_trailers
 }
 
 /// Whether a header of a response is one of the call's trailers, which are stored. gRPC sends them

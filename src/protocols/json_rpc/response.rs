@@ -9,12 +9,14 @@ use std::borrow::Cow;
 use http::header::CONTENT_ENCODING;
 use protocol::policy::Effect;
 
-use super::{DECODED_BYTES_MAX, ResponseParts, StorageRules, declared_outcome, exact_rule};
 use crate::net::body::decompress::decode;
 use crate::net::event_stream::{events, is_event_stream};
 use crate::net::json::{member, string};
 use crate::net::json_rpc::{CallKind, ErrorObject, Reply};
 use crate::problem::{PAGES, PROBLEM};
+use crate::protocols::effect::{
+    DECODED_BYTES_MAX, EffectRules, ResponseParts, declared_outcome, exact_rule,
+};
 
 const PARSE_ERROR: i64 = -32700;
 const INVALID_REQUEST: i64 = -32600;
@@ -42,13 +44,8 @@ enum Verdict {
     Status(u16),
 }
 
-impl StorageRules {
-    /// The kind of the request, if it is a JSON-RPC call.
-    pub(crate) fn json_rpc(&self) -> Option<CallKind> {
-        self.request.json_rpc
-    }
-
-    pub(super) fn effect_of_json_rpc(
+impl EffectRules {
+    pub(in crate::protocols) fn effect_of_json_rpc(
         &self,
         kind: CallKind,
         response: &ResponseParts<'_>,
@@ -86,7 +83,10 @@ impl StorageRules {
     }
 
     /// The HTTP status by which a journal's progress is judged.
-    pub(super) fn json_rpc_status(&self, response: &ResponseParts<'_>) -> Option<u16> {
+    pub(in crate::protocols) fn json_rpc_status(
+        &self,
+        response: &ResponseParts<'_>,
+    ) -> Option<u16> {
         Some(match self.verdict(self.request.json_rpc?, response, &last_message(response)?) {
             Verdict::Rejected | Verdict::NeedsInput | Verdict::Failed => 400,
             Verdict::Unfinished => 502,
@@ -170,12 +170,12 @@ mod tests {
     use protocol::policy::Effect::{Release, Store, Unknown};
     use protocol::policy::ResponseSource::Application;
 
-    use super::super::RequestShape;
-    use super::super::tests::{effect, rules};
     use super::CallKind::{self, Agent, Other, Tool};
-    use super::StorageRules;
+    use super::EffectRules;
+    use crate::protocols::RequestShape;
+    use crate::protocols::effect::tests::{effect, rules};
 
-    fn rules_of(kind: CallKind, settings: &str) -> StorageRules {
+    fn rules_of(kind: CallKind, settings: &str) -> EffectRules {
         let shape = RequestShape { json_rpc: Some(kind), ..Default::default() };
         rules(settings, Application).for_request(shape)
     }

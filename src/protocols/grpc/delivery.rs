@@ -15,11 +15,10 @@ use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use protocol::policy::check_stored_header;
 
-use super::{GRPC, GRPC_WEB, replace_media_type};
-use crate::gateway::headers::response_headers;
+use super::{GRPC, GRPC_WEB, TrailerFilter, replace_media_type};
 use crate::net::rpc::{DETAILS, Failure, MESSAGE, RpcProtocol, STATUS, Splitter, parse_trailers};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::replay::REPLAYED;
+use crate::protocols::REPLAYED;
 
 /// HTTP/1.1 sends only the trailers that the headers announce.
 const ANNOUNCED: HeaderValue =
@@ -30,15 +29,17 @@ struct Delivery {
     protocol: RpcProtocol,
     body: Body,
     splitter: Splitter,
+    filter: TrailerFilter,
     /// A status that came in the headers, as from a bridge to HTTP/1.1 or from an operator.
     early_status: HeaderMap,
     is_replay: bool,
 }
 
 /// Adapts `response` to a client that called with `protocol` over HTTP `version`.
-pub(in crate::gateway) fn deliver(
+pub(in crate::protocols) fn deliver(
     protocol: RpcProtocol,
     version: Version,
+    filter: TrailerFilter,
     mut response: Response,
 ) -> Response {
     if !response.status().is_success() || response.headers().contains_key(CONTENT_ENCODING) {
@@ -72,7 +73,7 @@ pub(in crate::gateway) fn deliver(
     let early_status = status.filter_map(|it| Some((it.clone(), headers.remove(it)?))).collect();
     response.map(|body| {
         let splitter = Splitter::new(stored);
-        let delivery = Delivery { protocol, body, splitter, early_status, is_replay };
+        let delivery = Delivery { protocol, body, splitter, filter, early_status, is_replay };
         Body::new(StreamBody::new(stream::unfold(Some(delivery), |it| async { it?.next().await })))
     })
 }
@@ -112,7 +113,7 @@ impl Delivery {
             return Some(Frame::data(self.protocol.frame(flags, payload)));
         }
         let trailers = match self.splitter.final_frame() {
-            Some((_, payload)) => response_headers(parse_trailers(payload)),
+            Some((_, payload)) => (self.filter)(parse_trailers(payload)),
             None if self.splitter.is_between_messages() => self.early_status.clone(),
             None => return None,
         };

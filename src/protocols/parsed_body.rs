@@ -3,11 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use protocol::fields::JsonDocument;
+use protocol::fields::{JsonDocument, JsonPointer};
 
-use super::claim_input::HttpRequest;
-use super::graphql;
-use crate::config::{Field, OperationSettings};
+use super::{FieldSource, Protocol, graphql};
 use crate::problem::Problem;
 
 /// The documents of one body. They are as large as the body and outside the memory budget, so they
@@ -21,44 +19,36 @@ pub(crate) struct ParsedBody {
 
 /// A text that JSON pointers refer to.
 #[derive(Clone)]
-pub(super) struct ParsedJson {
-    pub(super) text: Bytes,
+pub(crate) struct ParsedJson {
+    pub(crate) text: Bytes,
     /// `None` if the text is invalid or ambiguous.
-    pub(super) document: Option<Arc<JsonDocument>>,
+    pub(crate) document: Option<Arc<JsonDocument>>,
 }
 
-impl HttpRequest {
-    /// What the JSON pointers among `fields` refer to, or `None` if there are none.
+impl Protocol {
+    /// What `pointers` refer to in a request. `body` owns the body of `source`.
     ///
     /// # Errors
     ///
-    /// As for [`graphql::operation`].
-    pub(super) fn json<'a>(
-        &self,
-        settings: &OperationSettings,
-        fields: impl Iterator<Item = &'a Field>,
-    ) -> Result<Option<ParsedJson>, Problem> {
-        let pointers = fields.filter_map(|field| match field {
-            Field::Json(pointer) => Some(pointer),
-            _ => None,
-        });
-        let pointers: Vec<_> = pointers.collect();
-        if pointers.is_empty() {
-            return Ok(None);
-        }
-        let (source, unshared) = (self.fields(), ParsedBody::default());
-        let parsed = self.parsed.as_deref().unwrap_or(&unshared);
+    /// If one of them may have a value elsewhere, such as in a batch.
+    pub(crate) fn json(
+        self,
+        source: &FieldSource<'_>,
+        body: &Bytes,
+        pointers: &[&JsonPointer],
+        parsed: &ParsedBody,
+    ) -> Result<ParsedJson, Problem> {
         let parse = |text: &[u8]| ParsedJson {
-            text: self.content.body.slice_ref(text),
+            text: body.slice_ref(text),
             document: JsonDocument::read(text).map(Arc::new),
         };
-        if !settings.graphql {
-            return Ok(Some(parsed.whole.get_or_init(|| parse(source.body)).clone()));
+        if !self.nests_json() {
+            return Ok(parsed.whole.get_or_init(|| parse(source.body)).clone());
         }
-        let is_in_body = !pointers.iter().any(|it| graphql::is_in_parameter(&source, it));
-        match parsed.operation.get_or_init(|| graphql::single_operation(&source).map(parse)) {
-            Some(operation) if is_in_body => Ok(Some(operation.clone())),
-            _ => graphql::operation(&source, &pointers).map(parse).map(Some),
+        let is_in_body = !pointers.iter().any(|it| graphql::is_in_parameter(source, it));
+        match parsed.operation.get_or_init(|| graphql::single_operation(source).map(parse)) {
+            Some(operation) if is_in_body => Ok(operation.clone()),
+            _ => graphql::operation(source, pointers).map(parse),
         }
     }
 }
@@ -69,6 +59,7 @@ mod tests {
 
     use super::*;
     use crate::config::Policy;
+    use crate::service::claim_input::HttpRequest;
 
     #[test]
     fn namings_with_different_fields_share_one_document() {

@@ -12,8 +12,10 @@ use http::header::{RETRY_AFTER, SERVER, VIA};
 use http::{HeaderMap, HeaderValue};
 use protocol::policy::{Effect, ResponseSource};
 
-use super::{ResponseParts, StorageRules, declared_outcome, evidence, exact_rule};
 use crate::net::rpc::{PUSHBACK, RpcCode, RpcProtocol, RpcStatus, STATUS};
+use crate::protocols::effect::{
+    EffectRules, ResponseParts, declared_outcome, evidence, exact_rule,
+};
 
 /// How libraries report a connection that broke during a call. Any fragment is enough, because a
 /// wrong match only blocks a key.
@@ -57,15 +59,10 @@ const ABORTED: [&str; 5] =
 const APPLICATION_SERVERS: [&str; 7] =
     ["armeria", "daphne", "granian", "gunicorn", "hypercorn", "kestrel", "uvicorn"];
 
-impl StorageRules {
+impl EffectRules {
     /// The rules for a call whose connection did not outlive it, or `None` if it is not an RPC.
     pub(crate) fn for_closing_connection(&self) -> Option<Self> {
         self.request.rpc.map(|_| Self { is_closing: true, ..self.clone() })
-    }
-
-    /// Only the request identifies unary Connect.
-    pub(crate) fn is_connect(&self) -> bool {
-        self.request.rpc == Some(RpcProtocol::ConnectUnary)
     }
 
     /// The HTTP status by which a response is classified.
@@ -74,7 +71,10 @@ impl StorageRules {
     }
 
     /// Returns `None` if the HTTP status decides.
-    pub(super) fn effect_of_rpc(&self, response: &ResponseParts<'_>) -> Option<Effect> {
+    pub(in crate::protocols) fn effect_of_rpc(
+        &self,
+        response: &ResponseParts<'_>,
+    ) -> Option<Effect> {
         let Some(mut rpc) = self.rpc_status(response) else {
             return self.effect_without_status(response);
         };
@@ -113,7 +113,7 @@ impl StorageRules {
     /// Whether a library or a proxy may have sent this status, whatever its message says. Neither
     /// knows when to retry a call that it has lost.
     fn may_be_generated(&self, rpc: &RpcStatus, response: &ResponseParts<'_>) -> bool {
-        let is_error_page = !self.is_connect() && !is_framed(response);
+        let is_error_page = !self.request.is_connect() && !is_framed(response);
         match rpc.code {
             _ if rpc.metadata.contains_key(RETRY_AFTER) => false,
             RpcCode::Unavailable => self.is_closing || is_error_page || is_relayed(&rpc.metadata),
@@ -122,12 +122,17 @@ impl StorageRules {
         }
     }
 
-    pub(super) fn rpc_status(&self, response: &ResponseParts<'_>) -> Option<RpcStatus> {
+    pub(in crate::protocols) fn rpc_status(
+        &self,
+        response: &ResponseParts<'_>,
+    ) -> Option<RpcStatus> {
         let read = |it| RpcStatus::read(it, response.headers, response.body.unwrap_or_default());
         match RpcProtocol::of_body(response.headers) {
             Some(protocol) => read(protocol),
-            None if self.is_connect() && response.status >= 400 => read(RpcProtocol::ConnectUnary)
-                .filter(|rpc| rpc.code.http_status() == response.status),
+            None if self.request.is_connect() && response.status >= 400 => {
+                read(RpcProtocol::ConnectUnary)
+                    .filter(|rpc| rpc.code.http_status() == response.status)
+            }
             // A proxy's error page, such as nginx's 204, may have a status but no media type.
             None if self.request.rpc.is_some() && response.headers.contains_key(STATUS) => {
                 RpcStatus::read(RpcProtocol::Grpc, response.headers, &[])
@@ -194,12 +199,12 @@ mod tests {
     use protocol::policy::Effect::{Release, Store, Unknown};
     use protocol::policy::ResponseSource::{Application, Proxy};
 
-    use super::super::tests::{policy, rules};
     use super::*;
     use crate::net::rpc::{parse_trailers, trailer_frame};
+    use crate::protocols::effect::tests::{policy, rules};
 
     /// The effect of these trailers, which must be the same in headers and in the body.
-    fn effect(rules: &StorageRules, trailers: &str, attempt_no: u32) -> Effect {
+    fn effect(rules: &EffectRules, trailers: &str, attempt_no: u32) -> Effect {
         let content_type = "content-type: application/grpc-web\n";
         let frame = trailer_frame(&parse_trailers(trailers.as_bytes()));
         let [first, second] = [(trailers, &[][..]), ("", &frame[..])].map(|(lines, body)| {

@@ -1,31 +1,24 @@
 //! Decides whether a response is stored, releases its key or leaves the outcome unknown.
 //!
-//! [`StorageRules::effect`] is the only place that does. Every entry point and the published terms
-//! call it, so they cannot disagree.
+//! [`EffectRules::effect`] is the only place that does. Every entry point and the published terms
+//! call it, so they cannot disagree. The `response` module of each protocol adds its evidence.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use http::header::{CONTENT_ENCODING, RETRY_AFTER};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 use protocol::policy::{Effect, ResponseSource, StoreRules, classify};
-use serde::{Deserialize, Serialize};
 
 use self::evidence::Evidence;
-pub(crate) use self::graphql::RootFields;
-use super::operation::body_rules::BodyRules;
-use super::{CallerKind, OperationSettings, Profile, RouteMatch};
+use super::{Protocol, RequestShape, graphql};
 use crate::net::body::decompress;
-use crate::net::json_rpc::CallKind;
-use crate::net::rpc::RpcProtocol;
 use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
-mod evidence;
-mod graphql;
+pub(super) mod evidence;
 pub(crate) mod journal;
-mod json_rpc;
-mod rpc;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 /// Lets the upstream declare the outcome explicitly.
 pub(crate) const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
@@ -35,16 +28,7 @@ const OUTCOMES: [(&str, Effect); 3] =
     [("final", Effect::Store), ("retryable", Effect::Release), ("unknown", Effect::Unknown)];
 
 /// The largest body that is decompressed to be classified.
-const DECODED_BYTES_MAX: usize = 1 << 20;
-
-/// What the meaning of a response depends on in its request. The default assumes the least.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct RequestShape {
-    pub(crate) rpc: Option<RpcProtocol>,
-    pub(crate) root_fields: RootFields,
-    /// Set for a call under the `json-rpc` profile.
-    pub(crate) json_rpc: Option<CallKind>,
-}
+pub(super) const DECODED_BYTES_MAX: usize = 1 << 20;
 
 /// A response to a protected request.
 #[derive(Clone, Copy, Debug)]
@@ -57,94 +41,34 @@ pub(crate) struct ResponseParts<'a> {
     pub(crate) attempt_no: u32,
 }
 
-/// The storage rules of one operation for one kind of caller.
+/// The rules of one operation for one kind of caller.
 #[derive(Clone, Debug)]
-pub(crate) struct StorageRules {
-    statuses: StoreRules,
+pub(crate) struct EffectRules {
+    pub(crate) statuses: StoreRules,
     /// What `statuses` would be for a verified caller, if that differs.
-    verified: Option<Box<StoreRules>>,
-    bodies: Option<Arc<BodyRules>>,
-    source: ResponseSource,
-    money: bool,
-    /// Whether bodies are GraphQL results.
-    graphql: bool,
+    pub(crate) verified: Option<Box<StoreRules>>,
+    pub(crate) bodies: Option<Arc<dyn BodyEffect>>,
+    pub(crate) source: ResponseSource,
+    pub(crate) money: bool,
+    pub(crate) protocol: Protocol,
     /// Whether clients obey a payment provider's retry headers.
-    retry_headers: bool,
+    pub(crate) retry_headers: bool,
     /// Whether the upstream receives a derived key, which changes with each release.
-    derived_key: bool,
+    pub(crate) derived_key: bool,
     /// Whether every downstream recognizes a retry that follows a release.
-    deduplicated: bool,
-    request: RequestShape,
+    pub(crate) deduplicated: bool,
+    pub(crate) request: RequestShape,
     /// Whether the server may have been closing its connection when it responded.
-    is_closing: bool,
+    pub(crate) is_closing: bool,
 }
 
-impl RouteMatch<'_> {
-    /// The storage rules for a kind of caller.
-    pub(crate) fn storage_rules(&self, caller: CallerKind, source: ResponseSource) -> StorageRules {
-        StorageRules::new(self.settings, caller, source)
-    }
-
-    /// Whether a worker or an operator may store this status. Reporting a response declares it
-    /// final, which has the same effect for every kind of caller.
-    pub(crate) fn can_store(&self, status: u16) -> bool {
-        self.can_store_response(status, HeaderMap::new(), None)
-    }
-
-    /// Like [`Self::can_store`], but also considers an RPC status in the headers or the body.
-    pub(crate) fn can_store_response(
-        &self,
-        status: u16,
-        mut headers: HeaderMap,
-        body: Option<&[u8]>,
-    ) -> bool {
-        headers.insert(OUTCOME, HeaderValue::from_static("final"));
-        let response = ResponseParts { status, headers: &headers, body, attempt_no: 1 };
-        let rules = self.storage_rules(CallerKind::Verified, ResponseSource::Application);
-        rules.effect(&response) == Effect::Store
-    }
+/// An operation's own rules for response bodies.
+pub(crate) trait BodyEffect: Debug + Send + Sync {
+    /// The effect of a whole, decoded body, if it has one.
+    fn effect(&self, body: &[u8]) -> Option<Effect>;
 }
 
-impl StorageRules {
-    pub(crate) fn new(
-        operation: &OperationSettings,
-        caller: CallerKind,
-        source: ResponseSource,
-    ) -> Self {
-        let mut statuses = operation.store.clone();
-        // A handler can fail after it has charged, and a lookup finds out whether it has.
-        if operation.money
-            && operation.reconcile.is_some()
-            && exact_rule(&statuses, 500).is_none()
-            && classify(&statuses, source, 500, None, false, 1) == Effect::Store
-        {
-            statuses.set("500", "unknown").expect("any error can be unknown");
-        }
-        let mut verified = None;
-        // An API that authenticates its own users reports a failed login or CSRF check with 403.
-        if caller != CallerKind::Verified && exact_rule(&statuses, 403).is_none() {
-            verified = Some(Box::new(statuses.clone()));
-            statuses.set("403", "release").expect("403 can always be released");
-        }
-        let derived_key = operation.forward.derived_key || !operation.natural_key.is_empty();
-        Self {
-            statuses,
-            verified,
-            bodies: operation.body_rules.clone(),
-            source,
-            money: operation.money,
-            graphql: operation.graphql,
-            retry_headers: matches!(
-                operation.profile,
-                Profile::Stripe | Profile::Adyen | Profile::Paypal
-            ),
-            derived_key,
-            deduplicated: operation.idempotent_downstream && !derived_key,
-            request: RequestShape::default(),
-            is_closing: false,
-        }
-    }
-
+impl EffectRules {
     /// The rules for a request of this shape.
     pub(crate) fn for_request(self, request: RequestShape) -> Self {
         Self { request, ..self }
@@ -159,8 +83,9 @@ impl StorageRules {
     }
 
     /// Compression must not hide a proxy's error page or a GraphQL result.
-    fn effect_of_encoded(&self, response: &ResponseParts<'_>) -> Effect {
-        let is_read = self.graphql || self.bodies.is_some() || response.status >= 400;
+    pub(super) fn effect_of_encoded(&self, response: &ResponseParts<'_>) -> Effect {
+        let is_read =
+            self.protocol == Protocol::Graphql || self.bodies.is_some() || response.status >= 400;
         let encoding = response.headers.get(CONTENT_ENCODING).filter(|_| is_read);
         let body = response.body.and_then(|it| decompress::decode(encoding, it, DECODED_BYTES_MAX));
         let response = &ResponseParts { body: body.as_deref(), ..*response };
@@ -180,7 +105,7 @@ impl StorageRules {
         response.body.map_or(Some(Effect::Unknown), |body| rules.effect(body))
     }
 
-    fn effect_of_http(&self, response: &ResponseParts<'_>) -> Effect {
+    pub(super) fn effect_of_http(&self, response: &ResponseParts<'_>) -> Effect {
         // After a takeover, these may only report that the earlier attempt is still running.
         if response.attempt_no > 1 && matches!(response.status, 409 | 425) {
             return Effect::Unknown;
@@ -195,7 +120,7 @@ impl StorageRules {
     /// Whether the body of a successful response with these headers can still release the key.
     pub(crate) fn depends_on_body(&self, headers: &HeaderMap) -> bool {
         (self.bodies.is_some() && declared_outcome(headers).is_none())
-            || (self.graphql && graphql::is_readable(headers))
+            || (self.protocol == Protocol::Graphql && graphql::is_readable(headers))
     }
 
     /// The effect of a first response that has nothing but a status.
@@ -236,22 +161,6 @@ impl StorageRules {
         }
     }
 
-    fn graphql_evidence(
-        &self,
-        response: &ResponseParts<'_>,
-        by_status: Effect,
-    ) -> Option<Evidence> {
-        if !self.graphql {
-            return None;
-        }
-        let fields = self.request.root_fields;
-        if graphql::is_rejected(response, fields) {
-            return declared_outcome(response.headers).is_none().then_some(Evidence::NotExecuted);
-        }
-        (by_status == Effect::Release && graphql::may_have_executed(response, fields))
-            .then_some(Evidence::MayHaveExecuted)
-    }
-
     fn by_status(&self, response: &ResponseParts<'_>, declared: Option<Effect>) -> Effect {
         let word = OUTCOMES.iter().find(|(_, effect)| Some(*effect) == declared);
         let word = word.map(|(word, _)| word.as_bytes());
@@ -278,7 +187,7 @@ impl StorageRules {
 
     /// The effect of an error after which the request may have executed. It releases the key only
     /// if the policy asks for that and a second execution is harmless.
-    fn without_proof(&self, status: u16, by_status: Effect) -> Effect {
+    pub(super) fn without_proof(&self, status: u16, by_status: Effect) -> Effect {
         let is_requested = by_status == Effect::Release
             && (status != 503 || exact_rule(&self.statuses, status).is_some());
         if is_requested && self.deduplicated { Effect::Release } else { Effect::Unknown }
@@ -297,17 +206,17 @@ impl StorageRules {
 }
 
 /// Whether this status can follow work that the API has done and not rolled back.
-pub(super) fn may_follow_execution(status: u16) -> bool {
+pub(crate) fn may_follow_execution(status: u16) -> bool {
     status == 408 || status >= 500
 }
 
 /// The rule for exactly this status, ignoring those for classes.
-fn exact_rule(rules: &StoreRules, status: u16) -> Option<Effect> {
+pub(crate) fn exact_rule(rules: &StoreRules, status: u16) -> Option<Effect> {
     rules.entries().find(|(statuses, _)| statuses.parse() == Ok(status)).map(|(_, effect)| effect)
 }
 
 /// Reads [`OUTCOME`]. The application and a proxy may both set it; a conflict means unknown.
-fn declared_outcome(headers: &HeaderMap) -> Option<Effect> {
+pub(super) fn declared_outcome(headers: &HeaderMap) -> Option<Effect> {
     let mut words = elements(headers, &OUTCOME);
     let first = words.next()?;
     if !words.all(|word| word.eq_ignore_ascii_case(first)) {

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use crate::config::storage::RootFields;
+use super::RootFields;
 
 const BLOCK_QUOTE: &str = "\"\"\"";
 
@@ -37,12 +37,12 @@ pub(super) fn root_fields(document: &str) -> RootFields {
 }
 
 /// Whether the document may define a mutation.
-pub(in crate::service) fn is_mutation(document: &str) -> bool {
+pub(super) fn is_mutation(document: &str) -> bool {
     tokens(document).any(|token| token == "mutation")
 }
 
 /// Whether an argument or input field called `name` is a literal, or a variable that `is_set`.
-pub(in crate::service) fn has_argument(
+pub(super) fn has_argument(
     document: &str,
     name: &str,
     mut is_set: impl FnMut(&str) -> bool,

@@ -1,15 +1,16 @@
 use std::path::Path;
 
+use http::HeaderValue;
 use protocol::policy::Effect::{Release, Store, Unknown};
 use protocol::policy::ResponseSource::{Application, Proxy};
 
 use super::*;
-use crate::config::Policy;
 use crate::config::terms::{Limits, PublishedTerms};
+use crate::config::{CallerKind, Policy};
 use crate::problem::{Code, ErrorBody, Executed, Problem, Style};
 
 /// A status, header lines and a body.
-pub(super) type Reply<'a> = (u16, &'a str, &'a str);
+pub(in crate::protocols) type Reply<'a> = (u16, &'a str, &'a str);
 
 const MONEY: &str = "money = true";
 const WEBHOOK: &str = "profile = 'webhook'";
@@ -98,16 +99,19 @@ fn text(settings: &str) -> String {
 }
 
 /// Reads a policy as an active one, which may break rules that `policy apply` enforces.
-pub(super) fn policy(settings: &str) -> Policy {
+pub(in crate::protocols) fn policy(settings: &str) -> Policy {
     Policy::parse_accepted(Path::new("policy.toml"), &text(settings)).unwrap().0
 }
 
-pub(super) fn rules(settings: &str, source: ResponseSource) -> StorageRules {
+pub(in crate::protocols) fn rules(settings: &str, source: ResponseSource) -> EffectRules {
     let policy = policy(settings);
-    policy.matching(&http::Method::POST, "/x").storage_rules(CallerKind::Verified, source)
+    policy.matching(&http::Method::POST, "/x").effect_rules(CallerKind::Verified, source)
 }
 
-pub(super) fn effect(rules: &StorageRules, (status, lines, body): Reply<'_>) -> Effect {
+pub(in crate::protocols) fn effect(
+    rules: &EffectRules,
+    (status, lines, body): Reply<'_>,
+) -> Effect {
     let lines = lines.lines().filter_map(|line| line.split_once(": "));
     let headers = &lines.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap())).collect();
     rules.effect(&ResponseParts { status, headers, body: Some(body.as_bytes()), attempt_no: 1 })

@@ -23,7 +23,7 @@ use crate::net::json::{elements, member};
 use crate::net::json_rpc::{Call, CallKind, Reply, with_members};
 use crate::net::offload;
 use crate::problem::{Code, Problem, Summary};
-use crate::service::replay::REPLAYED;
+use crate::protocols::REPLAYED;
 
 const JSON: &str = "application/json";
 

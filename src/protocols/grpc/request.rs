@@ -24,7 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 const TIMEOUT_VALUE_MAX: u64 = 99_999_999;
 
 /// Replaces the headers that describe one attempt of the client rather than the call.
-pub(in crate::gateway) fn adapt_headers(headers: &mut HeaderMap, max_execution: Millis) {
+pub(crate) fn adapt_headers(headers: &mut HeaderMap, max_execution: Millis) {
     if RpcProtocol::of_request(headers).is_none() {
         return;
     }
@@ -49,7 +49,7 @@ pub(in crate::gateway) fn adapt_headers(headers: &mut HeaderMap, max_execution: 
 }
 
 /// Runs `buffer` on the request body, but rejects a request stream that the client keeps open.
-pub(in crate::gateway) async fn buffer_unless_open<T, F: Future<Output = Result<T, Problem>>>(
+pub(crate) async fn buffer_unless_open<T, F: Future<Output = Result<T, Problem>>>(
     head: &Parts,
     body: Body,
     buffer: impl FnOnce(Body) -> F,

@@ -5,29 +5,27 @@
 
 mod document;
 mod normalize;
+mod response;
+mod upload;
 
-use http::HeaderMap;
-use http::header::CONTENT_TYPE;
 use protocol::fields::JsonPointer;
 use protocol::fingerprint::{is_form, is_multipart_form, parts_named};
 use serde_json::value::RawValue;
 
-pub(super) use document::{has_argument, is_mutation};
-pub(crate) use normalize::normalized;
-
-use super::sub_account::{FieldSource, pairs_named};
-use crate::config::storage::RootFields;
+pub(super) use self::normalize::normalized;
+pub(super) use self::response::{RootFields, is_readable};
+pub(crate) use self::upload::leading_operations;
+use super::FieldSource;
+use crate::net::form::pairs_named;
 use crate::net::json;
 use crate::net::raw_json::{self, mentions};
 use crate::problem::Problem;
 
-/// Whether a request with these headers is a multipart upload.
-pub(crate) fn is_upload(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|it| is_multipart_form(it.as_bytes()))
-}
+/// How many variables are looked up in one GraphQL operation, each by a scan of all of them.
+const LOOKUPS_MAX: usize = 16;
 
 /// The part of `body` that holds the operation or the batch, if there is exactly one.
-pub(crate) fn operations<'a>(content_type: Option<&[u8]>, body: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn operations<'a>(content_type: Option<&[u8]>, body: &'a [u8]) -> Option<&'a [u8]> {
     match content_type.filter(|it| is_multipart_form(it)) {
         None => Some(body),
         Some(content_type) => match parts_named(content_type, body, "operations")?[..] {
@@ -110,4 +108,29 @@ pub(super) fn is_in_parameter(request: &FieldSource<'_>, pointer: &JsonPointer) 
         value.extend(format!("\"{name}\"").bytes());
         mentions(&value, pointer)
     })
+}
+
+/// Whether a mutation has the field at `path` in its text, or in a variable with another name.
+pub(super) fn hides_field(operations: &RawValue, path: &[String]) -> bool {
+    json::elements(operations).chain([operations]).any(|it| is_in_mutation(it, path))
+}
+
+fn is_in_mutation(operation: &RawValue, path: &[String]) -> bool {
+    let text = json::member(operation, "query").and_then(json::string);
+    if text.as_deref().is_some_and(|it| !document::is_mutation(it)) {
+        return false;
+    }
+    let variables = json::member(operation, "variables").unwrap_or(RawValue::NULL);
+    let mut lookups = 0..LOOKUPS_MAX;
+    let is_set = |name: &str| {
+        lookups.next().is_none()
+            || json::member(variables, name).is_some_and(|it| !json::is_null(it))
+    };
+    let below = path.get(2..).filter(|it| !it.is_empty());
+    let is_in_variable = |below: &[String]| {
+        let mut values = json::members(variables).filter_map(|it| raw_json::follow(it.1, below));
+        values.any(|value| !json::is_null(value))
+    };
+    text.zip(path.last()).is_some_and(|(text, name)| document::has_argument(&text, name, is_set))
+        || below.is_some_and(is_in_variable)
 }

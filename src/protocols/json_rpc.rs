@@ -1,12 +1,11 @@
 //! JSON-RPC requests under `profile = "json-rpc"`.
 
 mod delivery;
+mod response;
 
 use protocol::fingerprint::{Place, Rules};
 
-pub(crate) use self::delivery::deliver;
-use super::claim_input::HttpRequest;
-use crate::config::OperationSettings;
+pub(super) use self::delivery::deliver;
 use crate::net::json::{member, members};
 use crate::net::json_rpc::{CallKind, Message, with_members};
 use crate::net::raw_json;
@@ -14,15 +13,9 @@ use crate::net::raw_json;
 /// The version of fingerprints that cover a [`normalized`] call. Feature version 8 writes them.
 pub(super) const FINGERPRINT_VERSION: u8 = 0x82;
 
-impl HttpRequest {
-    /// Returns `None` unless the operation has the profile and the body is JSON-RPC.
-    pub(crate) fn json_rpc(&self, settings: &OperationSettings) -> Option<Message> {
-        settings.json_rpc.then(|| Message::of(raw_json::parse(&self.content.body)?))?
-    }
-}
-
-pub(super) fn kind(body: &[u8]) -> Option<CallKind> {
-    Some(Message::of(raw_json::parse(body)?)?.call()?.kind)
+/// Returns `None` if `body` is not JSON-RPC.
+pub(super) fn message(body: &[u8]) -> Option<Message> {
+    Message::of(raw_json::parse(body)?)
 }
 
 /// A call without what differs between its attempts, or `None` if `body` is not a call.

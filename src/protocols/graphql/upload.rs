@@ -5,10 +5,10 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
+use super::operations;
 use crate::net::body::budget::Reservation;
 use crate::net::body::peek;
 use crate::problem::Problem;
-use crate::service::graphql;
 
 /// How much of an upload is searched for the end of its first part.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;
@@ -22,7 +22,7 @@ const FIRST_LINE_MAX: usize = 74;
 /// # Errors
 ///
 /// If the body fails, or the memory budget is exhausted.
-pub(super) async fn leading_operations(
+pub(crate) async fn leading_operations(
     headers: &HeaderMap,
     body: Body,
     reservation: Reservation,
@@ -38,7 +38,7 @@ pub(super) async fn leading_operations(
     let (start, body) = peek::read(body, SEARCHED_BYTES_MAX as u64, reservation, find_end).await?;
     let content_type = headers.get(CONTENT_TYPE).map(|it| it.as_bytes());
     let form = start.map(|start| Bytes::from([&start[..], b"--"].concat()));
-    let form = form.filter(|form| graphql::operations(content_type, form).is_some());
+    let form = form.filter(|form| operations(content_type, form).is_some());
     Ok((form, body))
 }
 

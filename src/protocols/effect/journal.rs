@@ -4,12 +4,12 @@ use http::{HeaderMap, HeaderName};
 use protocol::internal::journal::{Marker, Progress};
 use protocol::policy::Effect;
 
-use super::{ResponseParts, StorageRules};
+use super::{EffectRules, ResponseParts};
 
 /// Identifies the journal in a request, and carries the marker in a response.
 pub(crate) const JOURNAL: HeaderName = HeaderName::from_static("idempotency-journal");
 
-impl StorageRules {
+impl EffectRules {
     /// What a response shows about the journal, and its effect on the key. `is_continued` tells
     /// whether another attempt may have preceded this one.
     pub(crate) fn journaled(

@@ -1,0 +1,210 @@
+//! Decides whether a request is protected, passed through or rejected.
+//!
+//! [`decide`] is pure, and is the only place that orders the checks. Where the answer depends on
+//! something that takes I/O, it asks for that fact. The gateway, middleware, shadow mode and
+//! `policy explain` each obtain the fact in their own way, and call it again.
+//!
+//! A protected request goes on to `service::naming`, which all four share too.
+
+mod body;
+mod head;
+mod misspelled;
+
+use http::request::Parts;
+
+use self::body::FieldKey;
+pub(super) use self::body::{BodyFacts, Buffered};
+use super::request::{refuse_hidden, reject_duplicate_content_type};
+use crate::config::{OperationSettings, Policy, RouteMatch};
+use crate::net::listener::validate;
+use crate::problem::Problem;
+use crate::protocols::{Extent, Message, Role};
+use crate::service::field_key::UnreadKey;
+use crate::service::naming::key::header_key;
+use crate::service::traffic::OperationTraffic;
+
+/// The head of a request, and its operation.
+#[derive(Clone, Copy)]
+pub(super) struct Routed<'a> {
+    pub(super) entry: EntryPoint,
+    pub(super) policy: &'a Policy,
+    pub(super) route: &'a RouteMatch<'a>,
+    pub(super) head: &'a Parts,
+    /// The path that selected `route`.
+    pub(super) path: &'a str,
+}
+
+/// Who asks. These are the only differences between the entry points' decisions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EntryPoint {
+    /// The gateway, or `policy explain` in its place.
+    Gateway,
+    /// Like the gateway, but as if every operation were enforced.
+    Shadow,
+    /// The application has already parsed and routed the request, and nothing forwards it.
+    Middleware,
+}
+
+/// What an entry point has found out so far. `C` is its notion of a caller.
+pub(super) struct Facts<C> {
+    pub(super) body: Option<Result<BodyFacts, Problem>>,
+    pub(super) has_former_record: Option<bool>,
+    pub(super) caller: Option<Result<C, Problem>>,
+}
+
+/// The next fact to obtain, or what happens to the request. No fact is requested twice.
+pub(super) enum Decision<C> {
+    NeedBody(Extent),
+    /// Whether a replaced policy has left a record of this request.
+    NeedFormerRecord,
+    NeedCaller,
+    /// A record decides the request. With `is_former`, only an existing one may.
+    Protect {
+        caller: C,
+        is_former: bool,
+    },
+    Pass(Pass),
+    Reject(Problem),
+}
+
+/// A request that runs unprotected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pass {
+    pub(crate) reason: Reason,
+    has_ignored_header: bool,
+    has_unreadable_key: bool,
+}
+
+/// Why the active policy does not protect a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// Its method is neither `POST` nor `PATCH`.
+    Method,
+    /// The `protect` setting excludes its route.
+    Route,
+    /// Its operation is in shadow mode.
+    Observed,
+    /// The key is optional, and none was found.
+    Keyless,
+    /// Its protocol defines the message to have no effects.
+    Harmless,
+    /// The message has no single response that a retry could get.
+    Unprotectable,
+}
+
+/// Whether the active policy protects a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coverage {
+    Protected,
+    Unprotected(Reason),
+}
+
+pub(super) fn decide<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Decision<C> {
+    check(request, facts).unwrap_or_else(Decision::Reject)
+}
+
+fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>, Problem> {
+    let Routed { entry, policy, route, head, .. } = *request;
+    policy.disabled.check_request(&head.method, head.uri.path())?;
+    if entry != EntryPoint::Middleware {
+        validate::method(&head.method)?;
+        refuse_hidden(&head.headers, route.settings)?;
+    }
+
+    let coverage = request.coverage();
+    let (coverage, unread) = match (request.extent(coverage), &facts.body) {
+        (None, _) => (coverage, request.misspelled_route(coverage)),
+        (Some(extent), None) => return Ok(Decision::NeedBody(extent)),
+        (Some(_), Some(Ok(body))) => with_body(coverage, body, route.settings)?,
+        (Some(_), Some(Err(problem))) => return Err(problem.clone()),
+    };
+
+    // A retry stays protected even if the policy has changed since its first attempt.
+    if let Coverage::Unprotected(reason) = coverage {
+        let may_have_record = reason != Reason::Harmless && !policy.former.is_empty();
+        match facts.has_former_record {
+            None if may_have_record => return Ok(Decision::NeedFormerRecord),
+            None | Some(false) => {
+                unread.as_ref().map_or(Ok(()), UnreadKey::check)?;
+                return Ok(Decision::Pass(Pass {
+                    reason,
+                    has_ignored_header: request.ignores_header(reason),
+                    has_unreadable_key: unread.is_some(),
+                }));
+            }
+            Some(true) => {}
+        }
+    }
+
+    // Only a protected request is authenticated, and only once its credential is unambiguous.
+    validate::check_protected(head)?;
+    let Some(caller) = facts.caller.clone().transpose()? else { return Ok(Decision::NeedCaller) };
+    reject_duplicate_content_type(&head.headers)?;
+    // A former naming may accept a key that the active one rejects.
+    if policy.former.is_empty() {
+        header_key(&head.headers, route)?;
+    }
+    Ok(Decision::Protect { caller, is_former: coverage != Coverage::Protected })
+}
+
+/// Corrects the coverage that the head suggests. Also returns a key that will have no effect.
+fn with_body(
+    by_head: Coverage,
+    body: &BodyFacts,
+    settings: &OperationSettings,
+) -> Result<(Coverage, Option<UnreadKey>), Problem> {
+    let (is_keyed, unread) = match &body.key {
+        FieldKey::Absent => (by_head == Coverage::Protected, None),
+        FieldKey::Present => (true, None),
+        FieldKey::Unreadable(unread) => (false, Some(unread.clone())),
+        FieldKey::Invalid(problem) => return Err(problem.clone()),
+    };
+    let (reason, unread) = match (body.message.role(), is_keyed) {
+        (Role::Request, true) => return Ok((Coverage::Protected, None)),
+        (Role::Request | Role::Malformed, false) => (Reason::Keyless, unread),
+        (Role::Harmless, _) => (Reason::Harmless, None),
+        (Role::OneWay, false) => (Reason::Unprotectable, unread),
+        (Role::OneWay, true) => {
+            (Reason::Unprotectable, Some(UnreadKey::new(settings, Message::UNPROTECTABLE)))
+        }
+        (Role::Batch, false) if unread.is_none() => (Reason::Unprotectable, None),
+        (Role::Batch | Role::Malformed, _) => return Err(Problem::invalid(Message::UNPROTECTABLE)),
+    };
+    Ok((Coverage::Unprotected(reason), unread))
+}
+
+impl<'a> Routed<'a> {
+    /// For a request whose own path selected `route`.
+    pub(super) fn new(
+        entry: EntryPoint,
+        policy: &'a Policy,
+        route: &'a RouteMatch<'a>,
+        head: &'a Parts,
+    ) -> Self {
+        Self { entry, policy, route, head, path: head.uri.path() }
+    }
+}
+
+impl<C> Facts<C> {
+    pub(super) fn none() -> Self {
+        Self { body: None, has_former_record: None, caller: None }
+    }
+
+    pub(super) fn message(&self) -> &Message {
+        match &self.body {
+            Some(Ok(body)) => &body.message,
+            Some(Err(_)) | None => &Message::Plain,
+        }
+    }
+}
+
+impl Pass {
+    /// Whether the response tells the client that its key had no effect.
+    pub(crate) fn ignores_key(self) -> bool {
+        self.has_ignored_header || self.has_unreadable_key
+    }
+
+    pub(super) fn count(self, traffic: &OperationTraffic) {
+        traffic.count_passed(self.has_ignored_header, self.has_unreadable_key);
+    }
+}

@@ -1,0 +1,77 @@
+//! The part of the decision that depends only on the method, the route and the headers.
+
+use http::{HeaderMap, Method};
+
+use super::{Coverage, EntryPoint, Reason, Routed};
+use crate::config::{Field, Mode, OperationSettings};
+use crate::gateway::headers::KEY;
+use crate::protocols::Extent;
+use crate::service::field_key::may_be_in_body;
+use crate::service::naming::key::brings_key;
+
+/// Whether a request has a key or must have one, whatever its body holds.
+pub(super) fn is_keyed(settings: &OperationSettings, headers: &HeaderMap) -> bool {
+    brings_key(headers, &settings.headers) || settings.required || !settings.natural_key.is_empty()
+}
+
+impl Routed<'_> {
+    /// Only `POST` and `PATCH` are protected, and only on routes whose keys the policy honours.
+    pub(in crate::gateway) fn coverage(&self) -> Coverage {
+        let settings = self.route.settings;
+        if !matches!(self.head.method, Method::POST | Method::PATCH) {
+            Coverage::Unprotected(Reason::Method)
+        } else if !self.policy.honours(self.route) {
+            Coverage::Unprotected(Reason::Route)
+        } else if !self.enforces(settings) {
+            Coverage::Unprotected(Reason::Observed)
+        } else if is_keyed(settings, &self.head.headers) {
+            Coverage::Protected
+        } else {
+            Coverage::Unprotected(Reason::Keyless)
+        }
+    }
+
+    pub(super) fn enforces(&self, settings: &OperationSettings) -> bool {
+        settings.mode == Mode::Enforce || self.entry == EntryPoint::Shadow
+    }
+
+    /// How much of the body can change `coverage`, or `None` if that is final.
+    pub(super) fn extent(&self, coverage: Coverage) -> Option<Extent> {
+        let (settings, headers) = (self.route.settings, &self.head.headers);
+        let (protocol, fields) = (settings.protocol, &settings.keys.client);
+        let needs_body = match coverage {
+            Coverage::Protected | Coverage::Unprotected(Reason::Keyless)
+                if protocol.has_envelope() =>
+            {
+                true
+            }
+            Coverage::Unprotected(Reason::Keyless) if !fields.is_empty() => {
+                fields.iter().any(|it| may_be_in_body(it, settings, headers))
+            }
+            _ => return None,
+        };
+        let reads_form = fields.iter().any(|it| matches!(it.field(), Some(Field::Form(_))));
+        Some(if needs_body { protocol.extent(headers, reads_form) } else { Extent::Nothing })
+    }
+
+    /// Whether a request that passes for this reason has a key header, which its client relies on.
+    pub(in crate::gateway) fn ignores_header(&self, reason: Reason) -> bool {
+        let headers = &self.head.headers;
+        let has_own = || brings_key(headers, &self.route.settings.headers);
+        match reason {
+            Reason::Method if self.head.method.is_safe() => false,
+            Reason::Method => has_own() || headers.contains_key(KEY) || self.has_key_of_path(),
+            Reason::Route => has_own(),
+            Reason::Observed => false,
+            Reason::Keyless | Reason::Harmless | Reason::Unprotectable => headers.contains_key(KEY),
+        }
+    }
+
+    /// Whether the request has the key header of an operation on its path.
+    fn has_key_of_path(&self) -> bool {
+        let operations = self.policy.operations().iter();
+        let keyed = operations.filter(|it| brings_key(&self.head.headers, &it.headers));
+        let mut routes = keyed.filter_map(|operation| operation.route.as_ref());
+        routes.any(|route| route.is_of(route.method(), self.path))
+    }
+}
