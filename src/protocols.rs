@@ -24,6 +24,7 @@ use protocol::fingerprint::Rules;
 use serde_json::value::RawValue;
 
 pub(crate) use self::graphql::leading_operations;
+pub(crate) use self::json_rpc::result_event;
 pub(crate) use self::message::{Message, RequestShape, Role};
 pub(crate) use self::parsed_body::{ParsedBody, ParsedJson};
 pub(crate) use self::recipient::{REPLAYED, Recipient};

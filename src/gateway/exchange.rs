@@ -237,9 +237,7 @@ async fn receive(
         Ok(is_bare_status) => is_bare_status,
         Err(error) => return lost_body(&error),
     };
-    // A response that is stored only once its body is known is buffered like an unstored one.
-    let stored = store_policy.effect(&head, None, attempt_no) == Effect::Store;
-    let limit = if stored { store_policy.max_snapshot } else { UNSTORED_BYTES_MAX };
+    let (stored, limit) = store_policy.buffering(&head, attempt_no);
     // Without a body to abort, the head alone would acknowledge the outcome.
     let has_body = !is_bare_status && !http_body::Body::is_end_stream(&body);
     let is_live = stored && store_policy.may_stream(&head) && has_body;

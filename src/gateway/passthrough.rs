@@ -84,8 +84,8 @@ pub(crate) async fn pass(
         Ok(response) => response,
         Err(failure) => {
             let unsent = matches!(failure, Failure::Unreachable(_) | Failure::Unsent(_));
-            if let Some(watch) = watch.filter(|_| unsent) {
-                watch.unsent();
+            if let Some(watch) = watch {
+                watch.on_failure(unsent);
             }
             style.render(problem(&failure, &head.method))
         }

@@ -38,7 +38,6 @@ use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
 use super::metrics::InFlight;
 use super::response::ResponseOptions;
-use super::store_policy::StorePolicy;
 use super::waiting::{Duplicate, Reply};
 use super::{Gateway, cors, grant_proof, live_stream, passthrough, request, shadow};
 use crate::auth::tenant::Identity;
@@ -253,10 +252,8 @@ impl Gateway {
             }
         };
         let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
-        let source = self.shared.settings.answers_from;
-        let rules = matched.effect_rules(matched.caller_kind(&identity.credential), source);
-        let rules = rules.for_request(input.shape().await);
-        let store_policy = StorePolicy::new(operation, rules, memory)
+        let store_policy = self
+            .store_policy(matched, &identity, input.shape().await, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let mut headers = headers::request_headers(&head.headers, &caller);

@@ -12,6 +12,7 @@ use protocol::execution::CLAIM_TIMEOUT;
 
 use super::Gateway;
 use super::decision::{BodyFacts, Buffered};
+use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, RouteMatch};
 use crate::net::body::budget::BodyMemory;
@@ -21,7 +22,7 @@ use crate::net::body::peek::{self, JsonEnd};
 use crate::net::offload;
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::problem::{Code, Problem};
-use crate::protocols::{Extent, leading_operations};
+use crate::protocols::{Extent, RequestShape, leading_operations};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
@@ -100,6 +101,19 @@ impl Gateway {
             Ok((claim, store, record.upstream_key.take().expect("a request has an upstream key")))
         })
         .await
+    }
+
+    /// What to store of the response to a request of this caller and shape.
+    pub(super) fn store_policy(
+        &self,
+        route: &RouteMatch<'_>,
+        identity: &Identity,
+        shape: RequestShape,
+        memory: BodyMemory,
+    ) -> StorePolicy {
+        let caller = route.caller_kind(&identity.credential);
+        let rules = route.effect_rules(caller, self.shared.settings.answers_from);
+        StorePolicy::new(route.settings, rules.for_request(shape), memory)
     }
 
     /// A search for the record of the request with this head.

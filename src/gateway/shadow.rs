@@ -7,42 +7,40 @@
 //! The task never delays or fails the request. If too many are running or the cluster is
 //! unavailable, the request is counted as unobserved.
 
+mod outcome;
 mod tee;
 mod verdict;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
-use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, response};
 use protocol::command::Grant;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{Claim, Command, CommandOutput, Outcome, ReleaseEvidence};
-use protocol::policy::Effect;
-use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Millis, RecordName};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::timeout;
+use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
+use protocol::{Millis, RecordName, Scope};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep_until};
 
-use self::tee::BodyCopy;
+pub(super) use self::outcome::OutcomeReporter;
+use self::outcome::{Prediction, UNKNOWN, UpstreamOutcome, marker, predict};
+use self::tee::{BodyCopy, End, Tee};
 use self::verdict::Verdict;
 pub(super) use self::verdict::register_metrics;
-use super::exchange::UNSTORED_BYTES_MAX;
-use super::{Gateway, request};
+use super::Gateway;
+use super::decision::{Decision, EntryPoint, Facts, Reason, Routed, decide};
+use super::store_policy::StorePolicy;
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, ReplayMode, RouteMatch};
-use crate::net::body::budget::BodyMemory;
+use crate::net::body::decompress::TooLarge;
 use crate::net::listener::validate;
 use crate::net::offload;
-use crate::net::rpc::RpcProtocol;
-use crate::problem::{Code, Problem};
-use crate::protocols::effect::{EffectRules, ResponseParts};
+use crate::problem::Problem;
+use crate::protocols::grpc::{self, RequestStream};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
-use crate::service::claim_input::{ClaimInput, HttpRequest};
-use crate::service::naming::key::brings_key;
+use crate::service::claim_input::HttpRequest;
 use crate::service::naming::{Located, NamedRecord, Subject};
 use crate::service::submit;
 
@@ -63,48 +61,27 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// its outcome is recorded, so a retry can arrive before that.
 const RECHECK_DELAY: Duration = Duration::from_millis(250);
 
-/// Sentinel status for an unknown outcome. Real responses with this status are never stored.
-const UNKNOWN: u16 = 504;
-
 /// Limits concurrent observations.
 pub(crate) struct Shadow {
     permits: Arc<Semaphore>,
 }
 
-/// Reports the upstream outcome to the observer. Dropping it unused means the outcome is unknown.
-pub(crate) struct OutcomeReporter {
-    memory: BodyMemory,
-    /// Whether the body of a successful response can release the key.
-    reads_success: bool,
-    outcome: oneshot::Sender<UpstreamOutcome>,
-}
-
-/// The outcome of an observed request.
-enum UpstreamOutcome {
-    /// The upstream responded. Its body is captured only if that can affect the key.
-    Response { status: u16, headers: HeaderMap, body: Option<oneshot::Receiver<BodyCopy>> },
-    /// Nothing was sent.
-    Unsent,
-}
-
 /// A key that an observed request would have executed under.
 struct Granted {
+    store: Store,
     name: RecordName,
     grant: Grant,
-    rules: EffectRules,
+    policy: StorePolicy,
 }
 
 /// Evaluates one request.
-struct Observer {
-    gateway: Gateway,
-    head: Parts,
-}
-
-/// The claim for an observed request.
-struct ShadowRequest {
-    prepared: PreparedClaim,
-    store: Store,
-    keyed: bool,
+struct Observer<'a> {
+    gateway: &'a Gateway,
+    head: &'a Parts,
+    route: RouteMatch<'a>,
+    body: BodyCopy,
+    /// Why enforcement could not have buffered the body.
+    unbuffered: Option<Problem>,
 }
 
 impl Default for Shadow {
@@ -126,203 +103,193 @@ pub(crate) fn observe(
         Verdict::Unobserved.count(matched);
         return (body, None);
     };
-    let observer = Observer { gateway: gateway.clone(), head: head.clone() };
-    let (copy, copied) = oneshot::channel();
-    let (outcome, receiver) = oneshot::channel();
-    tokio::spawn(Arc::new(observer).run(copied, receiver, permit));
     let limit = gateway.shared.settings.max_request_body.as_u64();
-    let settings = matched.settings;
-    let reads_success =
-        settings.protocol != crate::protocols::Protocol::Http || settings.body_rules.is_some();
-    let memory = resources.memory.for_unidentified();
-    let watch = OutcomeReporter { memory, reads_success, outcome };
-    (tee::tee(body, limit, resources.memory.for_unidentified().for_new_work(), copy), Some(watch))
-}
-
-impl OutcomeReporter {
-    /// Reports a response, and returns the body to forward.
-    pub(crate) fn on_response(self, head: &response::Parts, mut body: Body) -> Body {
-        let mut copied = None;
-        let protocol = RpcProtocol::of_body(&head.headers);
-        if self.reads_success || !head.status.is_success() || protocol.is_some() {
-            let (copy, receiver) = oneshot::channel();
-            let tee = if protocol == Some(RpcProtocol::Grpc) { tee::tee_grpc } else { tee::tee };
-            body = tee(body, UNSTORED_BYTES_MAX, self.memory.for_new_work(), copy);
-            copied = Some(receiver);
+    let reservation = || resources.memory.for_unidentified().for_new_work();
+    let (body, stream) = grpc::watch_stream(head, body);
+    let (body, copied) = Tee::new(body, limit, reservation());
+    let (outcome, reported) = oneshot::channel();
+    let (gateway, head) = (gateway.clone(), head.clone());
+    tokio::spawn(async move {
+        if let Some(observer) = Observer::receive(&gateway, &head, copied, stream).await {
+            observer.run(reported).await;
         }
-        let (status, headers) = (head.status.as_u16(), head.headers.clone());
-        self.report(UpstreamOutcome::Response { status, headers, body: copied });
-        body
-    }
-
-    /// Reports that nothing was sent, so the key would be released.
-    pub(crate) fn unsent(self) {
-        self.report(UpstreamOutcome::Unsent);
-    }
-
-    fn report(self, outcome: UpstreamOutcome) {
-        // The observer may already have finished.
-        let _ = self.outcome.send(outcome);
-    }
+        drop(permit);
+    });
+    (Body::new(body), Some(OutcomeReporter { reservation: reservation(), outcome }))
 }
 
-impl UpstreamOutcome {
-    /// The status that the key would keep, or `None` if it would be released.
-    async fn kept_status(self, rules: &EffectRules) -> Option<u16> {
-        let Self::Response { status, headers, body } = self else { return None };
-        let copy = match body {
-            Some(copied) => copied.await.ok(),
-            None => Some(BodyCopy::Whole(Bytes::new())),
+impl<'a> Observer<'a> {
+    /// Waits for the copy of the request body.
+    async fn receive(
+        gateway: &'a Gateway,
+        head: &'a Parts,
+        mut copied: oneshot::Receiver<BodyCopy>,
+        stream: Option<RequestStream>,
+    ) -> Option<Self> {
+        let (body, open) = tokio::select! {
+            biased;
+            body = &mut copied => (body.ok()?, None),
+            Some(open) = async { Some(stream?.stays_open().await) } => (copied.await.ok()?, Some(open)),
         };
-        let body = match &copy {
-            Some(BodyCopy::Whole(body)) => Some(&body[..]),
-            Some(BodyCopy::TooLarge | BodyCopy::OutOfMemory) | None => None,
-        };
-        match rules.effect(&ResponseParts { status, headers: &headers, body, attempt_no: 1 }) {
-            Effect::Store => Some(status),
-            Effect::Release => None,
-            Effect::Unknown => Some(UNKNOWN),
-        }
+        let (policy, limit) =
+            (&gateway.shared.policy, gateway.shared.settings.max_request_body.as_u64());
+        let unbuffered =
+            open.or_else(|| (body.end == End::TooLarge).then(|| TooLarge { limit }.into()));
+        let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
+        Some(Self { gateway, head, route, body, unbuffered })
     }
-}
 
-impl Observer {
-    async fn run(
-        self: Arc<Self>,
-        copied: oneshot::Receiver<BodyCopy>,
-        receiver: oneshot::Receiver<UpstreamOutcome>,
-        _permit: OwnedSemaphorePermit,
-    ) {
-        let evaluation = match copied.await {
-            Ok(BodyCopy::Whole(body)) => Arc::clone(&self).evaluate(body).await,
-            Ok(BodyCopy::TooLarge) => Ok((Verdict::Refused(Code::BodyTooLarge), None)),
-            Ok(BodyCopy::OutOfMemory) | Err(_) => Ok((Verdict::Unobserved, None)),
+    /// Counts the request's verdict, and records what its retries would meet.
+    async fn run(self, reported: oneshot::Receiver<UpstreamOutcome>) {
+        let evaluation = match (self.body.end, &self.unbuffered) {
+            (End::Failed | End::Abandoned, None) => Ok((Verdict::Unobserved, None)),
+            _ => self.evaluate().await,
         };
         let (verdict, granted) = evaluation.unwrap_or_else(|problem| (Verdict::of(&problem), None));
-        verdict.count(&self.matched());
-        let Some(Granted { name, grant, rules }) = granted else { return };
-        // After this the lease expires and the key is free.
-        let longest = self.matched().settings.max_execution.to_std();
-        let kept = async {
-            let Ok(outcome) = receiver.await else { return Some(UNKNOWN) };
-            outcome.kept_status(&rules).await
-        };
-        let command = match timeout(longest, kept).await.unwrap_or(Some(UNKNOWN)) {
-            Some(status) => {
-                let response =
-                    StoredResponse { status, headers: vec![], body: StoredBody::Omitted };
-                Command::Complete { name, grant, response }
+        verdict.count(&self.route);
+        let Some(Granted { store, name, grant, policy }) = granted else { return };
+        let (operation, started) = (self.route.settings, self.body.ended);
+        drop(self.body);
+        let takes_over = matches!(operation.record_policy().on_unknown, OnUnknown::Takeover { .. });
+        let command = match predict(reported, &policy, operation, started).await {
+            Prediction::Stored(response) => Command::Complete { name, grant, response },
+            Prediction::Unknown if !takes_over => {
+                Command::Complete { name, grant, response: marker(UNKNOWN) }
             }
-            None => Command::Release { name, grant, evidence: ReleaseEvidence::Shadow },
+            Prediction::Unknown | Prediction::Released => {
+                Command::Release { name, grant, evidence: ReleaseEvidence::Shadow }
+            }
         };
-        let backend = &self.gateway.shared.backend;
-        if submit::command(backend, command, Instant::now() + SUBMIT_TIMEOUT).await.is_err() {
+        if submit::command(&store, command, deadline()).await.is_err() {
             tracing::debug!("failed to record a shadow mode outcome");
         }
     }
 
-    fn matched(&self) -> RouteMatch<'_> {
-        let Parts { method, uri, headers, .. } = &self.head;
-        self.gateway.shared.policy.matching_request(method, uri.path(), headers)
-    }
-
-    fn effect_rules(&self, identity: &Identity) -> EffectRules {
-        let (matched, source) = (self.matched(), self.gateway.shared.settings.answers_from);
-        matched.effect_rules(matched.caller_kind(&identity.credential), source)
-    }
-
     /// Returns the verdict, and the grant if the request would have executed under a key.
-    async fn evaluate(self: Arc<Self>, body: Bytes) -> Result<(Verdict, Option<Granted>), Problem> {
-        validate::check_protected(&self.head)?;
-        let identity = self.gateway.identity(&self.head, &self.matched()).await?;
-        let rules = self.effect_rules(&identity);
-        let ShadowRequest { prepared, store: backend, keyed } =
-            Arc::clone(&self).prepare(&body, identity).await?;
-        let PreparedClaim { mut claim, input } = prepared;
-        let rules = rules.for_request(input.shape().await);
-        let mut decided = decide(&backend, &mut claim, &input).await?;
-        if keyed && matches!(decided.outcome, Outcome::InProgress { .. }) {
-            tokio::time::sleep(RECHECK_DELAY).await;
-            decided = decide(&backend, &mut claim, &input).await?;
-        }
-        Ok(match decided.outcome {
-            Outcome::Granted { .. } if !keyed => (Verdict::Keyless, None),
-            Outcome::Granted { grant, .. } => {
-                (Verdict::New, Some(Granted { name: claim.name, grant, rules }))
+    async fn evaluate(&self) -> Result<(Verdict, Option<Granted>), Problem> {
+        let Self { gateway, head, route, .. } = self;
+        let request = Routed::new(EntryPoint::Shadow, &gateway.shared.policy, route, head);
+        let mut facts = Facts::none();
+        loop {
+            match decide(&request, &facts) {
+                Decision::NeedBody(extent) => {
+                    let mut body = Body::from(self.body.bytes.clone());
+                    facts.body = Some(gateway.read_body(head, &mut body, route, extent).await);
+                }
+                Decision::NeedFormerRecord => {
+                    let found = async { self.locate(&self.identity().await?, true).await };
+                    facts.has_former_record = Some(matches!(found.await, Ok(Some(_))));
+                }
+                Decision::NeedCaller => facts.caller = Some(gateway.identity(head, route).await),
+                Decision::Protect { caller, is_former } => {
+                    return self.protect(&caller, is_former).await;
+                }
+                Decision::Pass(pass) => {
+                    let is_twin = pass.reason != Reason::Harmless && self.has_twin().await?;
+                    return Ok((
+                        if is_twin { Verdict::KeylessTwin } else { Verdict::Keyless },
+                        None,
+                    ));
+                }
+                Decision::Reject(problem) => return Err(problem),
             }
-            _ if !keyed => (Verdict::KeylessTwin, None),
-            _ => (Verdict::by(&decided), None),
-        })
-    }
-
-    /// Builds the claim as if the request were protected.
-    async fn prepare(
-        self: Arc<Self>,
-        body: &Bytes,
-        identity: Identity,
-    ) -> Result<ShadowRequest, Problem> {
-        request::reject_duplicate_content_type(&self.head.headers)?;
-        let memory = self.gateway.shared.resources.memory.for_tenant(&identity.tenant);
-        let request = self.gateway.decode(&self.head, body, &memory).await?;
-        let (observer, bytes) = (Arc::clone(&self), request.content.body.len());
-        let inspect = move || (observer.is_keyed(&request), request);
-        let (keyed, request) = offload::run(bytes, inspect).await;
-        let keyless = (!keyed).then(|| request.clone());
-        let mut search = self.gateway.search(&self.head, Ok(&identity), Mode::Shadow);
-        search.is_linearizable = true;
-        let located = search.locate_if(keyed, Subject::Request(request)).await?;
-        offload::run(bytes, move || self.build(located, keyless, &identity)).await
-    }
-
-    fn is_keyed(&self, request: &HttpRequest) -> bool {
-        let matched = self.matched();
-        let operation = matched.settings;
-        if operation.protocol.message(&request.content.body).role()
-            == crate::protocols::Role::Harmless
-        {
-            return false;
         }
-        !operation.natural_key.is_empty()
-            || operation.required
-            || brings_key(&request.headers, &operation.headers)
-            || request.has_field_key(&matched)
-            || (matched.settings.money && request.unread_key(matched.settings, false).is_some())
     }
 
-    /// Builds the claim of the `located` record, or else of the `keyless` request.
-    fn build(
+    /// Claims the request's key, and waits for an earlier request as long as a duplicate would.
+    async fn protect(
         &self,
-        located: Option<Located>,
-        keyless: Option<HttpRequest>,
-        identity: &Identity,
-    ) -> Result<ShadowRequest, Problem> {
-        let (matched, shared) = (self.matched(), &self.gateway.shared);
-        let (record, scope, store, subject) = match (located, keyless) {
-            (Some(Located { record, store, subject, .. }), _) => (record, None, store, subject),
-            (None, request) => {
-                let request = request.expect("a request with a key has a record");
-                let (record, scope) = NamedRecord::keyless(&matched, identity, &request)?;
-                (record, Some(scope), shared.backend.clone(), Subject::Request(request))
-            }
+        caller: &Identity,
+        is_former: bool,
+    ) -> Result<(Verdict, Option<Granted>), Problem> {
+        let Some(Located { record, store, subject, .. }) = self.locate(caller, is_former).await?
+        else {
+            return Ok((Verdict::Keyless, None));
         };
-        let keyed = scope.is_none();
-        // Keyless records are never completed; they expire with their lease.
-        let lease = if keyed { matched.settings.max_execution } else { TWIN_WINDOW };
-        let prepared = ClaimBuilder::new(&shared.policy, &matched, &record)
-            .lease(lease)
-            .terms(terms(matched.settings))
-            .build_shadow(&store, subject.into_content(), scope.as_ref())?;
-        Ok(ShadowRequest { prepared, store, keyed })
+        let mut prepared = self.prepare(&store, record, subject, None).await?;
+        let mut decided = claim(&store, &mut prepared).await?;
+        let (operation, began) = (self.route.settings, Instant::now());
+        let ends = began + RECHECK_DELAY + operation.timing.wait.to_std();
+        while matches!(decided.outcome, Outcome::InProgress { .. }) && Instant::now() < ends {
+            sleep_until(ends.min(Instant::now() + began.elapsed().max(RECHECK_DELAY))).await;
+            decided = claim(&store, &mut prepared).await?;
+        }
+        let Outcome::Granted { grant, .. } = decided.outcome else {
+            return Ok((Verdict::by(decided, operation.replay), None));
+        };
+        let memory = self.gateway.shared.resources.memory.clone();
+        let policy =
+            self.gateway.store_policy(&self.route, caller, prepared.input.shape().await, memory);
+        Ok((Verdict::New, Some(Granted { store, name: prepared.claim.name, grant, policy })))
+    }
+
+    /// Whether the same caller has just sent the same unprotected request. Enforcement neither
+    /// authenticates nor buffers such a request, so failing at that is no rejection.
+    async fn has_twin(&self) -> Result<bool, Problem> {
+        let named = async {
+            let caller = self.identity().await?;
+            let (request, policy) =
+                (self.request(&caller).await?, Arc::clone(&self.gateway.shared.policy));
+            offload::run(request.content.body.len(), move || {
+                NamedRecord::keyless(&request.route(&policy), &caller, &request)
+                    .map(|it| (it, request))
+            })
+            .await
+        };
+        let Ok(((record, scope), request)) = named.await else { return Ok(false) };
+        let store = &self.gateway.shared.backend;
+        let mut prepared =
+            self.prepare(store, record, Subject::Request(request), Some(scope)).await?;
+        Ok(matches!(claim(store, &mut prepared).await?.outcome, Outcome::InProgress { .. }))
+    }
+
+    /// The caller of a request that enforcement might not authenticate.
+    async fn identity(&self) -> Result<Identity, Problem> {
+        validate::check_protected(self.head)?;
+        self.gateway.identity(self.head, &self.route).await
+    }
+
+    async fn request(&self, caller: &Identity) -> Result<HttpRequest, Problem> {
+        self.unbuffered.clone().map_or(Ok(()), Err)?;
+        let memory = self.gateway.shared.resources.memory.for_tenant(&caller.tenant);
+        self.gateway.decode(self.head, &self.body.bytes, &memory).await
+    }
+
+    async fn locate(&self, caller: &Identity, is_former: bool) -> Result<Option<Located>, Problem> {
+        let mut search = self.gateway.search(self.head, Ok(caller), Mode::Shadow);
+        search.is_linearizable = true;
+        search.locate_if(!is_former, Subject::Request(self.request(caller).await?)).await
+    }
+
+    /// Builds the claim of `record`, which has the scope `keyless` if the request has no key.
+    async fn prepare(
+        &self,
+        store: &Store,
+        record: NamedRecord,
+        subject: Subject,
+        keyless: Option<Scope>,
+    ) -> Result<PreparedClaim, Problem> {
+        let (policy, store) = (Arc::clone(&self.gateway.shared.policy), store.clone());
+        offload::run(subject.bytes(), move || {
+            let route = subject.settings(&policy)?;
+            // Keyless records are never completed; they expire with their lease.
+            let lease = if keyless.is_some() { TWIN_WINDOW } else { route.settings.max_execution };
+            ClaimBuilder::new(&policy, &route, &record)
+                .lease(lease)
+                .terms(terms(route.settings))
+                .build_shadow(&store, subject.into_content(), keyless.as_ref())
+        })
+        .await
     }
 }
 
-async fn decide(
-    backend: &Store,
-    claim: &mut Claim,
-    input: &Arc<ClaimInput>,
-) -> Result<CommandOutput, Problem> {
-    let deadline = Instant::now() + SUBMIT_TIMEOUT;
-    submit::claim(backend, claim, input, ReplayMode::Snapshot, deadline, &mut false).await
+async fn claim(store: &Store, prepared: &mut PreparedClaim) -> Result<CommandOutput, Problem> {
+    let PreparedClaim { claim, input } = prepared;
+    submit::claim(store, claim, input, ReplayMode::Snapshot, deadline(), &mut false).await
+}
+
+fn deadline() -> std::time::Instant {
+    std::time::Instant::now() + SUBMIT_TIMEOUT
 }
 
 /// The policy for shadow records: capped retention, and unknown outcomes are forgotten.

@@ -11,7 +11,7 @@ use protocol::policy::Effect;
 use protocol::response::{BodySummary, StoredBody, StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
 
-use super::exchange::{UpstreamBody, UpstreamResponse};
+use super::exchange::{UNSTORED_BYTES_MAX, UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::live_stream::StreamWriter;
 use super::upstream::Reply;
@@ -102,6 +102,12 @@ impl StorePolicy {
             Some(is_continued) => self.rules.journaled(&response, is_continued).1,
             None => self.rules.effect(&response),
         }
+    }
+
+    /// Whether the head of a response is enough to store it, and how much of its body to buffer.
+    pub(super) fn buffering(&self, head: &response::Parts, attempt_no: u32) -> (bool, u64) {
+        let is_stored = self.effect(head, None, attempt_no) == Effect::Store;
+        (is_stored, if is_stored { self.max_snapshot } else { UNSTORED_BYTES_MAX })
     }
 
     /// What a response shows about the grant's journal, if it has one.

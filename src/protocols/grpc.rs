@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::policy::check_stored_header;
 
 pub(super) use self::delivery::deliver;
-pub(crate) use self::request::{adapt_headers, buffer_unless_open};
+pub(crate) use self::request::{RequestStream, adapt_headers, buffer_unless_open, watch_stream};
 use crate::net::rpc::{RpcProtocol, STATUS};
 
 const GRPC: &str = "application/grpc";

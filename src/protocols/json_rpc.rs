@@ -6,8 +6,9 @@ mod response;
 use protocol::fingerprint::{Place, Rules};
 
 pub(super) use self::delivery::deliver;
+use crate::net::event_stream::events;
 use crate::net::json::{member, members};
-use crate::net::json_rpc::{CallKind, Message, with_members};
+use crate::net::json_rpc::{CallKind, Message, Reply, with_members};
 use crate::net::raw_json;
 
 /// The version of fingerprints that cover a [`normalized`] call. Feature version 8 writes them.
@@ -16,6 +17,11 @@ pub(super) const FINGERPRINT_VERSION: u8 = 0x82;
 /// Returns `None` if `body` is not JSON-RPC.
 pub(super) fn message(body: &[u8]) -> Option<Message> {
     Message::of(raw_json::parse(body)?)
+}
+
+/// The event that is stored of a [stream of progress](super::RequestShape::has_progress).
+pub(crate) fn result_event(stream: &[u8]) -> Option<Vec<u8>> {
+    events(stream).find(|event| Reply::parse(&event.data).is_some()).map(|event| event.encode())
 }
 
 /// A call without what differs between its attempts, or `None` if `body` is not a call.

@@ -7,100 +7,96 @@ use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::net::body::budget::Reservation;
 use crate::net::rpc::trailer_frame;
 
-/// The result of capturing a body.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum BodyCopy {
-    /// The complete body.
-    Whole(Bytes),
-    /// The body exceeded the limit.
-    TooLarge,
-    /// The memory budget was exhausted.
-    OutOfMemory,
+/// A body, or as much of it as was captured.
+pub(super) struct BodyCopy {
+    pub(super) bytes: Bytes,
+    pub(super) end: End,
+    /// When its first bytes arrived.
+    pub(super) began: Option<Instant>,
+    pub(super) ended: Instant,
 }
 
-struct Tee {
+/// Why capturing ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Complete,
+    /// The bytes so far exceed the limit.
+    TooLarge,
+    /// The sender broke off.
+    Failed,
+    /// The reader stopped, or the memory budget was exhausted.
+    Abandoned,
+}
+
+/// A body that is captured as it is read.
+pub(super) struct Tee {
     body: Body,
     limit: u64,
     length: u64,
     keeps_trailers: bool,
+    began: Option<Instant>,
     /// The frames so far, shared with the reader by reference count.
     parts: Vec<Bytes>,
-    /// Memory for `parts`; `None` once capture is abandoned.
-    reservation: Option<Reservation>,
-    /// Receives the result when the body ends. Dropped if the body fails.
-    copy: Option<oneshot::Sender<BodyCopy>>,
-}
-
-/// Wraps `body` so that `copy` receives it when it ends, if it is at most `limit` bytes.
-pub(super) fn tee(
-    body: Body,
-    limit: u64,
-    reservation: Reservation,
-    copy: oneshot::Sender<BodyCopy>,
-) -> Body {
-    Body::new(Tee::new(body, limit, reservation, copy))
-}
-
-/// Like [`tee`], but the copy ends with the trailers, as in gRPC-Web.
-pub(super) fn tee_grpc(
-    body: Body,
-    limit: u64,
-    reservation: Reservation,
-    copy: oneshot::Sender<BodyCopy>,
-) -> Body {
-    Body::new(Tee { keeps_trailers: true, ..Tee::new(body, limit, reservation, copy) })
+    /// The memory for `parts`, and who gets them; `None` once capturing has ended.
+    capture: Option<(Reservation, oneshot::Sender<BodyCopy>)>,
 }
 
 impl Tee {
-    fn new(
+    pub(super) fn new(
         body: Body,
         limit: u64,
         reservation: Reservation,
-        copy: oneshot::Sender<BodyCopy>,
-    ) -> Self {
-        let (parts, reservation, copy) = (Vec::new(), Some(reservation), Some(copy));
+    ) -> (Self, oneshot::Receiver<BodyCopy>) {
+        let (copy, copied) = oneshot::channel();
+        let (parts, capture) = (Vec::new(), Some((reservation, copy)));
         let mut tee =
-            Self { body, limit, length: 0, keeps_trailers: false, parts, reservation, copy };
+            Self { body, limit, length: 0, keeps_trailers: false, began: None, parts, capture };
         tee.check_end();
-        tee
+        (tee, copied)
+    }
+
+    /// Makes the copy end with the trailers, as in gRPC-Web.
+    pub(super) fn keeping_trailers(mut self, keeps_trailers: bool) -> Self {
+        self.keeps_trailers = keeps_trailers;
+        self
     }
 
     fn keep(&mut self, data: &Bytes) {
+        let Some((reservation, copy)) = &mut self.capture else { return };
+        if copy.is_closed() || reservation.grow(data.len()).is_err() {
+            return self.end(End::Abandoned);
+        }
+        self.began.get_or_insert_with(Instant::now);
+        self.parts.push(data.clone());
         self.length += data.len() as u64;
-        let fits = self.length <= self.limit;
-        let has_capacity = self
-            .reservation
-            .as_mut()
-            .is_some_and(|reservation| reservation.grow(data.len()).is_ok());
-        if fits && has_capacity {
-            self.parts.push(data.clone());
-        } else {
-            self.parts = Vec::new();
-            self.reservation = None;
+        if self.length > self.limit {
+            self.end(End::TooLarge);
         }
     }
 
     /// Checks for the end eagerly: a reader that knows the length may not poll again.
     fn check_end(&mut self) {
         if self.body.is_end_stream() {
-            self.end();
+            self.end(End::Complete);
         }
     }
 
-    fn end(&mut self) {
-        let Some(copy) = self.copy.take() else { return };
-        let parts = std::mem::take(&mut self.parts);
-        let copied = match self.reservation.take() {
-            _ if self.length > self.limit => BodyCopy::TooLarge,
-            None => BodyCopy::OutOfMemory,
-            Some(reservation) => BodyCopy::Whole(reservation.hold(joined(parts))),
-        };
+    fn end(&mut self, end: End) {
+        let Some((reservation, copy)) = self.capture.take() else { return };
+        let bytes = reservation.hold(joined(std::mem::take(&mut self.parts)));
         // The observer may already have finished.
-        let _ = copy.send(copied);
+        let _ = copy.send(BodyCopy { bytes, end, began: self.began, ended: Instant::now() });
+    }
+}
+
+impl Drop for Tee {
+    fn drop(&mut self) {
+        self.end(End::Abandoned);
     }
 }
 
@@ -124,18 +120,18 @@ impl http_body::Body for Tee {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         match &frame {
-            None => self.end(),
+            None => self.end(End::Complete),
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
                     self.keep(data);
                 }
                 if let Some(trailers) = frame.trailers_ref().filter(|_| self.keeps_trailers) {
                     self.keep(&trailer_frame(trailers));
-                    self.end();
+                    self.end(End::Complete);
                 }
                 self.check_end();
             }
-            Some(Err(_)) => self.copy = None,
+            Some(Err(_)) => self.end(End::Failed),
         }
         Poll::Ready(frame)
     }
@@ -160,35 +156,30 @@ mod tests {
     use super::*;
     use crate::net::body::budget::BodyMemory;
 
-    async fn copied(parts: &[&'static str], limit: u64, memory: u64) -> BodyCopy {
+    async fn copied(parts: &[&'static str], limit: u64, memory: u64) -> (Bytes, End) {
         let parts: Vec<_> = parts.iter().map(|part| Ok::<_, Infallible>(*part)).collect();
-        let (copy, copied) = oneshot::channel();
         let reservation = BodyMemory::new(ByteSize::b(memory)).for_in_flight_work();
-        let body = tee(Body::from_stream(stream::iter(parts.clone())), limit, reservation, copy);
+        let (body, copied) =
+            Tee::new(Body::from_stream(stream::iter(parts.clone())), limit, reservation);
         let passed = body.collect().await.unwrap().to_bytes();
         assert_eq!(passed, parts.into_iter().map(Result::unwrap).collect::<String>());
-        copied.await.unwrap()
+        copied.await.map(|it| (it.bytes, it.end)).unwrap()
     }
 
     #[tokio::test]
     async fn body_passes_whether_or_not_it_can_be_stored() {
         let parts = ["abc", "", "de"];
-        assert_eq!(copied(&parts, 5, 5).await, BodyCopy::Whole("abcde".into()));
-        assert_eq!(copied(&parts, 4, 5).await, BodyCopy::TooLarge);
-        assert_eq!(copied(&parts, 5, 4).await, BodyCopy::OutOfMemory);
-        assert_eq!(copied(&[], 0, 0).await, BodyCopy::Whole("".into()));
+        assert_eq!(copied(&parts, 5, 5).await, ("abcde".into(), End::Complete));
+        assert_eq!(copied(&parts, 4, 5).await, ("abcde".into(), End::TooLarge));
+        assert_eq!(copied(&parts, 5, 4).await, ("abc".into(), End::Abandoned));
+        assert_eq!(copied(&[], 0, 0).await, ("".into(), End::Complete));
     }
 
     #[tokio::test]
-    async fn truncated_body_is_not_reported() {
-        let (copy, copied) = oneshot::channel();
+    async fn truncated_body_is_not_reported_as_complete() {
         let reservation = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
-        drop(tee(
-            Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()),
-            9,
-            reservation,
-            copy,
-        ));
-        assert!(copied.await.is_err());
+        let body = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+        let (_, copied) = Tee::new(body, 9, reservation);
+        assert_eq!(copied.await.unwrap().end, End::Abandoned);
     }
 }

@@ -2,10 +2,12 @@
 
 use protocol::internal::{CommandOutput, Outcome};
 use protocol::policy::is_never_stored;
+use protocol::response::StoredBody;
 
-use crate::config::{Mode, Policy, RouteMatch};
+use crate::config::{Mode, Policy, ReplayMode, RouteMatch};
 use crate::gateway::metrics;
 use crate::problem::{Code, Problem};
+use crate::service::replay::ReplayResponse;
 
 /// How a request would have been handled under enforcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +18,9 @@ pub(super) enum Verdict {
     Replay,
     /// It would have been rejected with this code.
     Refused(Code),
-    /// It has no key and would have run.
+    /// It would have run unprotected.
     Keyless,
-    /// It has no key and duplicates a recent keyless request.
+    /// It would have run unprotected, and duplicates a recent request that would have too.
     KeylessTwin,
     /// It could not be evaluated.
     Unobserved,
@@ -49,13 +51,19 @@ impl Verdict {
     }
 
     /// The verdict for a claim that was not granted.
-    pub(super) fn by(decided: &CommandOutput) -> Self {
-        match &decided.outcome {
+    pub(super) fn by(decided: CommandOutput, mode: ReplayMode) -> Self {
+        match decided.outcome {
             Outcome::Replay(replay) if is_never_stored(replay.response.status) => {
                 Self::Refused(Code::OutcomeIndeterminate)
             }
-            Outcome::Replay(_) => Self::Replay,
-            outcome => Problem::of_outcome(outcome, decided.basis.time)
+            Outcome::Replay(mut replay) => {
+                // Shadow records omit even the bodies that enforcement would store.
+                if replay.response.body == StoredBody::Omitted {
+                    replay.response.body = StoredBody::Whole(Vec::new());
+                }
+                ReplayResponse::by(mode, *replay).map_or_else(|it| Self::of(&it), |_| Self::Replay)
+            }
+            outcome => Problem::of_outcome(&outcome, decided.basis.time)
                 .map_or(Self::Unobserved, |problem| Self::of(&problem)),
         }
     }

@@ -54,20 +54,39 @@ pub(crate) async fn buffer_unless_open<T, F: Future<Output = Result<T, Problem>>
     body: Body,
     buffer: impl FnOnce(Body) -> F,
 ) -> Result<T, Problem> {
+    match watch_stream(head, body) {
+        (body, None) => buffer(body).await,
+        (body, Some(stream)) => tokio::select! {
+            biased;
+            buffered = Box::pin(buffer(body)) => buffered,
+            problem = stream.stays_open() => Err(problem),
+        },
+    }
+}
+
+/// A request body that its client may keep open while it waits for a response.
+pub(crate) struct RequestStream(watch::Receiver<bool>);
+
+/// Returns the unchanged body, and its progress if it may be a [`RequestStream`].
+pub(crate) fn watch_stream(head: &Parts, body: Body) -> (Body, Option<RequestStream>) {
     let may_stay_open = head.version == Version::HTTP_2 && body.size_hint().exact().is_none();
     let protocol = RpcProtocol::of_body(&head.headers);
     let Some(protocol) = protocol.filter(|it| may_stay_open && it.allows_request_streams()) else {
-        return buffer(body).await;
+        return (body, None);
     };
     let (progress, paused) = watch::channel(true);
     let body = Body::new(WatchedBody { body, splitter: Splitter::new(protocol), progress });
-    tokio::select! {
-        biased;
-        buffered = Box::pin(buffer(body)) => buffered,
-        () = long_pause(paused) => Err(Problem::invalid(format!(
+    (body, Some(RequestStream(paused)))
+}
+
+impl RequestStream {
+    /// Resolves to the rejection of a protected call, if the client pauses for too long.
+    pub(crate) async fn stays_open(self) -> Problem {
+        long_pause(self.0).await;
+        Problem::invalid(format!(
             "a call with an idempotency key must send its whole request first, but this stream \
              stayed open for {PAUSE_MAX:?}; close it, or omit the key; nothing was executed"
-        ))),
+        ))
     }
 }
 
