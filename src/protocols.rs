@@ -65,6 +65,8 @@ pub(crate) enum Extent {
     FirstMessage,
     /// The operation at the start of an upload, whose files may exceed the size limit.
     FirstPart,
+    /// All of it if it is within the size limit, and otherwise nothing.
+    WholeIfSmall,
     Whole,
 }
 

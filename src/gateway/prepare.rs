@@ -69,6 +69,11 @@ impl Gateway {
                 let end = protobuf::first_message_end;
                 (bytes, *body) = peek::read(take(body), limit, memory.for_new_work(), end).await?;
             }
+            Extent::WholeIfSmall if body.size_hint().lower() > limit => {}
+            Extent::WholeIfSmall => {
+                (bytes, *body) =
+                    peek::read(take(body), limit, memory.for_new_work(), |_| None).await?;
+            }
             Extent::FirstPart if bytes.is_some() => {}
             Extent::FirstPart | Extent::Whole => {
                 let whole = buffer::read(take(body), limit, memory.for_new_work()).await?;

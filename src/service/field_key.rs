@@ -12,7 +12,7 @@ use protocol::fingerprint::{is_form, is_multipart_form};
 use protocol::key::{NaturalKey, NaturalKeyError};
 use serde_json::Value;
 
-pub(crate) use self::unread::UnreadKey;
+pub(crate) use self::unread::{UnreadKey, can_rule_out_key};
 use super::claim_input::HttpRequest;
 use crate::config::{Field, OperationSettings, RouteMatch, Source};
 use crate::net::raw_json::mentions;

@@ -52,7 +52,7 @@ impl Buffered {
         let bytes = bytes.filter(|it| extent != Extent::Nothing || it.is_empty());
         match &bytes {
             Some(it) => request.content = Content::held(&request.headers, it, limit, reservation)?,
-            None if extent == Extent::Nothing => {}
+            None if matches!(extent, Extent::Nothing | Extent::WholeIfSmall) => {}
             None => return Err(TooLarge { limit }.into()),
         }
         let message = settings.protocol.message(&request.content.body);

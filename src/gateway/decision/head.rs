@@ -6,7 +6,7 @@ use super::{Coverage, EntryPoint, Reason, Routed};
 use crate::config::{Field, Mode, OperationSettings};
 use crate::gateway::headers::KEY;
 use crate::protocols::Extent;
-use crate::service::field_key::may_be_in_body;
+use crate::service::field_key::{can_rule_out_key, may_be_in_body};
 use crate::service::naming::key::brings_key;
 
 /// Whether a request has a key or must have one, whatever its body holds.
@@ -51,7 +51,14 @@ impl Routed<'_> {
             _ => return None,
         };
         let reads_form = fields.iter().any(|it| matches!(it.field(), Some(Field::Form(_))));
-        Some(if needs_body { protocol.extent(headers, reads_form) } else { Extent::Nothing })
+        Some(if needs_body {
+            protocol.extent(headers, reads_form)
+        } else if settings.money && can_rule_out_key(settings, headers) {
+            // Without a look at its body, the request would be refused.
+            Extent::WholeIfSmall
+        } else {
+            Extent::Nothing
+        })
     }
 
     /// Whether a request that passes for this reason has a key header, which its client relies on.

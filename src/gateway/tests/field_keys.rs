@@ -98,6 +98,10 @@ async fn a_natural_key_needs_each_of_its_fields() {
     }
 }
 
+fn part(name: &str, value: &str) -> String {
+    format!("--b\r\ncontent-disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n--b--\r\n")
+}
+
 const POINTER: &str = "key_from = ['/request_id']";
 const GRAPHQL: &str = "profile = 'graphql'\nkey_from = ['/variables/input/key']";
 
@@ -107,12 +111,18 @@ async fn unreadable_key_is_refused_or_reported() {
     for (settings, suffix, media_type, body) in [
         (POINTER, "", "application/x-protobuf", "\n\x01k"),
         (POINTER, "", FORM, "request_id=k"),
-        (POINTER, "", MULTIPART, file),
+        (POINTER, "", FORM, "order%5BrequestId%5D=k"),
+        (POINTER, "", FORM, "payload=%7B%22request_id%22%3A%22k%22%7D"),
+        (POINTER, "", FORM, "eyJyZXF1ZXN0X2lkIjoiYWIifQ=="),
+        (POINTER, "", FORM, "<order key='k'/>"),
+        (POINTER, "", MULTIPART, &part("order", r#"{"requestId":"k"}"#)),
+        ("key_from = ['/key']", "", MULTIPART, file),
+        (GRAPHQL, "", FORM, "query=mutation+%7Bpay(key%3A1)%7D"),
         (POINTER, "", JSON, r#"{"requestId":"k"}"#),
         (POINTER, "", JSON, r#"[{},{"request_id":"k"}]"#),
         (POINTER, "", JSON, r#"{"request\u005fid":"k","n":NaN}"#),
         (POINTER, "?requestId=k", JSON, "{}"),
-        (POINTER, "/", JSON, r#"{"request_id":"k"}"#),
+        (POINTER, ";v=1", JSON, r#"{"request_id":"k"}"#),
         ("natural_key = ['/id']", ";v=1", JSON, r#"{"id":"k"}"#),
         ("key_from = ['query: key']", "?key=k", JSON, "{}"),
         ("key_from = ['form:key']", "", JSON, r#"{"key":"k"}"#),
@@ -143,6 +153,9 @@ async fn request_that_clearly_has_no_key_passes_under_money() {
         (POINTER, "?a=1", JSON, r#"{"request_id":null,"parent":{"request_id":1}}"#),
         (POINTER, "/other", JSON, r#"{"request_id":"k"}"#),
         (KEY_FROM, "", FORM, "a=key"),
+        (POINTER, "", FORM, "amount=5&note=&sort=request_id"),
+        (POINTER, "", MULTIPART, &part("amount", "5")),
+        ("key_from = ['form:key']", "", JSON, r#"{"amount":5}"#),
         ("key_from = ['query:key']", "", "image/png", "png"),
         (GRAPHQL, "", JSON, r#"{"query":"{ item(key: 1) }","variables":"{}"}"#),
         (GRAPHQL, "", JSON, r#"{"query":"mutation ($key: ID) { pay(key: $key) }"}"#),
@@ -151,6 +164,13 @@ async fn request_that_clearly_has_no_key_passes_under_money() {
         let got = post(&served, suffix, media_type, body).await;
         assert_eq!((got.status(), got.one("idempotency-status")), (200, None), "{body}");
     }
+}
+
+#[tokio::test]
+async fn form_that_is_too_large_to_search_is_refused_under_money() {
+    let (_stub, served) = serve(&format!("{POINTER}\nmoney = true")).await;
+    let got = post(&served, "", MULTIPART, &part("photo", &"x".repeat(70_000))).await;
+    assert_eq!(got.problem(), (400, "key-missing".into()));
 }
 
 #[tokio::test]

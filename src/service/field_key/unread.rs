@@ -3,16 +3,17 @@
 //! The API may find a key where oncegate does not, and its client then retries in the belief that
 //! this is safe. No key is guessed here, because a wrong guess would replay another request.
 
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
 use percent_encoding::percent_decode;
-use protocol::fingerprint::{is_form, is_multipart_form};
+use protocol::fingerprint::{is_form, is_json, is_multipart_form, parts_named};
 use serde_json::value::RawValue;
 
 use crate::config::{Field, OperationSettings, Source};
-use crate::net::json;
-use crate::net::raw_json;
 use crate::net::rpc::{RpcProtocol, protobuf};
+use crate::net::{form, json, raw_json};
 use crate::problem::{Code, Problem};
-use crate::protocols::Protocol;
+use crate::protocols::{FieldSource, Protocol};
 use crate::service::claim_input::HttpRequest;
 
 /// How many unexpected arrays and strings are opened, each of which is read once more.
@@ -41,6 +42,17 @@ impl UnreadKey {
     }
 }
 
+/// Whether a body with these headers can show that it has no key, although no field is read from
+/// its format. That takes a format in which fields have names.
+pub(crate) fn can_rule_out_key(settings: &OperationSettings, headers: &HeaderMap) -> bool {
+    let has_names =
+        |it: &[u8]| is_multipart_form(it) || is_json(it) || it.starts_with(b"text/plain");
+    let mut fields = settings.keys.client.iter().filter_map(Source::field);
+    fields.any(|it| matches!(it, Field::Json(_) | Field::Form(_)))
+        && RpcProtocol::of_body(headers).is_none()
+        && headers.get(CONTENT_TYPE).is_some_and(|it| has_names(it.as_bytes()))
+}
+
 impl HttpRequest {
     /// Examines a request in which [`Self::field_key`] found nothing. `omits_body` means that it
     /// has a body which was not buffered, because no field can be read from its format.
@@ -53,13 +65,13 @@ impl HttpRequest {
         let document = settings.protocol.document(&source);
         let is_any_form =
             source.content_type.is_some_and(|it| is_form(it) || is_multipart_form(it));
-        let reads_body = |field: &Source| match field {
-            Source::Field(Field::Json(_)) => document.is_some(),
-            Source::Field(Field::Form(_)) => is_any_form && document.is_none(),
+        let is_searched = |field: &Source| match field {
+            Source::Field(Field::Json(_)) => document.is_some() || self.is_valid_form(),
+            Source::Field(Field::Form(_)) => document.is_some() || is_any_form,
             Source::Proto(_) => protobuf::is_protobuf(&self.headers),
             Source::Field(_) | Source::Path(_) => false,
         };
-        let is_opaque = (omits_body || !source.body.is_empty()) && !fields.iter().any(reads_body);
+        let is_opaque = (omits_body || !source.body.is_empty()) && !fields.iter().any(is_searched);
         // An RPC has no query, so its key can only be in its message.
         let is_rpc = RpcProtocol::of_request(&self.headers).is_some();
         let (field, why) = fields.iter().find_map(|field| {
@@ -75,6 +87,15 @@ impl HttpRequest {
         Some(UnreadKey::new(settings, detail))
     }
 
+    fn is_valid_form(&self) -> bool {
+        let FieldSource { content_type, body, .. } = self.fields();
+        match content_type.filter(|_| self.content.encoding.is_none()) {
+            Some(it) if is_multipart_form(it) => parts_named(it, body, "").is_some(),
+            Some(it) => is_form(it) && form::has_only_pairs(body),
+            None => false,
+        }
+    }
+
     /// Many frameworks merge the query with the body, and accept several spellings of a name.
     fn is_misplaced(&self, field: &Field, document: Option<&RawValue>, protocol: Protocol) -> bool {
         let path = match field {
@@ -84,14 +105,19 @@ impl HttpRequest {
         };
         let (source, name) = (self.fields(), path.concat());
         let query = source.target.split_once('?').map_or("", |(_, query)| query);
+        // A form may carry the JSON document in one of its values.
+        let member = path.last().filter(|_| matches!(field, Field::Json(_)));
         let is_in_body = match (document, source.content_type) {
             (Some(document), _) => {
                 may_hold(document, &path, WRAPPERS_MAX) || protocol.hides_field(document, &path)
             }
             (None, Some(media_type)) if is_multipart_form(media_type) => {
-                has_part(source.body, &name)
+                has_part(source.body, &name) || member.is_some_and(|it| has_quoted(source.body, it))
             }
-            (None, _) => has_parameter(source.body, &name),
+            (None, _) => {
+                has_parameter(source.body, &name)
+                    || member.is_some_and(|it| has_label(source.body, it))
+            }
         };
         is_in_body || has_parameter(query.as_bytes(), &name)
     }
@@ -124,6 +150,23 @@ fn has_part(form: &[u8], name: &str) -> bool {
     let parameters = form.split(|byte| matches!(byte, b';' | b'\r')).map(<[u8]>::trim_ascii_start);
     let mut names = parameters.filter_map(|it| it.strip_prefix(b"name="));
     names.any(|found| is_alike(found.iter().copied(), name))
+}
+
+/// Whether `name` appears in quotes, as that of a JSON member or of a part does.
+fn has_quoted(body: &[u8], name: &str) -> bool {
+    body.split(|byte| *byte == b'"').any(|found| is_alike(found.iter().copied(), name))
+}
+
+/// Whether `name` introduces a value anywhere in a URL-encoded form, as in `order[name]=`,
+/// `"name":` or `<name>`.
+fn has_label(pairs: &[u8], name: &str) -> bool {
+    let text = Vec::from_iter(form::decode(pairs));
+    let is_separator =
+        |it: &u8| it.is_ascii() && !it.is_ascii_alphanumeric() && !b"_-".contains(it);
+    let before_values = text.rsplit(|byte| b"=:>".contains(byte)).skip(1);
+    let mut labels =
+        before_values.filter_map(|it| it.rsplit(is_separator).find(|it| !it.is_empty()));
+    labels.any(|found| is_alike(found.iter().copied(), name))
 }
 
 /// Whether two names differ at most in case and punctuation, as `requestId` and `request_id` do.
