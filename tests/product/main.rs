@@ -25,6 +25,7 @@ mod deployment;
 mod dev_upstream;
 mod django;
 mod encryption;
+mod entry_points;
 mod event_recipes;
 mod expect;
 mod files;
