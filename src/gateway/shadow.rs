@@ -129,7 +129,9 @@ impl<'a> Observer<'a> {
         let (body, open) = tokio::select! {
             biased;
             body = &mut copied => (body.ok()?, None),
-            Some(open) = async { Some(stream?.stays_open().await) } => (copied.await.ok()?, Some(open)),
+            Some(open) = async { Some(stream?.stays_open().await) } => {
+                (copied.await.ok()?, Some(open))
+            }
         };
         let (policy, limit) =
             (&gateway.shared.policy, gateway.shared.settings.max_request_body.as_u64());

@@ -1,4 +1,4 @@
-//! The gateway, middleware, shadow mode and `policy explain` agree on a generated table of requests.
+//! The gateway, middleware, shadow mode and `policy explain` agree on generated requests.
 
 mod responses;
 

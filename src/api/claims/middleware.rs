@@ -126,8 +126,8 @@ async fn decide(
     let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));
     let (PreparedClaim { claim, input }, store, forwarding) = prepared.await?;
     call.admit(api)?;
-    let shape = input.shape().await;
-    let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
+    let (shape, lease) = (input.shape().await, claim.lease);
+    let mut pending = PendingClaim::new(&store, claim);
     let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
     let (now, sent) = (decided.basis.time, &incoming.head.headers);
@@ -166,8 +166,7 @@ async fn decide(
     let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref());
     let journal = HandleJournal::new(journal.as_deref(), relays_marker);
     let handle = Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal };
-    let granted = HttpGrant::new(granted, &handle, &headers);
-    Ok(json(StatusCode::CREATED, outcome::serialize(&granted)))
+    Ok(json(StatusCode::CREATED, outcome::serialize(&HttpGrant::new(granted, &handle, &headers))))
 }
 
 /// The client's error for a claim that the shard rejected.
