@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderMap, StatusCode};
 use tokio::time::timeout;
 
 use super::Gateway;
 use super::execution_slots::Refusal;
 use super::metrics::InFlight;
+use super::upstream::{Protection, Source, Upstream};
 use crate::auth::tenant::{Identity, Use};
 use crate::config::{OperationSettings, RouteMatch};
 use crate::net::body::budget::{BodyMemory, Reservation};
@@ -39,6 +40,20 @@ impl Gateway {
             self.shared.tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
         }
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
+    }
+
+    /// The upstream of a protected request with these upstream headers. It counts failures by
+    /// caller, so that one caller's bad requests do not affect the others.
+    pub(super) fn upstream_for(
+        &self,
+        matched: &RouteMatch<'_>,
+        identity: &Identity,
+        headers: &HeaderMap,
+    ) -> Upstream {
+        let source = Source::new((&identity.tenant, &identity.credential), &matched.settings.name);
+        let protection =
+            matched.settings.resume.map_or(Protection::Keyed, |_| Protection::Resumable);
+        self.upstream(matched).for_request(headers).with_source(source, protection)
     }
 
     /// Rate limits an unprotected request that has a verified credential, so that a tenant cannot

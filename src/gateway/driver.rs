@@ -182,6 +182,7 @@ impl Driver {
             Action::Read { number, name } => self.read(number, name),
             Action::Connect { fence, generation, attempt_no, fresh } => {
                 self.attempt = Some(Attempt { fence, generation, attempt_no });
+                self.job.upstream.admit(attempt_no == 1 && !fresh);
                 let step = exchange::connect(self.job.upstream.clone(), fresh);
                 self.exchange = Exchange::Step(Box::pin(step));
             }
@@ -325,6 +326,9 @@ impl Driver {
             }
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))
+            }
+            (ClientResponse::Unreachable { .. }, _) if self.job.upstream.is_refused => {
+                self.job.terms.render_problem(response::service_failing())
             }
             (ClientResponse::InProgress { lease_left }, _) => {
                 return drop(client.send(waiting::conflict(&self.job, lease_left)));

@@ -133,6 +133,9 @@ impl ExchangeEvent {
 
 /// Gets a connection. `fresh` bypasses the pool.
 pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
+    if upstream.is_refused {
+        return ExchangeEvent::Unsent { pooled: false };
+    }
     let connection =
         if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
     match connection {
@@ -162,6 +165,7 @@ pub(crate) fn send(
         let started = Instant::now();
         let timer =
             store_policy.latency.as_ref().map(|latency| latency.begin(store_policy.max_execution));
+        let report = upstream.report(&connection);
         let progress = match connection.send(&upstream, request, Some(limit)).await {
             Ok(response) => {
                 let ends = started + store_policy.longest_body();
@@ -192,6 +196,11 @@ pub(crate) fn send(
         };
         if let (Some(timer), ExchangeEvent::Unsent { .. }) = (timer, &progress) {
             timer.forget();
+        }
+        match &progress {
+            ExchangeEvent::Answered(it) => report.responded(store_policy.status(it), it.effect),
+            ExchangeEvent::Unsent { .. } => report.unsent(),
+            ExchangeEvent::Ready(_) | ExchangeEvent::Broken => drop(report),
         }
         metrics::upstream(started.elapsed(), progress.label());
         trace::upstream_result(match &progress {

@@ -6,16 +6,17 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{StreamExt, future, stream};
-use http::header::{TRAILER, TRANSFER_ENCODING};
+use http::header::{AUTHORIZATION, TRAILER, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::ext::ReasonPhrase;
+use protocol::policy::Effect;
 
 use super::headers::{self, Caller, STATUS, response_headers};
 use super::shadow::OutcomeReporter;
-use super::upstream::{ConnectError, Reply, SendError, Upstream};
+use super::upstream::{ConnectError, Protection, Reply, SendError, Source, Upstream};
 use super::websocket::Handshake;
 use super::{metrics, request};
 use crate::net::idle::IdleTimer;
@@ -63,7 +64,9 @@ pub(crate) async fn pass(
         Ok(handshake) => handshake,
         Err(problem) => return style.render(problem),
     };
-    let response = respond(upstream, outgoing).await.and_then(|reply| {
+    let source =
+        Source::new((caller.address, head.headers.get(AUTHORIZATION)), head.method.as_str());
+    let response = respond(upstream, source, outgoing).await.and_then(|reply| {
         let (mut reply, body) = reply.into_parts();
         if let Some(switched) = handshake.and_then(|handshake| handshake.finish(&mut reply)) {
             return Ok(switched);
@@ -129,9 +132,11 @@ async fn peek_empty_body(mut body: Body) -> Body {
 /// response body has none, because a stream may be idle for hours and the client can disconnect.
 async fn respond(
     upstream: &Upstream,
+    source: Source,
     request: Request<Body>,
 ) -> Result<http::Response<Reply>, Failure> {
-    let upstream = &upstream.for_request(request.headers());
+    let upstream =
+        &upstream.for_request(request.headers()).with_source(source, Protection::Unprotected);
     let timer = IdleTimer::new(upstream.response_timeout());
     let progress = timer.clone();
     let mut request =
@@ -142,6 +147,7 @@ async fn respond(
             if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
         let connection = connection.map_err(Failure::Unreachable)?;
         timer.restart();
+        let report = upstream.report(&connection);
         let sent = tokio::select! {
             sent = connection.send(upstream, request, None) => sent,
             () = timer.expired() => return Err(Failure::TimedOut),
@@ -153,7 +159,10 @@ async fn respond(
             }
             Err(SendError::Unsent { source, .. }) => return Err(Failure::Unsent(source)),
             Err(SendError::Lost(error)) => return Err(Failure::Lost(error)),
-            Ok(response) => return Ok(response),
+            Ok(response) => {
+                report.responded(response.status().as_u16(), Effect::Release);
+                return Ok(response);
+            }
         }
     }
 }

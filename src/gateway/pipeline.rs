@@ -267,7 +267,7 @@ impl Gateway {
         let (_waits, waiting) = ClientPresence::new();
         let job = Job {
             backend,
-            upstream: self.upstream(matched).for_request(&headers),
+            upstream: self.upstream_for(matched, &identity, &headers),
             claim,
             input,
             answer_within,

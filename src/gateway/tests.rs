@@ -24,6 +24,7 @@ mod lifecycle;
 mod limits;
 mod natural_keys;
 mod neighbours;
+mod outage;
 mod passthrough;
 mod profiles;
 mod protobuf_keys;

@@ -1,8 +1,10 @@
 //! The HTTP client for upstreams. It fails over only while nothing was sent, and reports whether a
 //! failed request may have been sent.
 
+mod backlog;
 mod balancer;
 mod dial;
+mod failures;
 mod frames;
 mod health;
 mod health_check;
@@ -15,10 +17,13 @@ mod reply;
 mod rewrite;
 mod send_guard;
 mod sender;
+mod streak;
 mod version;
 
 pub(crate) use balancer::Upstream;
 pub(crate) use dial::ConnectError;
+pub(crate) use failures::Protection;
 pub(crate) use pool::{Connection, SendError};
 pub(crate) use registry::Upstreams;
 pub(crate) use reply::Reply;
+pub(crate) use streak::Source;

@@ -24,6 +24,7 @@ mod damaged_files;
 mod deployment;
 mod dev_upstream;
 mod django;
+mod draining;
 mod encryption;
 mod entry_points;
 mod event_recipes;

@@ -6,25 +6,38 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::dial::{ConnectError, race};
+use super::failures::{Failures, Protection};
 use super::health_check;
 use super::pool::{Connection, Pool};
 use super::replica::Replica;
+use super::streak::Source;
 use super::version::RequestKind;
 use crate::config::process::upstream::UpstreamSettings;
 
 /// How long a replica may take to connect before the next is tried as well.
 const FAILOVER_DELAY: Duration = Duration::from_millis(750);
 
+/// How long health checks must time out before a replica counts as frozen. Those of a server that
+/// is busy or draining time out too, but not for long.
+const FROZEN_AFTER: Duration = Duration::from_secs(10);
+
+const FROZEN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The replicas of one API. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Upstream {
     pub(super) replicas: Arc<[Arc<Replica>]>,
     pub(super) pool: Arc<Pool>,
+    pub(super) failures: Arc<Failures>,
     /// The requests that this handle opens connections for.
     pub(super) kind: RequestKind,
+    pub(super) source: Source,
+    pub(super) protection: Protection,
+    /// Whether [`Self::admit`] has decided that this handle's request is not to be sent.
+    pub(crate) is_refused: bool,
     /// The replica that had the previous attempt of this handle's request.
     avoided: Option<Arc<Replica>>,
 }
@@ -32,8 +45,8 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// Creates an upstream and starts its health checks, if it has any.
     pub(super) fn start(service: &str, settings: &UpstreamSettings, pool: &Arc<Pool>) -> Self {
-        let replicas = settings.urls.iter().map(|url| {
-            let replica = Arc::new(Replica::new(service, url, settings));
+        let replicas = (0..settings.urls.len()).map(|index| {
+            let replica = Arc::new(Replica::new(service, index, settings));
             if let Some(check) = settings.health_check.clone() {
                 tokio::spawn(health_check::run(check, Arc::clone(&replica), Arc::downgrade(pool)));
             }
@@ -42,7 +55,11 @@ impl Upstream {
         Self {
             replicas: replicas.collect(),
             pool: Arc::clone(pool),
+            failures: Arc::new(Failures::new(service, settings.urls.len())),
             kind: RequestKind::Plain,
+            source: Source::default(),
+            protection: Protection::Unprotected,
+            is_refused: false,
             avoided: None,
         }
     }
@@ -50,6 +67,29 @@ impl Upstream {
     /// A handle whose connections suit a request with these upstream headers.
     pub(crate) fn for_request(&self, headers: &HeaderMap) -> Self {
         Self { kind: RequestKind::of(headers), ..self.clone() }
+    }
+
+    /// Sets whose failures this handle's request counts as, and is judged by.
+    pub(crate) fn with_source(self, source: Source, protection: Protection) -> Self {
+        Self { source, protection, ..self }
+    }
+
+    /// Resolves once the replica of `connection` has stopped responding to health checks, and
+    /// another is healthy. That shows nothing about a request on the connection.
+    #[allow(dead_code)]
+    pub(crate) fn frozen(
+        &self,
+        connection: &Connection,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let (health, replicas) =
+            (Arc::clone(&connection.replica.health), Arc::clone(&self.replicas));
+        async move {
+            let can_move = || replicas.iter().any(|replica| replica.health.is_healthy());
+            sleep(FROZEN_AFTER).await;
+            while !(health.is_silent_for(FROZEN_AFTER) && can_move()) {
+                sleep(FROZEN_POLL_INTERVAL).await;
+            }
+        }
     }
 
     /// Makes this handle prefer every other healthy replica to that of `connection`.
@@ -103,7 +143,21 @@ impl Upstream {
         self.replicas.len() > 1
     }
 
-    /// Unhealthy replicas are tried last rather than never, because they may have recovered.
+    /// Unhealthy and ejected replicas come last rather than never, because they may have recovered.
+    pub(super) fn ranked(&self) -> Vec<Arc<Replica>> {
+        let mut ranked = self.replicas.to_vec();
+        ranked.sort_by_cached_key(|replica| {
+            let rank @ (fails_checks, ..) = replica.health.rank();
+            let avoided = self.avoided.as_ref();
+            let resend = avoided.map(|it| (!replica.health.is_healthy(), Arc::ptr_eq(it, replica)));
+            (fails_checks, self.is_ejected(replica), resend, rank)
+        });
+        if let [first, _, ..] = &ranked[..] {
+            self.begin_trial(first);
+        }
+        ranked
+    }
+
     async fn check_out(&self, fresh: bool) -> Result<Connection, ConnectError> {
         let deadline = Instant::now() + self.pool.timeouts.connect;
         let permit = self.pool.checkout_permit(deadline).await?;
@@ -111,11 +165,7 @@ impl Upstream {
         if self.can_fail_over() {
             self.pool.remove_closed();
         }
-        let mut ranked = self.replicas.to_vec();
-        ranked.sort_by_cached_key(|replica| replica.health.rank());
-        if let Some(avoided) = &self.avoided {
-            ranked.sort_by_cached_key(|it| (!it.health.is_healthy(), Arc::ptr_eq(it, avoided)));
-        }
+        let ranked = self.ranked();
         let attempt = |index: usize| self.connect(&ranked[index], fresh, deadline);
         let result = race(ranked.len(), FAILOVER_DELAY, deadline, attempt).await;
         let was_too_slow = |replica: &&Arc<Replica>| match &result {
@@ -143,7 +193,7 @@ impl Upstream {
         let result = match idle {
             Some(connection) => Ok(connection),
             // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
-            None => Box::pin(self.pool.open(replica, self.kind, deadline)).await,
+            None => Box::pin(self.pool.open_accepted(replica, self.kind, deadline)).await,
         };
         let mut connection = result.inspect_err(|error| match error {
             ConnectError::Exhausted => {}

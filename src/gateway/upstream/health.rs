@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::telemetry::metrics::gateway::UPSTREAM_HEALTHY;
+use crate::telemetry::metrics::gateway::{UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY};
 
 /// How long a failed replica is avoided at first.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -30,6 +30,8 @@ pub(super) struct Health {
 
 struct State {
     fails_checks: bool,
+    /// When the first of the current run of timed-out health checks began.
+    silent_since: Option<Instant>,
     /// Consecutive failures. Concurrent requests that fail count as one.
     failures: u32,
     failed_at: Instant,
@@ -58,6 +60,7 @@ impl Health {
         let now = Instant::now();
         let state = Mutex::new(State {
             fails_checks: false,
+            silent_since: None,
             failures: 0,
             failed_at: now,
             avoid_until: now,
@@ -67,6 +70,7 @@ impl Health {
         });
         let health = Arc::new(Self { service, replica, state });
         health.publish(true);
+        metrics::counter!(UPSTREAM_EJECTIONS, &health.labels()).increment(0);
         health
     }
 
@@ -125,6 +129,22 @@ impl Health {
         self.update(reason, |state| state.fails_checks = !passed);
     }
 
+    /// Records when the latest health check began, if it timed out.
+    pub(super) fn note_silence(&self, since: Option<Instant>) {
+        let mut state = self.state();
+        state.silent_since = since.map(|since| state.silent_since.unwrap_or(since));
+    }
+
+    /// Whether the replica fails its health checks, and they have all timed out for `duration`.
+    pub(super) fn is_silent_for(&self, duration: Duration) -> bool {
+        let state = self.state();
+        state.fails_checks && state.silent_since.is_some_and(|it| it.elapsed() >= duration)
+    }
+
+    pub(super) fn labels(&self) -> [(&'static str, String); 2] {
+        [("service", self.service.clone()), ("replica", self.replica.clone())]
+    }
+
     fn update(&self, reason: &dyn Display, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         let was_healthy = state.is_healthy();
@@ -139,8 +159,7 @@ impl Health {
     }
 
     fn publish(&self, healthy: bool) {
-        let labels = [("service", self.service.clone()), ("replica", self.replica.clone())];
-        metrics::gauge!(UPSTREAM_HEALTHY, &labels).set(u8::from(healthy));
+        metrics::gauge!(UPSTREAM_HEALTHY, &self.labels()).set(u8::from(healthy));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

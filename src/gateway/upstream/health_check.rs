@@ -27,9 +27,11 @@ const GRPC_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Pool>) {
     let mut failures = 0;
     while let Some(pool) = pool.upgrade() {
-        let deadline = Instant::now() + check.timeout;
+        let started = Instant::now();
+        let deadline = started + check.timeout;
         let result = timeout_at(deadline, probe(&check, &replica, &pool, deadline)).await;
         drop(pool);
+        replica.health.note_silence((Instant::now() >= deadline).then_some(started));
         match result.unwrap_or_else(|_| Err("timed out".into())) {
             Ok(()) => {
                 failures = 0;
@@ -70,7 +72,7 @@ async fn probe(
         connection.has_wrong_version();
         failure.source
     });
-    let (head, mut body) = response?.into_parts();
+    let (head, mut body) = response.inspect(|it| replica.backlog.observe(it))?.into_parts();
     let mut start = Vec::<u8>::new();
     // Closing with unread data would show up as a reset in the replica's log.
     while let Some(frame) = body.frame().await.transpose()? {

@@ -8,6 +8,7 @@
 //! upstream that fails certificate verification counts as unreachable.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::backlog::Server;
 use super::health::InFlight;
 use super::replica::Replica;
 use super::reply::Reply;
@@ -28,6 +30,7 @@ use super::{ConnectError, Upstream};
 use crate::config::process::upstream::UpstreamTimeouts;
 use crate::gateway::headers::elements;
 use crate::net::listener::Tunnel;
+use crate::net::tls::Socket;
 use crate::service::backend::BootClock;
 
 /// Maximum idle connections: one for each execution slot. Requests leave the cluster in batches, so
@@ -72,7 +75,9 @@ pub(crate) struct Connection {
     pub(super) sender: Sender,
     pub(super) replica: Arc<Replica>,
     watch: Arc<SendGuard>,
-    /// Whether it was reused from the pool.
+    /// The server's address, unless a handshake has shown that the server serves the connection.
+    unverified_peer: Option<SocketAddr>,
+    /// Whether it has been idle, so that the server may have closed it.
     pooled: bool,
     /// How long it may stay idle after the current response.
     keep_alive: Duration,
@@ -154,6 +159,24 @@ impl Pool {
         }
     }
 
+    /// Like [`Self::open`], but also waits until the server has accepted, if it can show that.
+    pub(super) async fn open_accepted(
+        &self,
+        replica: &Arc<Replica>,
+        kind: RequestKind,
+        deadline: Instant,
+    ) -> Result<Connection, ConnectError> {
+        let mut connection = self.open(replica, kind, deadline).await?;
+        // Connections that each waited for a second permit could block each other.
+        if let Some(address) = connection.peer_if(Server::Uvicorn)
+            && let Ok(_permit) = self.sockets.try_acquire()
+        {
+            replica.backlog.wait_until_accepted(address).await?;
+            connection.pooled = true;
+        }
+        Ok(connection)
+    }
+
     async fn open_with(
         &self,
         replica: &Arc<Replica>,
@@ -161,6 +184,10 @@ impl Pool {
         deadline: Instant,
     ) -> Result<Connection, ConnectError> {
         let (socket, permit) = replica.connect(self, version, deadline).await?;
+        let unverified_peer = match &socket {
+            Socket::Clear(stream) if version == Version::HTTP_11 => stream.peer_addr().ok(),
+            _ => None,
+        };
         let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
         let socket = Arc::new(permit);
         let sender = Sender::handshake(wire, version, replica.scheme(), Arc::clone(&socket));
@@ -173,6 +200,7 @@ impl Pool {
             sender,
             replica: Arc::clone(replica),
             watch,
+            unverified_peer,
             pooled: false,
             keep_alive: Duration::ZERO,
             socket,
@@ -284,9 +312,10 @@ impl Connection {
             request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("te"));
         }
-        let Failure { source, fault } = match self.sender.send(request).await {
+        let Failure { source, fault } = match self.exchange(request, limit.is_some()).await {
             Ok(mut response) => {
                 self.watch.on_response();
+                self.replica.backlog.observe(&response);
                 in_flight.succeeded();
                 self.keep_alive = keep_alive(&response).min(upstream.pool.timeouts.idle);
                 self.replica.rewrite.response(response.headers_mut(), host.as_ref());
@@ -322,6 +351,22 @@ impl Connection {
             request.headers_mut().extend(host.map(|host| (HOST, host)));
         }
         Err(SendError::Unsent { request, pooled, source })
+    }
+
+    async fn exchange(
+        &mut self,
+        request: Request<Body>,
+        is_protected: bool,
+    ) -> Result<Response<Body>, Failure> {
+        let Some(address) = self.peer_if(Server::Gunicorn).filter(|_| is_protected) else {
+            return self.sender.send(request).await;
+        };
+        let Self { replica, sender, watch, .. } = self;
+        Box::pin(replica.backlog.send_when_served(sender, watch, address, request)).await
+    }
+
+    fn peer_if(&self, server: Server) -> Option<SocketAddr> {
+        self.unverified_peer.filter(|_| self.replica.backlog.server() == server)
     }
 
     /// Checks whether an HTTP/2 server has answered HTTP/1.1, which it cannot have executed, and

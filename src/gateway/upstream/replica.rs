@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Version;
 use http::uri::Scheme;
-use http::{Uri, Version};
 use rustls::AlertDescription::NoApplicationProtocol;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
@@ -13,6 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
+use super::backlog::Backlog;
 use super::dial::{ConnectError, race};
 use super::health::Health;
 use super::keepalive::enable_probes;
@@ -28,6 +29,8 @@ const ADDRESS_DELAY: Duration = Duration::from_millis(250);
 const ALPN_HTTP2: &[u8] = b"h2";
 
 pub(super) struct Replica {
+    /// Its position among the replicas of its service.
+    pub(super) index: usize,
     pub(super) host: String,
     pub(super) port: u16,
     /// The connector, and the name to verify the certificate against.
@@ -35,16 +38,19 @@ pub(super) struct Replica {
     pub(super) rewrite: Rewrite,
     pub(super) health: Arc<Health>,
     pub(super) versions: Versions,
+    pub(super) backlog: Backlog,
 }
 
 impl Replica {
-    pub(super) fn new(service: &str, url: &Uri, settings: &UpstreamSettings) -> Self {
+    pub(super) fn new(service: &str, index: usize, settings: &UpstreamSettings) -> Self {
+        let url = &settings.urls[index];
         let tls =
             settings.tls.as_ref().filter(|_| url.scheme() != Some(&Scheme::HTTP)).map(|tls| {
                 let name = server_name(url).expect("the configuration validates the server name");
                 (TlsConnector::from(tls.config()), name)
             });
         Self {
+            index,
             // Strip the brackets from an IPv6 literal.
             host: url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
             port: url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 }),
@@ -52,6 +58,7 @@ impl Replica {
             rewrite: Rewrite::new(url, settings),
             health: Health::new(service.to_owned(), url.to_string()),
             versions: Versions::new(settings.version),
+            backlog: Backlog::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use http::Version;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 use super::frames::{OutgoingFrames, server_version};
 use crate::net::tls::Socket;
@@ -49,6 +50,20 @@ pub(super) struct SendGuard {
     unanswered: AtomicU64,
     /// The version that the server's first bytes show, once it has sent any.
     greeting: OnceLock<Option<Version>>,
+    expectation: Mutex<Expectation>,
+    expectation_ended: Notify,
+}
+
+/// What has become of a request's `Expect: 100-continue`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Expectation {
+    /// The request has none, or the server began with another response.
+    #[default]
+    None,
+    Pending,
+    Continued,
+    /// The connection was reset before any byte arrived.
+    Reset,
 }
 
 impl GuardedSocket {
@@ -64,19 +79,50 @@ impl GuardedSocket {
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
+            expectation: Mutex::default(),
+            expectation_ended: Notify::new(),
         });
         let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
         (Self { socket, watch: watch.clone(), frames }, watch)
     }
 
+    fn tcp(&self) -> SockRef<'_> {
+        SockRef::from(match &self.socket {
+            Socket::Clear(stream) => stream,
+            Socket::Tls(stream) => stream.get_ref().0,
+        })
+    }
+
+    fn before_write(&self) -> io::Result<()> {
+        if !self.watch.may_write() {
+            return Err(too_late());
+        }
+        if self.watch.expectation() == Expectation::Pending {
+            // If this process gives up or dies while it holds the body back, the server must find
+            // a reset. After a normal close, gunicorn would run the handler with a truncated body.
+            self.tcp().set_linger(Some(Duration::ZERO))?;
+        }
+        Ok(())
+    }
+
+    /// Ends a pending expectation with the result of a read.
+    fn after_read(&self, read: Result<&[u8], io::ErrorKind>) -> io::Result<()> {
+        let mut expectation = self.watch.lock_expectation();
+        *expectation = match read {
+            _ if *expectation != Expectation::Pending => return Ok(()),
+            Err(io::ErrorKind::ConnectionReset) => Expectation::Reset,
+            Ok([]) | Err(_) => return Ok(()),
+            Ok(bytes) if bytes.starts_with(b"HTTP/1.1 100 ") => Expectation::Continued,
+            Ok(_) => Expectation::None,
+        };
+        self.watch.expectation_ended.notify_one();
+        read.map_or(Ok(()), |_| self.tcp().set_linger(None))
+    }
+
     /// Asks the kernel whether the peer has closed an idle connection. The runtime only finds out
     /// at its next poll, and a request written before then would have an unknown outcome.
     fn is_closed(&self) -> bool {
-        let stream = match &self.socket {
-            Socket::Clear(stream) => stream,
-            Socket::Tls(stream) => stream.get_ref().0,
-        };
-        match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+        match self.tcp().peek(&mut [MaybeUninit::uninit()]) {
             Ok(0) => true,
             // Data after an HTTP/1.1 response is a TLS close alert or a 408; before it, a session
             // ticket. HTTP/2 servers may send frames at any time.
@@ -96,6 +142,26 @@ impl SendGuard {
         self.first_byte_before.store(limit, Ordering::Relaxed);
         self.unanswered.store(0, Ordering::Relaxed);
         self.touched.store(false, Ordering::Release);
+    }
+
+    /// Notes that the request about to be sent has `Expect: 100-continue`.
+    pub(super) fn expect_continue(&self) {
+        *self.lock_expectation() = Expectation::Pending;
+    }
+
+    pub(super) fn expectation(&self) -> Expectation {
+        *self.lock_expectation()
+    }
+
+    /// Waits until the server has sent anything since [`Self::expect_continue`].
+    pub(super) async fn first_bytes(&self) {
+        while matches!(self.expectation(), Expectation::Pending | Expectation::Reset) {
+            self.expectation_ended.notified().await;
+        }
+    }
+
+    fn lock_expectation(&self) -> MutexGuard<'_, Expectation> {
+        self.expectation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the response head has arrived, which lifts the read limit.
@@ -156,8 +222,9 @@ impl AsyncRead for GuardedSocket {
         if read.is_pending() && !self.watch.touched() && self.is_closed() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        ready!(read)?;
-        let bytes = &buffer.filled()[before..];
+        let read = ready!(read).map(|()| &buffer.filled()[before..]);
+        self.after_read(read.as_ref().copied().map_err(io::Error::kind))?;
+        let bytes = read?;
         if !bytes.is_empty() {
             self.watch.greeting.get_or_init(|| server_version(bytes));
         }
@@ -172,9 +239,7 @@ impl AsyncWrite for GuardedSocket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if !self.watch.may_write() {
-            return Poll::Ready(Err(too_late()));
-        }
+        self.before_write()?;
         let result = Pin::new(&mut self.socket).poll_write(cx, bytes);
         if let (Some(frames), Poll::Ready(Ok(count))) = (&mut self.frames, &result)
             && !frames.opens_stream(&bytes[..*count])
@@ -194,9 +259,7 @@ impl AsyncWrite for GuardedSocket {
             let first = slices.iter().find(|slice| !slice.is_empty());
             return self.poll_write(cx, first.map_or(&[], |slice| slice));
         }
-        if !self.watch.may_write() {
-            return Poll::Ready(Err(too_late()));
-        }
+        self.before_write()?;
         let result = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
         self.watch.written(&result);
         result
@@ -211,6 +274,10 @@ impl AsyncWrite for GuardedSocket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.watch.expectation() == Expectation::Pending {
+            // Dropping the socket resets it; see `before_write`.
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
@@ -269,6 +336,8 @@ mod tests {
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
+            expectation: Mutex::default(),
+            expectation_ended: Notify::new(),
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Failure {
 pub(super) enum Fault {
     /// The connection did not take the request.
     Returned(Box<Request<Body>>),
-    /// The server reports that it has not processed the request.
+    /// The server has shown that it has not processed the request.
     Refused,
     /// The request body failed.
     Client,

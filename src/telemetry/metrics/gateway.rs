@@ -43,6 +43,12 @@ pub const ANSWERED_HERE: &str = "oncegate_gateway_answered_here_total";
 /// 1 if an upstream `replica` of a `service` is healthy, otherwise 0.
 pub(crate) const UPSTREAM_HEALTHY: &str = "oncegate_gateway_upstream_healthy";
 
+/// Ejections of a `replica` of a `service` whose requests kept failing.
+pub(crate) const UPSTREAM_EJECTIONS: &str = "oncegate_gateway_upstream_ejections_total";
+
+/// Requests with a new key that were not sent, because their `service` kept failing.
+pub(crate) const UPSTREAM_REFUSED_KEYS: &str = "oncegate_gateway_upstream_refused_keys_total";
+
 /// Duplicates under `wait`, by `result`: `finished`, `timeout`, or `refused` at a limit.
 pub(crate) const WAITS: &str = "oncegate_gateway_waits_total";
 
@@ -61,6 +67,8 @@ pub fn describe() {
     describe_gauge!(EXECUTION_P99, "Recent p99 execution time, by operation");
     describe_gauge!(EXECUTION_MAX, "Configured max_execution, by operation");
     describe_gauge!(UPSTREAM_HEALTHY, "Whether an upstream replica is healthy");
+    describe_counter!(UPSTREAM_EJECTIONS, "Ejections of a failing upstream replica");
+    describe_counter!(UPSTREAM_REFUSED_KEYS, "New keys refused while their service was failing");
     describe_gauge!(WEBSOCKETS, "Open WebSocket tunnels");
     metrics::gauge!(WEBSOCKETS).increment(0);
     describe_gauge!(IN_FLIGHT, "Executions in flight");

@@ -101,3 +101,18 @@ async fn a_replica_that_drops_connection_attempts_is_bypassed() {
     assert_eq!(stub.seen().len(), 1);
     assert!(!upstream.replicas[0].health.is_healthy());
 }
+
+#[tokio::test]
+async fn replica_is_frozen_only_while_its_checks_time_out_and_another_is_healthy() {
+    let stubs = [Stub::responding(OK).await, Stub::responding(OK).await];
+    let upstream = upstream(&[stubs[0].address, stubs[1].address], 8);
+    let connection = upstream.connection().await.unwrap();
+    tokio::time::pause();
+    connection.replica.health.checked(false, &"failed");
+    for (times_out, can_move) in [(false, true), (true, false), (true, true)] {
+        connection.replica.health.note_silence(times_out.then(Instant::now));
+        upstream.replicas[1].health.checked(can_move, &"checked");
+        let frozen = tokio::time::timeout(2 * FROZEN_AFTER, upstream.frozen(&connection));
+        assert_eq!(frozen.await.is_ok(), times_out && can_move);
+    }
+}

@@ -1,0 +1,115 @@
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::gateway::upstream::{SendError, Upstream};
+
+const CONTINUE: &str = "HTTP/1.1 100 Continue\r\n\r\n";
+const GUNICORN: &str = "HTTP/1.1 204 OK\r\nserver: gunicorn\r\nconnection: close\r\n\r\n";
+const UVICORN: &str = "HTTP/1.1 204 OK\r\nserver: uvicorn\r\nconnection: close\r\n\r\n";
+
+fn pay(upstream: &Upstream) -> JoinHandle<Result<(), SendError>> {
+    let upstream = upstream.clone();
+    tokio::spawn(async move {
+        let request = Request::post("/").header("content-length", 2).body("{}".into()).unwrap();
+        let connection = upstream.connection().await.unwrap();
+        connection.send(&upstream, request, Some(Duration::MAX)).await.map(drop)
+    })
+}
+
+async fn read(stream: &mut TcpStream) -> String {
+    let mut bytes = Vec::with_capacity(1024);
+    stream.read_buf(&mut bytes).await.unwrap();
+    String::from_utf8(bytes).unwrap()
+}
+
+async fn accept(listener: &TcpListener) -> (TcpStream, String) {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let received = read(&mut stream).await;
+    (stream, received)
+}
+
+/// A replica that has sent these responses.
+async fn replica(responses: &[&str]) -> (TcpListener, Upstream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let upstream = Upstream::new(&url, None, Arc::new(|| Duration::ZERO));
+    for response in responses {
+        let (payment, (mut stream, _)) = (pay(&upstream), accept(&listener).await);
+        stream.write_all(response.as_bytes()).await.unwrap();
+        payment.await.unwrap().unwrap();
+    }
+    (listener, upstream)
+}
+
+async fn gunicorn() -> (TcpListener, Upstream) {
+    replica(&[GUNICORN, &[CONTINUE, GUNICORN].concat()]).await
+}
+
+#[tokio::test]
+async fn body_waits_for_gunicorn() {
+    let (listener, upstream) = gunicorn().await;
+    let (_payment, (mut stream, head)) = (pay(&upstream), accept(&listener).await);
+    assert!(head.contains("expect: 100-continue") && head.ends_with("\r\n\r\n"), "{head}");
+    stream.write_all(CONTINUE.as_bytes()).await.unwrap();
+    assert_eq!(read(&mut stream).await, "{}");
+}
+
+#[tokio::test]
+async fn request_is_unsent_only_with_every_part_of_the_proof() {
+    for missing in ["nothing", "confirmation", "silence", "reset", "refusal"] {
+        let (listener, upstream) = match missing {
+            "confirmation" => replica(&[GUNICORN, GUNICORN]).await,
+            _ => gunicorn().await,
+        };
+        let (payment, (mut stream, _)) = (pay(&upstream), accept(&listener).await);
+        if missing == "silence" {
+            stream.write_all(CONTINUE.as_bytes()).await.unwrap();
+        }
+        if missing != "reset" {
+            stream.set_zero_linger().unwrap();
+        }
+        let _listener = (missing == "refusal").then_some(listener);
+        drop(stream);
+        let is_unsent = matches!(payment.await.unwrap(), Err(SendError::Unsent { .. }));
+        assert_eq!(is_unsent, missing == "nothing", "{missing}");
+    }
+}
+
+#[tokio::test]
+async fn abandoned_request_is_reset_instead_of_truncated() {
+    let (listener, upstream) = gunicorn().await;
+    let (payment, (mut stream, _)) = (pay(&upstream), accept(&listener).await);
+    payment.abort();
+    assert_eq!(stream.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn other_servers_get_the_unchanged_request() {
+    let rejection = GUNICORN.replace("204 OK", "417 No\r\ncontent-length: 0");
+    for responses in [
+        &[GUNICORN, "HTTP/1.1 204 OK\r\nconnection: close\r\n\r\n"][..],
+        &[&GUNICORN.replace("gunicorn", "gunicorn/asgi")],
+        &[&GUNICORN.replace("gunicorn", "gunicorn\r\nvia: 1.1 proxy")],
+        &[GUNICORN, &rejection, GUNICORN],
+    ] {
+        let (listener, upstream) = replica(responses).await;
+        let (_payment, (_stream, request)) = (pay(&upstream), accept(&listener).await);
+        assert!(request.ends_with("{}") && !request.contains("expect"), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn request_waits_for_uvicorn_unless_empty_connections_never_close() {
+    for closes in [true, false] {
+        let (listener, upstream) = replica(&[UVICORN]).await;
+        let (_payment, (mut first, _)) = (pay(&upstream), listener.accept().await.unwrap());
+        let (second, received) = accept(&listener).await;
+        assert_eq!(received, "");
+        assert!(first.try_read(&mut [0]).is_err());
+        let _second = (!closes).then_some(second);
+        assert!(read(&mut first).await.ends_with("{}"));
+    }
+}

@@ -1,0 +1,133 @@
+use tokio::time::advance;
+
+use super::*;
+use crate::config::process::upstream::UpstreamSettings;
+use crate::gateway::upstream::pool::Pool;
+
+/// Eight requests a second.
+const TICK: Duration = Duration::from_millis(125);
+
+fn service(replicas: usize) -> Upstream {
+    let urls = vec!["http://127.0.0.1".parse().unwrap(); replicas];
+    let pool = Arc::new(Pool::new(Default::default(), 1, 0, Arc::new(|| Duration::ZERO)));
+    Upstream::start("", &UpstreamSettings { urls, ..Default::default() }, &pool)
+}
+
+fn caller(service: &Upstream, caller: usize) -> Upstream {
+    service.clone().with_source(Source::new(caller, "pay"), Protection::Keyed)
+}
+
+/// Simulates a new key, given each replica's status. Returns `None` if it is refused.
+async fn pay(upstream: &Upstream, statuses: &[u16]) -> Option<u16> {
+    advance(TICK).await;
+    let replica = upstream.admits_new_key().then(|| upstream.ranked().remove(0))?;
+    let (_request, status) = (replica.health.begin(), statuses[replica.index]);
+    Report { upstream, replica: Some(replica) }.responded(status, Effect::Store);
+    Some(status)
+}
+
+/// Sends 15 seconds of traffic, and counts the failed and the refused requests.
+async fn traffic(callers: impl Fn(usize) -> Upstream, statuses: &[u16]) -> (usize, usize) {
+    let (mut failed, mut refused) = (0, 0);
+    for number in 0..120 {
+        let status = pay(&callers(number), statuses).await;
+        failed += usize::from(status >= Some(500));
+        refused += usize::from(status.is_none());
+    }
+    (failed, refused)
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_replica_is_ejected_until_a_trial_succeeds() {
+    for callers in [1, 2, 3, 1000] {
+        let service = service(2);
+        let _pending = service.replicas[1].health.begin();
+        let callers = |number| caller(&service, number % callers);
+        let (failed, refused) = traffic(callers, &[500, 201]).await;
+        assert!(failed <= 8 && refused == 0, "{failed} {refused}");
+        traffic(callers, &[200, 201]).await;
+        assert_eq!(pay(&callers(0), &[200, 201]).await, Some(200));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_replica_is_never_ejected() {
+    let upstream = service(3);
+    let ejected = || upstream.replicas.iter().filter(|it| upstream.is_ejected(it)).count();
+    traffic(|_| upstream.clone(), &[500, 500, 500]).await;
+    assert_eq!(ejected(), 0);
+    for last in [200, 500] {
+        traffic(|_| upstream.clone(), &[500, 500, last]).await;
+        assert_eq!(ejected(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_eject_a_replica_only_for_their_caller() {
+    let service = service(2);
+    let anonymous = |it| service.clone().with_source(Source::new(it, "pay"), service.protection);
+    traffic(anonymous, &[500, 200]).await;
+    assert!(!caller(&service, 1).is_ejected(&service.replicas[0]));
+    traffic(|_| caller(&service, 0), &[500, 200]).await;
+    assert!(caller(&service, 0).is_ejected(&service.replicas[0]));
+    assert!(!caller(&service, 1).is_ejected(&service.replicas[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_service_gets_only_trials_until_one_succeeds() {
+    for callers in [1, 2, 5, 1000] {
+        let service = service(2);
+        let callers = |number| caller(&service, number % callers);
+        let (failed, _) = traffic(callers, &[503, 503]).await;
+        assert!((20..30).contains(&failed), "{failed}");
+        let (_, refused) = traffic(callers, &[201, 201]).await;
+        assert!(refused <= 8, "{refused}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_shut_out_no_other_caller_or_operation() {
+    let service = service(1);
+    pay(&caller(&service, 1), &[500]).await;
+    assert!(traffic(|_| caller(&service, 0), &[500]).await.1 > 0);
+    let refund = service.clone().with_source(Source::new(0_usize, "refund"), Protection::Keyed);
+    for other in [caller(&service, 1), caller(&service, 2), refund] {
+        assert!((0..10).all(|_| other.admits_new_key()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn invented_credentials_do_not_shut_out_a_successful_caller() {
+    let service = service(1);
+    pay(&caller(&service, 0), &[201]).await;
+    assert!(traffic(|number| caller(&service, number + 1), &[500]).await.1 > 0);
+    assert!((0..10).all(|_| caller(&service, 0).admits_new_key()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_caller_cannot_take_every_trial_after_an_outage() {
+    let service = service(1);
+    traffic(|number| caller(&service, number % 3), &[503]).await;
+    traffic(|_| caller(&service, 0), &[500]).await;
+    assert_eq!(pay(&caller(&service, 1), &[201]).await, Some(201));
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_is_forgotten_without_traffic() {
+    let upstream = caller(&service(1), 0);
+    traffic(|_| upstream.clone(), &[503]).await;
+    advance(Duration::from_secs(7)).await;
+    assert!((0..10).all(|_| upstream.admits_new_key()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failures_that_use_up_no_key_refuse_nothing() {
+    let keyed = caller(&service(1), 0);
+    let resumable = keyed.clone().with_source(keyed.source, Protection::Resumable);
+    assert_eq!(traffic(|_| resumable.clone(), &[503]).await, (120, 0));
+    for _ in 0..20 {
+        advance(TICK).await;
+        keyed.failed(&keyed.replicas[0], Effect::Release);
+        assert!(keyed.admits_new_key());
+    }
+}
