@@ -21,6 +21,7 @@ mod plan;
 mod policy;
 mod procedures;
 mod records;
+mod replica;
 mod responses;
 mod server;
 mod shrink;

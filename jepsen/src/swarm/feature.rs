@@ -136,6 +136,14 @@ pub(super) enum Action {
     EndQuarantine,
     /// The API drops its connections and refuses new ones
     ApiDown,
+    /// Both replicas of the API answer 500
+    ApiFails,
+    /// One replica answers 500
+    ReplicaFails,
+    /// One replica stops accepting connections, and then exits
+    ReplicaDrains,
+    /// One replica dies between a handler's effects and its response
+    ReplicaCrashes,
     /// Kill one process or all
     Kill,
     /// Suspend a node
@@ -189,6 +197,9 @@ impl Route {
 }
 
 impl Action {
+    pub(super) const REPLICA_FAULTS: [Self; 4] =
+        [Self::ApiFails, Self::ReplicaFails, Self::ReplicaDrains, Self::ReplicaCrashes];
+
     pub(super) fn loses_the_cluster(self) -> bool {
         matches!(self, Self::Restore | Self::RestoreChanged | Self::RestartEmpty)
     }

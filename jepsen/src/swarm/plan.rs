@@ -88,6 +88,7 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
     use Action::{EndQuarantine, Enforce, Send, Upgrade};
     let (disasters, others): (Vec<Action>, Vec<Action>) = every()
         .filter(|action| !matches!(action, Send | Enforce | Upgrade | EndQuarantine))
+        .filter(|action| !Action::REPLICA_FAULTS.contains(action))
         .partition(|action| action.loses_the_cluster());
     // Few kinds of action in each run make it likely that one repeats, or undoes itself.
     let mut actions = subset(others.into_iter(), random.random_range(3..=6), random);
@@ -109,6 +110,11 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
     // The upgrade comes first, because a procedure on the old release would find its known faults.
     if random.random_bool(0.2) {
         actions.insert(0, Upgrade);
+    }
+    for fault in Action::REPLICA_FAULTS {
+        if random.random_bool(0.2) {
+            actions.insert(random.random_range(1..=actions.len()), fault);
+        }
     }
     actions.insert(0, Send);
     actions

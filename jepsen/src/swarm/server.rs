@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::application::{Application, Delivery, JOURNAL_HEADER};
@@ -26,29 +26,53 @@ use super::responses::{CONNECTION_AGE, receipt};
 use super::wire::Response;
 use crate::http::AbortOnDrop;
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Condition {
+    #[default]
+    Healthy,
+    /// Every request gets a 500 before it has an effect.
+    Failing,
+    /// New connections wait in the accept queue.
+    Draining,
+    /// The server exits when the next handler ends, before its response.
+    Crashing,
+    /// The listener and its connections are closed.
+    Exited,
+}
+
+#[derive(Clone)]
+pub(super) struct Server {
+    pub(super) application: Arc<Application>,
+    pub(super) condition: watch::Sender<Condition>,
+    pub(super) is_gunicorn: bool,
+}
+
 /// Starts listening. Dropping the result closes the listener and its connections.
-pub(super) async fn listen(
-    address: SocketAddr,
-    application: Arc<Application>,
-) -> io::Result<AbortOnDrop> {
+pub(super) async fn listen(address: SocketAddr, server: Server) -> io::Result<AbortOnDrop> {
     let listener = TcpListener::bind(address).await?;
     Ok(AbortOnDrop(tokio::spawn(async move {
-        let mut connections = JoinSet::new();
-        loop {
-            let Ok((stream, _)) = listener.accept().await else { continue };
-            connections.spawn(serve(stream, application.clone()));
+        let (mut connections, mut condition) = (JoinSet::new(), server.condition.subscribe());
+        while *condition.borrow() != Condition::Exited {
+            let accepts = *condition.borrow() != Condition::Draining;
+            tokio::select! {
+                accepted = listener.accept(), if accepts => {
+                    let Ok((stream, _)) = accepted else { continue };
+                    connections.spawn(serve(stream, server.clone()));
+                }
+                _ = condition.changed() => {}
+            }
             while connections.try_join_next().is_some() {}
         }
     })))
 }
 
-async fn serve(stream: TcpStream, application: Arc<Application>) {
+async fn serve(stream: TcpStream, server: Server) {
     let mut start = [0; 3];
     if stream.set_nodelay(true).is_err() || stream.peek(&mut start).await.is_err() {
         return;
     }
     let (stream, closing) = (TokioIo::new(stream), Arc::new(Notify::new()));
-    let service = service_fn(|request| respond(request, application.clone(), closing.clone()));
+    let service = service_fn(|request| respond(request, server.clone(), closing.clone()));
     // A crashing handler ends its connection with an error.
     if &start != b"PRI" {
         return drop(http1::Builder::new().serve_connection(stream, service).await);
@@ -65,7 +89,7 @@ async fn serve(stream: TcpStream, application: Arc<Application>) {
 
 async fn respond(
     request: http::Request<Incoming>,
-    application: Arc<Application>,
+    Server { application, condition, is_gunicorn }: Server,
     closing: Arc<Notify>,
 ) -> io::Result<http::Response<BoxBody<Bytes, Infallible>>> {
     let (head, body) = request.into_parts();
@@ -81,9 +105,24 @@ async fn respond(
         return encode(Response::json(200, &json!({})));
     };
     let (key, journal) = (header("idempotency-key"), header(JOURNAL_HEADER));
+    if *condition.borrow() == Condition::Failing {
+        let failure = Response::json(500, &json!({ "error": "the database is down" }));
+        return encode(if journal.is_some() {
+            failure.with(JOURNAL_HEADER, "incomplete")
+        } else {
+            failure
+        });
+    }
     // The handler outlives its connection, as most real ones do.
     let handler = async move { application.handle(Delivery { attempt, key, journal }).await };
     let response = tokio::spawn(handler).await?.ok_or_else(|| io::Error::other("crashed"))?;
+    if *condition.borrow() == Condition::Crashing {
+        condition.send_replace(Condition::Exited);
+        return Err(io::Error::other("crashed"));
+    }
+    if is_gunicorn && head.version == http::Version::HTTP_11 {
+        return encode(response.with("server", "gunicorn").with("connection", "close"));
+    }
     if response.header("grpc-message") == Some(CONNECTION_AGE) {
         closing.notify_one();
     }

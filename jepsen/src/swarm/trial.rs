@@ -12,6 +12,7 @@ use super::feature::{Action, Setting};
 use super::intent::Retries;
 use super::oracle::{Violation, judge};
 use super::plan::{Plan, Step};
+use super::server::Condition;
 use super::traffic::SPREAD;
 use super::world::{Programs, World, text};
 use crate::nemesis::{self, Fault, Healing};
@@ -20,6 +21,8 @@ use crate::script::Scripts;
 
 /// The duration of the faults that end by themselves. A pause outlasts a lease.
 const FAULT_SPAN: Duration = Duration::from_millis(2200);
+
+const OUTAGE_WAVES: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
@@ -117,7 +120,8 @@ impl World {
         self.application.note(format!("step {step}"));
         (self.step, self.context.random) = (step, self.plan.random(&step.to_string()));
         let fault = faults(step.action).choose(&mut self.context.random).copied();
-        if fault.is_some() {
+        let is_replica_fault = Action::REPLICA_FAULTS.contains(&step.action);
+        if fault.is_some() || is_replica_fault {
             self.heal().await?;
         }
         self.send_new("").await;
@@ -133,7 +137,7 @@ impl World {
             self.act(step.action).await?;
         }
         tokio::time::sleep(SPREAD).await;
-        if fault.is_none() && step.action != Action::ApiDown {
+        if fault.is_none() && !is_replica_fault && step.action != Action::ApiDown {
             self.heal().await?;
         }
         for entry in &mut self.application.ledger().entries {
@@ -148,6 +152,15 @@ impl World {
         self.application.note(format!("{fault}: {result:?}"));
         self.skipped = result.is_err();
         self.fault = Some((fault, healing));
+    }
+
+    /// Sends enough new keys to a failing API that gateways begin to refuse them.
+    async fn fail_api(&mut self) {
+        self.replicas.iter().for_each(|replica| replica.set(Condition::Failing));
+        for wave in 0..OUTAGE_WAVES {
+            self.send_new(&format!("outage {wave}")).await;
+            tokio::time::sleep(FAULT_SPAN / OUTAGE_WAVES).await;
+        }
     }
 
     async fn act(&mut self, action: Action) -> Result<(), String> {
@@ -171,7 +184,15 @@ impl World {
                 self.lose_and_restore(action).await?;
             }
             Action::EndQuarantine => self.end_quarantine().await?,
-            Action::ApiDown => self.server = None,
+            Action::ApiDown => self.replicas.iter().for_each(|it| it.set(Condition::Exited)),
+            Action::ApiFails => self.fail_api().await,
+            Action::ReplicaFails => self.replicas[1].set(Condition::Failing),
+            Action::ReplicaCrashes => self.replicas[1].set(Condition::Crashing),
+            Action::ReplicaDrains => {
+                self.replicas[1].set(Condition::Draining);
+                tokio::time::sleep(SPREAD).await;
+                self.replicas[1].set(Condition::Exited);
+            }
             Action::Send | Action::Kill | Action::Pause | Action::Network => {}
             Action::Clock | Action::Fsync | Action::Disk => {}
         }

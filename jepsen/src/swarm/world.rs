@@ -16,11 +16,10 @@ use super::feature::{Action, Setting};
 use super::oracle::Violation;
 use super::plan::{Plan, Step};
 use super::policy::Policy;
-use super::server::listen;
+use super::replica::Replica;
 use crate::client::admin_within;
 use crate::cluster::{Cluster, Setup};
 use crate::history::Recorder;
-use crate::http::AbortOnDrop;
 use crate::layout::{FIRST_GATEWAY, Size, is_gateway, reserve};
 use crate::nemesis::{self, Context, Fault, Healing, clock, disk};
 use crate::script::Scripts;
@@ -74,7 +73,7 @@ pub(super) struct World {
     pub(super) context: Context,
     pub(super) application: Arc<Application>,
     pub(super) api: SocketAddr,
-    pub(super) server: Option<AbortOnDrop>,
+    pub(super) replicas: [Replica; 2],
     pub(super) policy: Policy,
     /// The earlier policies of this cluster, with their versions.
     pub(super) history: Vec<(u64, Policy)>,
@@ -113,7 +112,7 @@ impl World {
     pub(super) async fn new(plan: &Plan, programs: &Programs, dir: &Path) -> Result<Self, String> {
         let recorder = Arc::new(Recorder::create(&dir.join("history.ndjson")).map_err(text)?);
         let application = Arc::new(Application::new(recorder.clone()));
-        let [api, ..] = reserve().map_err(text)?;
+        let [api, second, _] = reserve().map_err(text)?;
         let folder = dir.canonicalize().map_err(text)?.join("cluster");
         fs::create_dir_all(folder.join("backup")).map_err(text)?;
         if plan.does(Action::Disk) {
@@ -134,13 +133,13 @@ impl World {
         };
         let mut cluster = Cluster::prepare(setup).await.map_err(text)?;
         cluster.want(FIRST_GATEWAY, plan.sets(Setting::Standalone));
-        SIZE.everybody().try_for_each(|id| configure(plan, &cluster, id))?;
+        SIZE.everybody().try_for_each(|id| configure(plan, &cluster, id, [api, second]))?;
         Ok(Self {
             plan: plan.clone(),
             programs: programs.clone(),
             step: Step { action: Action::Send, number: 0 },
             context: Context { cluster, operator: None, random: plan.random("start"), recorder },
-            server: Some(listen(api, application.clone()).await.map_err(text)?),
+            replicas: Replica::pair([api, second], &application).await.map_err(text)?,
             application,
             api,
             policy: Policy::initial(plan),
@@ -170,8 +169,8 @@ impl World {
 
     /// Ends the current fault, if there is one.
     pub(super) async fn heal(&mut self) -> Result<(), String> {
-        if self.server.is_none() {
-            self.server = Some(listen(self.api, self.application.clone()).await.map_err(text)?);
+        for replica in &mut self.replicas {
+            replica.heal().await.map_err(text)?;
         }
         let Some((fault, healing)) = self.fault.take() else { return Ok(()) };
         nemesis::heal(&mut self.context, fault, healing).await?;
@@ -279,8 +278,15 @@ impl World {
     }
 }
 
-fn configure(plan: &Plan, cluster: &Cluster, id: u8) -> Result<(), String> {
+fn configure(
+    plan: &Plan,
+    cluster: &Cluster,
+    id: u8,
+    replicas: [SocketAddr; 2],
+) -> Result<(), String> {
     let mut config = fs::read_to_string(cluster.config(id)).map_err(text)?;
+    let urls = replicas.map(|address| format!("http://{address}"));
+    config = config.replace(&format!("{:?}", urls[0]), &format!("{urls:?}"));
     // The other workloads look for thread races. This one needs many cheap runs.
     config = config.replace("threads = 3", "threads = 1").replace("threads = 2", "threads = 1");
     if plan.sets(Setting::Encryption) {
