@@ -162,6 +162,20 @@ def test_every_kind_of_pool_reports_starvation_and_recovers(url: str) -> None:
 
 
 @pytest.mark.usefixtures("short_stall")
+def test_a_slow_connection_is_not_starvation(url: str) -> None:
+    async def connect_slowly() -> asyncpg.Connection:
+        await asyncio.sleep(0.5)
+        return await asyncpg.connect(url)
+
+    async def main() -> None:
+        engine = create_async_engine("postgresql+asyncpg://", async_creator=connect_slowly, **ONE)
+        assert await AsyncJournal(engine).unfinished() == []
+        await engine.dispose()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("short_stall")
 def test_a_starved_engine_does_not_drop_an_outcome(engines: Engines, url: str) -> None:
     async def main() -> None:
         engine = create_async_engine(url.replace(":", "+asyncpg:", 1), **ONE)

@@ -20,14 +20,14 @@ from ._errors import JournalError
 Gauge = Callable[[], object]
 
 _STALL_SECONDS, _CHECK_SECONDS = 3, 0.1
-_returns: WeakKeyDictionary[object, list[int]] = WeakKeyDictionary()
+_loans: WeakKeyDictionary[object, dict[int, object]] = WeakKeyDictionary()
 
 
 class StarvedError(JournalError):
     def __init__(self) -> None:
         super().__init__(
-            f"the application has held every connection of the journal's pool for {_STALL_SECONDS} "
-            "seconds; give the journal an engine or a pool of its own"
+            f"the journal's pool has had no connection to lend for {_STALL_SECONDS} seconds; "
+            "if requests hold them all, give the journal an engine or a pool of its own"
         )
 
 
@@ -119,18 +119,22 @@ class Pool:
 
 
 def engine_gauge(engine: Any) -> Gauge:
+    """The pool's own count would include the connections that are still being opened."""
     engine = getattr(engine, "sync_engine", engine)
-    is_new, returns = engine not in _returns, _returns.setdefault(engine, [0])
-
-    def count(*_: object) -> None:
-        returns[0] += 1
+    is_new, loans = engine not in _loans, _loans.setdefault(engine, {})
 
     def gauge() -> object:
         limit = getattr(pool := engine.pool, "_max_overflow", -1)
-        return returns[0] if limit >= 0 and pool.checkedout() >= pool.size() + limit else None
+        is_exhausted = limit >= 0 and pool.checkedout() >= pool.size() + limit
+        if is_exhausted and len(loans) < pool.checkedout():
+            return object()
+        return loans.copy() if is_exhausted else None
 
     if is_new:
-        import_module("sqlalchemy.event").listen(engine, "checkin", count)
+        listen = import_module("sqlalchemy.event").listen
+        listen(engine, "checkout", lambda _, record, proxy: loans.update({id(record): object()}))
+        for event in ("checkin", "detach"):
+            listen(engine, event, lambda _, record: loans.pop(id(record), None))
     return gauge
 
 
@@ -138,7 +142,8 @@ def psycopg_gauge(pool: Any) -> object:
     stats = pool.get_stats()
     if stats["pool_available"] or not 0 < stats["pool_max"] <= stats["pool_size"]:
         return None
-    return stats.get("requests_num", 0) - stats["requests_waiting"]
+    # A pool that has lent nothing is still opening its connections.
+    return stats.get("requests_num", 0) - stats["requests_waiting"] or None
 
 
 def asyncpg_gauge(pool: Any) -> object:
