@@ -71,6 +71,12 @@ rust_package() (
     cargo install --quiet --locked --debug --path "$work/crate" --example driver --root "$work"
 )
 
+# Enters a copy of a client of 0.4.0 and of its driver, if the checkout has that commit.
+unpack_released() {
+    git -C "$root" cat-file -e b39db48f 2>/dev/null && mkdir -p "$work/released" && cd "$work/released" &&
+        git -C "$root" archive b39db48f sdk/{,tests/}"$1" | tar -x
+}
+
 # Most of the time goes to compiling the standard library, so nothing is optimised.
 go_package() (
     export PATH=${tools%/*}/go/bin:$PATH GOCACHE=$tools-go-cache GOTOOLCHAIN=local CGO_ENABLED=0
@@ -84,6 +90,7 @@ go_package() (
     go vet .
     go build -o "$work/go-driver"
     go test -vet=off -c -o "$work/go-driver.test"
+    if unpack_released go; then go build -C sdk/tests/go -o "$PWD/go-driver"; fi
 )
 
 # Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
@@ -106,6 +113,10 @@ java_package() (
     javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$spring" -d "$work/java" ../tests/java/*.java
     echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
     echo "${quick[*]} -cp \"$spring:$work/java\"" >"$work/java/arguments-spring"
+    if unpack_released java; then
+        javac "${quick[@]/#/-J}" -cp "${path%:*}" -d . sdk/{java/src/main/java/oncegate,tests/java}/*.java
+        echo "${quick[*]} -cp \"${path%:*}:$PWD\" Driver" >arguments
+    fi
 )
 
 for language in rust go java; do

@@ -113,6 +113,9 @@ func (a *Attempt) finish(status int) (string, error) {
 		}
 	}
 	if a.failure != nil {
+		if isFirst {
+			a.awaitRunningSteps()
+		}
 		return cmp.Or(a.blocked, markerIncomplete), a.failure
 	}
 	return a.tally.marker(status), nil
@@ -242,6 +245,7 @@ func (s *attemptSlot) begin(ctx context.Context, j *Journal) (*Attempt, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.running--
+	a.announce()
 	a.fail(err)
 	return a, err
 }

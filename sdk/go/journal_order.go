@@ -12,6 +12,9 @@ import (
 // visitPeriod is how long a new step waits for a recorded one while nothing else happens.
 const visitPeriod = time.Second
 
+// drainPeriod is how long a response waits for the steps that still run.
+const drainPeriod = 5 * time.Second
+
 // enter admits a step, which must then leave.
 func (s *step) enter(ctx context.Context) error {
 	s.mu.Lock()
@@ -84,6 +87,19 @@ func (a *progress) awaitRecordedSteps(ctx context.Context) error {
 		}
 	}
 	return a.failure
+}
+
+// awaitRunningSteps lets steps record their outcomes, because the next attempt could block on them.
+// The caller holds mu.
+func (a *progress) awaitRunningSteps() {
+	for end := time.Now().Add(drainPeriod); a.running > 0 && time.Now().Before(end); a.mu.Lock() {
+		changed := a.changed
+		a.mu.Unlock()
+		select {
+		case <-changed:
+		case <-time.After(time.Until(end)):
+		}
+	}
 }
 
 func (a *progress) checkAllVisited() error {

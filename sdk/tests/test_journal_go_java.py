@@ -2,12 +2,26 @@
 
 import os
 import subprocess
+from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 from databases import Servers
 from harness import TIMEOUT
-from journal_harness import JAVA_WITH_SPRING, create_database
+from journal_harness import (
+    CHARGE,
+    COMMANDS,
+    JAVA_WITH_SPRING,
+    REFUNDING,
+    REFUSED,
+    Application,
+    Control,
+    Request,
+    blocked,
+    create_database,
+)
 
+RELEASED = Path(os.environ["GO_DRIVER"]).parent / "released"
 JUNIT = [
     "org.junit.platform.console.ConsoleLauncher",
     "--select-class=DatabaseTest",
@@ -26,3 +40,32 @@ SUITES = {
 def test_database_suite(databases: Servers, language: str, kind: str) -> None:
     env = os.environ | {"DATABASE_URL": create_database(databases, f"{language}--{kind}")}
     subprocess.run(SUITES[language], env=env, timeout=TIMEOUT, check=True)
+
+
+@pytest.mark.parametrize("language", SUITES)
+def test_a_journal_is_shared_with_the_released_library(
+    databases: Servers, control: Control, language: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not RELEASED.exists():
+        pytest.skip("scripts/sdk.sh builds release 0.4.0 only in a checkout with its history")
+    drivers = {"go": [RELEASED / "go-driver"], "java": ["java", f"@{RELEASED}/arguments"]}
+    database = create_database(databases, language)
+    with ExitStack() as stack:
+        with monkeypatch.context() as patch:
+            patch.setitem(COMMANDS, language, [*drivers[language], "journal"])
+            old = stack.enter_context(closing(Application(language, database, control)))
+        new = stack.enter_context(closing(Application(language, database, control)))
+        for first, second in ((old, new), (new, old)):
+            for point in ("sent:charge", "sent:save", "end"):
+                it = Request(first, control)
+                assert it.send(fails={point: 500}) == "incomplete"
+                it.url = second.url
+                assert it.send() == "complete"
+                it.assert_paid_once(database, it.response)
+        keyed, refused = Request(new, control), Request(new, control)
+        keyed.send(steps=[(*CHARGE, {"key": "own"})], fails={"sent:charge": 500})
+        refused.send(steps=REFUNDING, fails=REFUSED, status=500)
+        keyed.url = refused.url = old.url
+        assert (keyed.send(), keyed.keys) == (blocked("charge"), ["own"])
+        assert refused.send(steps=REFUNDING) == blocked("save")
+        assert refused.balance(database) == (1, 1, 0)

@@ -125,6 +125,19 @@ func TestBusyPoolIsWaitedFor(t *testing.T) {
 	waiter.Wait()
 }
 
+func TestEarlyResponseWaitsForARunningStep(t *testing.T) {
+	j := newJournal(t, 1)
+	attempt, started := must(begin(t, j)), make(chan bool)
+	go oncegate.CallOnce(background, attempt, "mail", func(context.Context) (int, error) {
+		close(started)
+		time.Sleep(300 * time.Millisecond)
+		return 1, nil
+	})
+	<-started
+	expect(t, attempt.Finish(500), "incomplete")
+	expect(t, string(must(j.Inspect(background, t.Name())).Steps[0].Result), "1")
+}
+
 func TestWorkerEndsWithItsRejection(t *testing.T) {
 	j, errFunds := newJournal(t, 1), errors.New("insufficient funds")
 	work := func(ctx context.Context, grant *oncegate.Grant) (int, error) {

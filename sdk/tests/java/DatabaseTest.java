@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import oncegate.Attempt;
@@ -153,6 +154,20 @@ final class DatabaseTest {
       return save(it);
     });
     assertEquals(1, others.get(0).get().transaction("save", int.class, this::save));
+  }
+
+  @Test
+  void anEarlyResponseWaitsForARunningStep() {
+    Attempt attempt = db.journal().beginHeader(header);
+    CompletableFuture<Void> started = new CompletableFuture<>();
+    JournalApplication.fork(() -> attempt.callOnce("mail", int.class, () -> {
+      started.complete(null);
+      Thread.sleep(300);
+      return 1;
+    }));
+    started.join();
+    assertEquals(Optional.of("incomplete"), attempt.finish(500));
+    assertEquals(1, db.journal().beginHeader(header).callOnce("mail", int.class, () -> 2));
   }
 
   @Test

@@ -91,15 +91,18 @@ final class Connections {
     }
   }
 
-  /** Only HikariCP tells how many connections are in use. */
-  private boolean mayBeDeadlocked() {
+  /** Returns how long the pool may stand still. Only HikariCP tells whether it is full. */
+  private long patience() {
     try {
       Object pool = Reflection.call(source, "getHikariPoolMXBean");
       int size = (Integer) Reflection.call(source, "getMaximumPoolSize");
       int active = (Integer) Reflection.call(pool, "getActiveConnections");
-      return active >= size && waiting.get() >= active;
+      if (active < size) {
+        return Long.MAX_VALUE;
+      }
+      return waiting.get() >= active ? DEADLOCK_NANOS : STALL_NANOS;
     } catch (RuntimeException unknown) {
-      return false;
+      return STALL_NANOS;
     }
   }
 
@@ -139,7 +142,7 @@ final class Connections {
     private synchronized void check() {
       long now = System.nanoTime();
       long still = held.get() > 0 ? 0 : Math.min(now - requested, now - lastReturn);
-      boolean isStuck = still > STALL_NANOS || still > DEADLOCK_NANOS && mayBeDeadlocked();
+      boolean isStuck = still > DEADLOCK_NANOS && still > patience();
       if (isWaiting && isStuck && !isStarved) {
         isStarved = true;
         thread.interrupt();

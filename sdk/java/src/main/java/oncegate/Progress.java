@@ -16,6 +16,7 @@ final class Progress {
   private static final Set<Integer> TRANSIENT = Set.of(307, 308, 401, 407, 408, 421, 425, 429);
   /** How long a new step waits for a recorded one while nothing else happens. */
   private static final long VISIT_MILLIS = 1000;
+  private static final long DRAIN_NANOS = 5 * Protocol.SECOND;
 
   /** Null if the request has no journal, as the recorder then is. */
   private final String header;
@@ -137,6 +138,7 @@ final class Progress {
     }
     if (!running.isEmpty() || recorder == null) {
       fail("a step is still running");
+      awaitOtherThreads(isFirst ? DRAIN_NANOS : 0);
     } else if (!isFinal(status)) {
       fail("the handler has failed");
     } else if (isFirst && mayFinish(status)) {
@@ -158,6 +160,19 @@ final class Progress {
       String reason = failure == null ? running.values() + " still running" : failure.getMessage();
       Background.LOG.log(Level.WARNING, "with a journal, this request would stay unfinished ("
           + reason + "); if an exception proves that its step had no effect, use finalOn");
+    }
+  }
+
+  /** Lets running steps record their outcomes, because the next attempt could block on them. */
+  private void awaitOtherThreads(long nanos) {
+    long deadline = System.nanoTime() + nanos;
+    int own = running.containsKey(Thread.currentThread()) ? 1 : 0;
+    try {
+      while (running.size() > own && deadline - System.nanoTime() > 0) {
+        TimeUnit.NANOSECONDS.timedWait(this, deadline - System.nanoTime());
+      }
+    } catch (InterruptedException interrupt) {
+      Thread.currentThread().interrupt();
     }
   }
 
