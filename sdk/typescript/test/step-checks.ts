@@ -86,6 +86,8 @@ test("an HTTP client's request is not recorded, and a large error is cut", async
   const check = (step: Promise<unknown>): Promise<void> => assert.rejects(step, fields);
   assert.doesNotMatch(await everywhere(fail, check, { finalOn: [HttpError] }), /page/);
   await everywhere(() => Object.assign(new Error(), { config }), (step) => step);
+  const headers = Object.assign(new (class ClientHeaders {})(), config.headers);
+  await everywhere(() => ({ status: 200, config: { headers } }), (step) => step);
 });
 
 test("a subclass of FinalError needs no rule, and ends a worker", async () => {
@@ -129,10 +131,12 @@ test("lossy results and misused options are logged once", async () => {
   const values = [new Response("paid"), new Map([[1, 2]]), Promise.resolve(), NaN, new Date(), {}];
   const warnings = await warningsOf(async () => {
     await attempt.call("lossy", () => [values, values], { fallbackKey: "order-1" });
-    await attempt.transaction("save", () => 1);
+    await attempt.transaction("save", async () => {
+      await pool.query("DELETE FROM oncegate_steps WHERE false");
+    });
   });
   assert.deepEqual(warnings.match(/\(\w+\)/g), ["(Response)", "(Map)", "(Promise)", "(NaN)"]);
-  assert.match(warnings, /pass it as `key`.*"lossy".*"save" does not take/s);
+  assert.match(warnings, /pass it as `key`.*"lossy".*"save" does not take.*"save" writes out/s);
 });
 
 test("without a journal, a response that would not finish is logged", async (context) => {

@@ -2,7 +2,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
-import { JournalError } from "./errors.js";
+import { JournalError, warn } from "./errors.js";
 
 interface Step {
   attempt: object;
@@ -32,11 +32,12 @@ export function outsideSteps<T>(action: () => T): T {
 }
 
 /** Adapters call this before a write that is not part of a step's transaction. */
-export function checkStrayWrite(): void {
+export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
   const step = currentStep();
   if (!step?.isTransaction) return;
-  throw new JournalError(
+  const message =
     `the step "${step.name}" writes outside its transaction, which a later attempt would ` +
-      "repeat; use the transaction that the step's work is given",
-  );
+    "repeat; use the transaction that the step's work is given";
+  if (response === "throw") throw new JournalError(message);
+  warn(message);
 }

@@ -22,7 +22,8 @@ export function checkRoot(isRoot: unknown, expected: string): void {
 }
 
 export function isWrite(statement: unknown): boolean {
-  return /^\s*(insert|update|delete|merge|replace)\b/i.test(String(statement));
+  const write = /^\s*(insert|update|delete|merge|replace)\b/i;
+  return typeof statement === "string" && write.test(statement);
 }
 
 export function fromMysql(reply: unknown): Result {
