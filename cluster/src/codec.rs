@@ -291,6 +291,12 @@ pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, version: u8, value:
     assert!(len <= BYTES_MAX, "value of {len} bytes would not be read again");
 }
 
+/// Serializes `value` without copying or keeping its bytes.
+pub(crate) fn traverse<T: Serialize>(value: &T) {
+    bincode::serde::encode_into_std_write(value, &mut std::io::sink(), CONFIG)
+        .expect("a sink takes every write");
+}
+
 /// Decodes a value and rejects trailing bytes.
 pub(crate) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
     let (value, used) = decode_front(version, bytes)?;

@@ -5,9 +5,12 @@
 //! one. It never decreases. From then on, older processes are refused at the handshake.
 //!
 //! To add a record field, a command or a policy setting: raise [`SUPPORTED`], name the new version
-//! here, give the value a tag in its envelope, and propose it only when the active version
-//! allows it. A shard's state machine must not consult the active version, because replicas learn
-//! it at different times: the format of the log entry decides.
+//! here, give the value a tag with that version in its envelope, and propose it only when the
+//! active version allows it. The router refuses to send a command that is too new.
+//!
+//! A shard's state machine must not consult the active version, because replicas learn it at
+//! different times: the format of the log entry decides. It may write a new field only if the
+//! command or the record already needs that field's version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +19,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use protocol::Record;
 use protocol::annex::LookupResult;
 use protocol::cause::Cause;
+use protocol::internal::envelope::{FIRST_VERSION, version_written};
+use serde::Serialize;
 
+use crate::codec;
+use crate::error::SubmitError;
 use crate::types::NodeId;
 
 /// The version of a cluster that has never activated one: the formats of the first release.
@@ -70,13 +77,25 @@ pub const METADATA_ANNEX: u16 = 7;
 pub const LEADER_QUERIES: u16 = 7;
 
 /// Stores and sends records, commands and metadata as envelopes of tagged sections.
-pub const ENVELOPES: u16 = 8;
+pub const ENVELOPES: u16 = FIRST_VERSION;
+
+/// Adds the sections, record names and policy settings of release 0.5.0.
+pub const RELEASE_0_5: u16 = 9;
 
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = 8;
+pub const SUPPORTED: u16 = RELEASE_0_5;
+
+/// The oldest version that reads the envelopes in `value`.
+fn envelope_version(value: &impl Serialize) -> u16 {
+    version_written(|| codec::traverse(value))
+}
 
 /// The oldest version in which every replica can store `record`.
 pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
+    let version = envelope_version(record);
+    if version > ENVELOPES {
+        return version;
+    }
     match protocol::internal::to_legacy(record) {
         None => ENVELOPES,
         Some(Record::Live(it)) if has_variant_of_version_8(&it) => ENVELOPES,
@@ -106,6 +125,28 @@ pub(crate) struct ActiveVersion(Arc<AtomicU16>);
 impl ActiveVersion {
     pub(crate) fn get(&self) -> u16 {
         self.0.load(Ordering::Relaxed).max(BASELINE)
+    }
+
+    /// Refuses a command that some replica could not read. It costs one load unless an upgrade is
+    /// in progress.
+    ///
+    /// The process that builds a command checks it, since a leader may learn the version later.
+    /// The error is definite, and the router retries it in case the version is being activated.
+    pub(crate) fn check(
+        &self,
+        command: &impl Serialize,
+        has_legacy_form: impl FnOnce() -> bool,
+    ) -> Result<(), SubmitError> {
+        let active = self.get();
+        if active >= SUPPORTED {
+            return Ok(());
+        }
+        let needed = envelope_version(command);
+        if needed <= active || (needed == ENVELOPES && has_legacy_form()) {
+            return Ok(());
+        }
+        tracing::warn!(needed, active, "command needs a newer feature version; finish the upgrade");
+        Err(SubmitError::NoLeader)
     }
 
     /// Raises the version, and returns whether it was lower.
@@ -147,3 +188,6 @@ impl Default for FeatureStatus {
         Self { active: SUPPORTED, nodes: BTreeMap::new(), gateways: SUPPORTED }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -334,6 +334,7 @@ impl Router {
         qualifier: Option<Qualifier>,
         deadline: Instant,
     ) -> SubmitResult {
+        self.features.active.check(&(command, qualifier), || command.to_legacy().is_some())?;
         let leader = self.require_leader(id)?;
         if leader == self.own {
             let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;

@@ -79,19 +79,19 @@ pub(super) struct ShardEntry {
 
 protocol::envelope! { struct Manifest {
     cluster, shard_count, at, restored, policy, shards;
-    1 => constants,
-    2 => origin,
-    3 => namings,
-    4 => sets,
-    5 => annex,
+    1 @ 8 => constants,
+    2 @ 8 => origin,
+    3 @ 8 => namings,
+    4 @ 8 => sets,
+    5 @ 8 => annex,
 }}
 
 protocol::envelope! { struct ManifestAnnex { sealed, audit } }
 
 protocol::envelope! { struct ShardEntry {
     file, state, records, bytes, sha256;
-    1 => extension,
-    2 => has_envelopes,
+    1 @ 8 => extension,
+    2 @ 8 => has_envelopes,
 }}
 
 impl Manifest {

@@ -81,6 +81,8 @@ impl MetadataService {
     }
 
     async fn try_change(&self, base: u64, change: MetaCommand, until: Instant) -> ChangeResult {
+        let forward = || ForwardChange { base, change: change.clone(), timeout_ms: 0 };
+        self.router.features.active.check(&change, || forward().encode_legacy().is_some())?;
         let leader = self.router.require_leader(ShardId::META)?;
         if leader == self.router.own() {
             return self.change_here(base, change, until).await;

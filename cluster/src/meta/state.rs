@@ -77,13 +77,13 @@ pub(crate) struct Summary {
 
 protocol::envelope! { struct Summary {
     feature_version, meta;
-    1 => active,
-    2 => renaming,
-    3 => extension,
-    4 => history,
-    5 => layout,
-    6 => annex,
-    7 => hold,
+    1 @ 8 => active,
+    2 @ 8 => renaming,
+    3 @ 8 => extension,
+    4 @ 8 => history,
+    5 @ 8 => layout,
+    6 @ 8 => annex,
+    7 @ 8 => hold,
 }}
 
 impl From<Meta> for Summary {

@@ -48,6 +48,7 @@ impl Router {
         until: Instant,
     ) -> ShardCommandResult {
         let attempt = |until| async move {
+            self.features.active.check(&order, || true)?;
             let leader = self.require_leader(id)?;
             if leader == self.own {
                 return self.order_here(id, order, until).await;

@@ -8,18 +8,60 @@
 //! equal digests. An unknown tag is an error, because a replica that skipped a field would decide
 //! differently from the others. So a new field keeps its default until its feature version is
 //! active. The encoding relies on a serde format that does not store the length of a tuple.
+//!
+//! Each section and variant declares its feature version, so [`version_written`] can tell which
+//! replicas would read a value.
 
+use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::de::{Error, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The tag that ends an envelope.
 pub const END: u8 = 0;
 
 /// The tuple length that is passed to serde. It exceeds the number of elements in any envelope.
 pub const ELEMENTS_MAX: usize = 1024;
+
+/// The first feature version that reads envelopes.
+pub const FIRST_VERSION: u16 = 8;
+
+thread_local! {
+    /// The newest feature version among the sections and variants that this thread has written.
+    /// Envelopes nest inside types with a derived `Serialize`, which passes no context along.
+    static WRITTEN: Cell<u16> = const { Cell::new(FIRST_VERSION) };
+}
+
+/// The oldest feature version that reads everything that `serialize` writes.
+pub fn version_written(serialize: impl FnOnce()) -> u16 {
+    WRITTEN.set(FIRST_VERSION);
+    serialize();
+    WRITTEN.get()
+}
+
+/// Notes that the value being written needs a feature version.
+#[inline]
+pub fn require<const VERSION: u16>() {
+    if VERSION > FIRST_VERSION {
+        WRITTEN.set(WRITTEN.get().max(VERSION));
+    }
+}
+
+/// Declares the version of a derived enum's new variant, as `serialize_with` on one of its fields.
+pub fn since<const VERSION: u16, T: Serialize, S: Serializer>(
+    field: &T,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    require::<VERSION>();
+    field.serialize(to)
+}
+
+/// Like [`since`], on a variant without fields.
+pub fn unit_since<const VERSION: u16, S: Serializer>(to: S) -> Result<S::Ok, S::Error> {
+    since::<VERSION, _, _>(&(), to)
+}
 
 /// A type that [`envelope!`](crate::envelope) has given an encoding.
 pub trait Envelope: Sized {
@@ -75,7 +117,8 @@ pub const fn are_ascending(tags: &[u8]) -> bool {
 }
 
 /// Implements `Serialize` and `Deserialize` as an envelope. Fixed fields come before the semicolon,
-/// and sections after it. A field or variant that is not listed fails to compile.
+/// and sections after it. Sections and variants are written as `number @ feature version => name`.
+/// A field or variant that is not listed fails to compile.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! envelope {
@@ -88,10 +131,11 @@ macro_rules! envelope {
             Ok($crate::envelope!(@value [$name] $fields))
         });
     };
-    (enum $name:ident { $($number:literal => $variant:ident $fields:tt,)* }) => {
+    (enum $name:ident { $($number:literal @ $version:literal => $variant:ident $fields:tt,)* }) => {
         $crate::envelope!(@impl $name, value, output, input, {
             match value {
                 $($crate::envelope!(@value [$name::$variant] $fields) => {
+                    $crate::internal::envelope::require::<$version>();
                     output.serialize_element::<u8>(&$number)?;
                     $crate::envelope!(@write output $fields);
                 })*
@@ -108,15 +152,20 @@ macro_rules! envelope {
     };
 
     (@value [$($path:tt)*] ($inner:ident)) => { $($path)*($inner) };
-    (@value [$($path:tt)*] { $($fixed:ident),* $(; $($tag:literal => $field:ident),* $(,)?)? }) => {
+    (@value [$($path:tt)*] {
+        $($fixed:ident),* $(; $($tag:literal @ $version:literal => $field:ident),* $(,)?)?
+    }) => {
         $($path)* { $($fixed,)* $($($field,)*)? }
     };
 
     (@write $output:ident ($inner:ident)) => { $output.serialize_element($inner)?; };
-    (@write $output:ident { $($fixed:ident),* $(; $($tag:literal => $field:ident),* $(,)?)? }) => {
+    (@write $output:ident {
+        $($fixed:ident),* $(; $($tag:literal @ $version:literal => $field:ident),* $(,)?)?
+    }) => {
         const _: () = assert!($crate::internal::envelope::are_ascending(&[$($($tag),*)?]));
         $($output.serialize_element($fixed)?;)*
         $($(if !$crate::internal::envelope::is_default($field) {
+            $crate::internal::envelope::require::<$version>();
             $output.serialize_element::<u8>(&$tag)?;
             $output.serialize_element($field)?;
         })*)?
@@ -127,7 +176,7 @@ macro_rules! envelope {
         let $inner = $crate::internal::envelope::next(&mut $input)?;
     };
     (@read $name:ident $input:ident {
-        $($fixed:ident),* $(; $($tag:literal => $field:ident),* $(,)?)?
+        $($fixed:ident),* $(; $($tag:literal @ $version:literal => $field:ident),* $(,)?)?
     }) => {
         use $crate::internal::envelope::{END, next, unexpected};
         $(let $fixed = next(&mut $input)?;)*

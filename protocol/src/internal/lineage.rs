@@ -90,9 +90,15 @@ pub enum Handover {
     NewKey,
 }
 
-envelope! { struct Lineage { attempts; 1 => root, 2 => key_fence, 3 => released, 4 => answer } }
+envelope! { struct Lineage {
+    attempts;
+    1 @ 8 => root,
+    2 @ 8 => key_fence,
+    3 @ 8 => released,
+    4 @ 8 => answer,
+}}
 
-envelope! { struct Identity { digest, operation, key_fence; 1 => journal } }
+envelope! { struct Identity { digest, operation, key_fence; 1 @ 8 => journal } }
 
 envelope! { struct Attempt { number, fence, key_fence, at, outcome, details, search_terms } }
 

@@ -46,9 +46,9 @@ pub(super) struct Index {
 
 protocol::envelope! { struct Index {
     metadata, at, restored, shards;
-    1 => journal,
-    2 => garbage,
-    3 => searched,
+    1 @ 8 => journal,
+    2 @ 8 => garbage,
+    3 @ 8 => searched,
 }}
 
 /// The format of an index before feature version 8: its fixed fields.

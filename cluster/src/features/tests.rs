@@ -1,0 +1,113 @@
+//! Checks that values reveal the feature version that reads them.
+
+use bytes::Bytes;
+use protocol::internal::{annex, command, journal, lineage, machine, naming, record};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::*;
+use crate::{Certainty, meta};
+
+struct Inner {
+    old: bool,
+    new: bool,
+}
+
+protocol::envelope! { struct Inner { ; 1 @ 8 => old, 2 @ 9 => new } }
+
+#[derive(Serialize, Deserialize)]
+enum Derived {
+    Old(Vec<Inner>),
+    #[serde(serialize_with = "protocol::internal::envelope::unit_since::<9, _>")]
+    Unit,
+    Field(#[serde(serialize_with = "protocol::internal::envelope::since::<9, _, _>")] u8),
+}
+
+enum Outer {
+    Old(Derived),
+    New,
+}
+
+protocol::envelope! { enum Outer {
+    0 @ 8 => Old(derived),
+    1 @ 9 => New {},
+}}
+
+fn nested(new: bool) -> Outer {
+    Outer::Old(Derived::Old(vec![Inner { old: true, new }, Inner { old: true, new: false }]))
+}
+
+fn is_allowed(value: &Outer, version: u16, has_legacy_form: bool) -> bool {
+    let active = ActiveVersion::default();
+    active.raise(version);
+    let result = active.check(value, || has_legacy_form);
+    result.inspect_err(|error| assert_eq!(error.certainty(), Certainty::Definite)).is_ok()
+}
+
+#[test]
+fn new_section_or_variant_is_refused_at_any_depth_until_its_version_is_active() {
+    for value in
+        [Outer::New, nested(true), Outer::Old(Derived::Unit), Outer::Old(Derived::Field(1))]
+    {
+        assert_eq!([7, 8, 9].map(|it| is_allowed(&value, it, true)), [false, false, true]);
+        assert!(is_allowed(&nested(false), 8, false), "an earlier value leaves no trace");
+    }
+}
+
+#[test]
+fn value_needs_an_old_form_before_envelopes_are_active() {
+    assert!(is_allowed(&nested(false), 7, true));
+    assert!(!is_allowed(&nested(false), 7, false));
+}
+
+#[test]
+fn declaring_a_version_changes_no_bytes() {
+    assert_eq!(codec::encode(0, &(Derived::Unit, Derived::Field(7))), [0, 1, 2, 7]);
+}
+
+/// Checks the variants of `T` after the first `released`, which version 8 reads.
+fn check_variants<T: Serialize + DeserializeOwned>(released: u8) {
+    for variant in released..64 {
+        // Zeros decode as the smallest value of any type.
+        let mut bytes = Bytes::from([&[0, variant][..], &[0; 4096]].concat());
+        if let Ok(value) = codec::decode_prefix::<T>(0, &mut bytes) {
+            assert!(
+                (ENVELOPES + 1..=SUPPORTED).contains(&envelope_version(&value)),
+                "variant {variant} of {} must declare its version; see `envelope::since`",
+                std::any::type_name::<T>()
+            );
+        }
+    }
+}
+
+#[test]
+fn every_new_variant_of_a_replicated_enum_declares_its_version() {
+    check_variants::<Cause>(11);
+    check_variants::<LookupResult>(6);
+    check_variants::<annex::QuarantineRule>(4);
+    check_variants::<command::Command>(15);
+    check_variants::<command::Outcome>(23);
+    check_variants::<command::ReleaseEvidence>(7);
+    check_variants::<command::ShardCommand>(4);
+    check_variants::<command::Verdict>(2);
+    check_variants::<journal::Marker>(3);
+    check_variants::<journal::Stop>(2);
+    check_variants::<lineage::AttemptOutcome>(4);
+    check_variants::<lineage::Handover>(3);
+    check_variants::<machine::Directive>(2);
+    check_variants::<naming::Qualifier>(7);
+    check_variants::<record::OnUnknown>(3);
+    check_variants::<record::Record>(2);
+    check_variants::<record::Retention>(2);
+    check_variants::<record::State>(5);
+    check_variants::<meta::AnnexChange>(3);
+    check_variants::<meta::Change>(14);
+    check_variants::<meta::HealingChange>(5);
+    check_variants::<meta::Hold>(3);
+    check_variants::<meta::HoldChange>(4);
+    check_variants::<meta::LayoutChange>(8);
+    check_variants::<meta::MemberAddress>(2);
+    check_variants::<meta::MetaCommand>(10);
+    check_variants::<meta::SetState>(5);
+    check_variants::<meta::Survive>(2);
+}
