@@ -40,7 +40,7 @@ pub(super) mod outcome;
 mod pending;
 pub(super) mod response;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
 pub(super) fn routes() -> Router<Arc<Api>> {
     Router::new()

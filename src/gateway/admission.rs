@@ -36,7 +36,7 @@ impl Gateway {
         matched: &RouteMatch<'_>,
     ) -> Result<Identity, Problem> {
         let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
-        if backend.client().is_some_and(|it| journal::may_be_lost(it, matched.settings)) {
+        if journal::may_be_lost(backend, matched.settings) {
             self.shared.tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
         }
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await

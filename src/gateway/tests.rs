@@ -29,6 +29,7 @@ mod passthrough;
 mod profiles;
 mod protobuf_keys;
 mod refresh;
+mod released_traits;
 mod serving;
 mod shadow;
 mod storage_rules;

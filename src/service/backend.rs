@@ -4,6 +4,9 @@
 //! implementation of the traits. The crate converts either to its one internal type, `Store`.
 
 mod calls;
+mod metadata;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use cluster::features::{ENVELOPES, FORMER_NAMINGS};
 use cluster::internal::RecordClient;
-use cluster::meta::{Change, Meta, Refusal};
+use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
 use cluster::{Client, ShardDigest, SubmitError};
 use protocol::RecordName;
 use protocol::internal::Record;
@@ -32,7 +35,8 @@ pub type DigestResult = Result<Option<ShardDigest>, SubmitError>;
 
 /// The backend of every handler and background task. Clones share it.
 ///
-/// The calls that a custom backend can also serve are in `calls`. New calls belong here.
+/// The calls that a custom backend can also serve are in `calls`. New calls belong here, or in
+/// `metadata`.
 #[derive(Clone)]
 pub(crate) enum Store {
     /// The cluster, with the keys that encrypt its records.
@@ -48,6 +52,10 @@ pub(crate) trait CustomStore: Send + Sync {
     /// `None` for the backend of a gateway, which only has to decide claims.
     fn admin(&self) -> Option<&dyn CustomAdmin>;
     fn client(&self) -> Option<&Client>;
+    /// The newest feature version whose commands it can carry.
+    fn feature_version(&self) -> u16;
+    /// See [`Store::with_quarantine`].
+    fn quarantine(&self) -> Option<(Quarantine, Vec<EndedScope>)>;
     fn under_policy(&self, policy: &Policy) -> Store;
     fn qualified(&self, qualifier: Qualifier) -> Option<Store>;
 }
@@ -59,7 +67,8 @@ impl From<Client> for Store {
 }
 
 impl Store {
-    /// The cluster's client. Only a custom backend can lack one.
+    /// The cluster's client, for procedures of many steps that a custom backend cannot serve.
+    /// Nothing on a request's path may use it, because unit tests would skip that code.
     pub(crate) fn client(&self) -> Option<&Client> {
         match self {
             Self::Cluster(client, _) => Some(client),
@@ -69,7 +78,7 @@ impl Store {
 
     /// Whether records can keep a [lineage](protocol::internal::lineage).
     pub(crate) fn stores_lineage(&self) -> bool {
-        self.client().is_some() && self.supports(cluster::features::ENVELOPES)
+        self.supports(ENVELOPES)
     }
 
     /// What the release of an indeterminate key passes on to its retry.
@@ -85,11 +94,7 @@ impl Store {
     pub(crate) fn supports(&self, version: u16) -> bool {
         match self {
             Self::Cluster(client, _) => client.feature_version() >= version,
-            Self::Custom(custom) => {
-                // The released traits cannot carry the fields that envelopes add.
-                version < ENVELOPES
-                    && custom.admin().is_some_and(|it| it.features().active >= version)
-            }
+            Self::Custom(custom) => custom.feature_version() >= version,
         }
     }
 

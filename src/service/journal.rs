@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 
-use cluster::Client;
 use cluster::features::ENVELOPES;
 use metrics::counter;
 use protocol::internal::Command;
@@ -49,19 +48,19 @@ pub(super) fn claim(
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
     claim.is_suspended = is_suspended(&operation.name);
     claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
-    if let Some(restored_at) = store.client().and_then(|it| it.with_quarantine(|it, _| it.since)) {
+    if let Some(restored_at) = store.with_quarantine(|it, _| it.since) {
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
     }
     Ok(Some(Box::new(claim)))
 }
 
 /// Whether the operation may have journals whose records were lost before a restore.
-pub(crate) fn may_be_lost(client: &Client, operation: &OperationSettings) -> bool {
+pub(crate) fn may_be_lost(store: &Store, operation: &OperationSettings) -> bool {
     let is_retained = |restored_at| {
         let end = operation.retention.until(restored_at);
-        end.is_none_or(|end| client.cluster_time().earliest() < end)
+        end.is_none_or(|end| store.cluster_time().earliest() < end)
     };
-    operation.resume.is_some() && client.with_quarantine(|it, _| it.since).is_some_and(is_retained)
+    operation.resume.is_some() && store.with_quarantine(|it, _| it.since).is_some_and(is_retained)
 }
 
 /// Whether the operation's handler seems to keep no journal, so that a resend would run it again.

@@ -13,6 +13,8 @@ mod import;
 pub(crate) mod key;
 mod record;
 mod search;
+#[cfg(test)]
+mod tests;
 mod unprotected;
 
 use std::sync::Arc;

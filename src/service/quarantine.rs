@@ -3,6 +3,8 @@
 
 mod endings;
 mod outlook;
+#[cfg(test)]
+mod tests;
 pub(crate) mod upkeep;
 
 use std::time::{Duration, Instant};
@@ -36,12 +38,12 @@ pub(super) fn mark(
     route: &RouteMatch<'_>,
     tenant: &str,
 ) {
-    let Some(client) = store.client().filter(|_| store.stores_annex()) else {
+    if store.hides_quarantine() || !store.stores_annex() {
         claim.quarantine = store.quarantine_rule(tenant, &route.name);
         return;
-    };
-    claim.quarantine = client.with_quarantine(|quarantine, scopes| {
-        let (operation, clock, epoch) = (route.settings, client.cluster_time(), quarantine.epoch);
+    }
+    claim.quarantine = store.with_quarantine(|quarantine, scopes| {
+        let (operation, clock, epoch) = (route.settings, store.cluster_time(), quarantine.epoch);
         let lookup_max_age = outlook::lookup_max_age(policy, operation).ok();
         let lookup_max_age = lookup_max_age.map(|it| it.minus(clock.latest().since(clock.time)));
         let restored_at = restored_at(quarantine, clock);

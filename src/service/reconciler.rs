@@ -172,8 +172,7 @@ async fn keep_scanning(
         if is_full {
             next_full = Instant::now() + started.elapsed() * SCAN_PAUSE_FACTOR;
         }
-        let is_quarantined =
-            backend.client().and_then(|it| it.with_quarantine(|it, _| it.ended.is_none()));
+        let is_quarantined = backend.with_quarantine(|it, _| it.ended.is_none());
         let shortest = if is_quarantined == Some(true) { SCAN_INTERVAL_MIN } else { SCAN_INTERVAL };
         tokio::time::sleep((started.elapsed() * 4).clamp(shortest, SCAN_INTERVAL)).await;
     }

@@ -23,7 +23,7 @@ pub(crate) struct BackupView {
 impl BackupView {
     /// `None` if the cluster has no continuous backup.
     pub(super) async fn load(backend: &Store) -> Option<Self> {
-        let status = backend.client()?.backup_status().await?;
+        let status = backend.backup_status().await?;
         Some(Self {
             lag_ms: u64::try_from(status.lag(backend.time()).as_millis()).unwrap_or(u64::MAX),
             location: status.location,

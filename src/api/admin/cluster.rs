@@ -150,13 +150,13 @@ pub(in crate::api) async fn status(
     };
     let backup = BackupView::load(&api.backend).await;
     let (status, time) = (api.backend.status(), api.backend.cluster_time());
-    let zones = api.backend.client().map(|client| client.zones()).unwrap_or_default();
+    let zones = api.backend.zones();
     let view = view(&status, &time, &api.backend.features(), &api.backend.addresses(), &zones);
-    let progress = api.backend.client().map(|client| client.former_namings().1.progress);
+    let progress = Some(api.backend.naming_state().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
     let shard_sets = ShardSetView::all(&api.backend);
-    let healing = api.backend.client().map(|client| client.healing().into());
-    let hold = api.backend.client().and_then(|client| client.hold_reason());
+    let healing = api.backend.healing().map(Into::into);
+    let hold = api.backend.hold_reason();
     Ok(rendered(&ClusterView {
         shard_sets,
         healing,

@@ -148,7 +148,7 @@ pub(in crate::api) async fn set_dead_after(
 
 /// Refuses to move a leader to a node that would hand it back.
 pub(super) fn require_undrained(backend: &Store, node: u64) -> Result<(), Problem> {
-    if backend.client().is_some_and(|client| client.healing().drained.contains(&NodeId(node))) {
+    if backend.healing().is_some_and(|it| it.drained.contains(&NodeId(node))) {
         return Err(conflict(format!(
             "node {node} is drained; first run `oncegate cluster undrain --id {node}`"
         )));

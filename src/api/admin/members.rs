@@ -102,7 +102,7 @@ pub(in crate::api) async fn add_node(
     let add = |metadata: &Meta, _: &BTreeSet<NodeId>| {
         let (node, known) = (NodeId(id), api.backend.addresses());
         let addition = metadata.addition_at(node, &address, region.clone(), &known)?;
-        let current = api.backend.client().and_then(|client| client.zones().remove(&node));
+        let current = api.backend.zones().remove(&node);
         match (zone.clone(), current) {
             (Some(zone), None) => Ok(Some(Step::SetZone(node, zone, addition))),
             (Some(zone), Some(current)) if zone != current => {
@@ -131,11 +131,7 @@ pub(in crate::api) async fn remove_node(
     let RemoveNodeBody { id, reason } = extract::body(&call.body)?;
     call.audit(call.entry("cluster.remove-node", reason.as_deref())?.detail("id", id)).await?;
     let remove = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
-        let change = match api.backend.client() {
-            Some(client) => client.removal(NodeId(id), reached)?,
-            None => metadata.removal(NodeId(id), reached)?,
-        };
-        Ok(change.map(Step::Change))
+        Ok(api.backend.removal(metadata, NodeId(id), reached)?.map(Step::Change))
     };
     execute(&api, &call, None, remove).await?;
     Ok(rendered(&MemberResponse { id, standing: "leaving" }))
@@ -159,10 +155,8 @@ pub(in crate::api) async fn move_shard(
     call.audit(entry.detail("from", from).detail("to", to)).await?;
     able(&api.backend, to).await?;
     let relocate = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
-        let change = match api.backend.client() {
-            Some(client) => client.relocation(shard, (NodeId(from), NodeId(to)), reached)?,
-            None => metadata.relocation(shard, NodeId(from), NodeId(to), reached)?,
-        };
+        let change =
+            api.backend.relocation(metadata, shard, (NodeId(from), NodeId(to)), reached)?;
         Ok(change.map(Step::Change))
     };
     execute(&api, &call, None, relocate).await?;
@@ -245,10 +239,9 @@ async fn execute(
                 api.backend.change_with_address(base, change, address, deadline).await
             }
             (Step::Change(change), None) => api.backend.change(base, change, deadline).await,
-            (Step::SetZone(node, zone, addition), address) => match api.backend.client() {
-                Some(it) => it.set_zone(base, (node, zone), addition.zip(address), deadline).await,
-                None => Ok(Err(Refusal::State)),
-            },
+            (Step::SetZone(node, zone, addition), address) => {
+                api.backend.set_zone(base, (node, zone), addition.zip(address), deadline).await
+            }
         };
         match changed? {
             Ok(version) => {

@@ -55,7 +55,7 @@ pub(in crate::api) async fn policy_history(
 ) -> Result<Response, Problem> {
     api.admin(request.headers(), Role::Viewer).await?;
     let metadata = api.backend.meta().borrow().clone();
-    let earlier = api.backend.client().map(|it| it.policy_history()).unwrap_or_default();
+    let earlier = api.backend.policy_history();
     let active = metadata.policy.as_ref();
     let earlier =
         earlier.iter().rev().filter(|it| active.is_some_and(|at| it.version < at.version));
@@ -76,10 +76,7 @@ pub(super) async fn find(backend: &Store, version: Option<u64>) -> Result<Policy
     let Some(version) = version.filter(|it| *it != active.version) else {
         return Ok(active.clone());
     };
-    let earlier = match backend.client() {
-        Some(client) => client.earlier_policy(version).await?,
-        None => None,
-    };
+    let earlier = backend.earlier_policy(version).await?;
     let detail =
         format!("the cluster does not keep version {version}; see `oncegate policy history`");
     earlier.ok_or_else(|| Problem::new(Code::NotFound, detail))

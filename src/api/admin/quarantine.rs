@@ -137,8 +137,7 @@ impl<'a> QuarantineView<'a> {
     pub(super) async fn load(api: &Api, quarantine: &'a Quarantine) -> Self {
         let (backend, ended) = (&api.backend, quarantine.ended.as_ref());
         let known_until = if ended.is_none() { known_until(backend).await } else { None };
-        let scopes =
-            backend.client().and_then(|it| it.with_quarantine(|_, scopes| scopes.to_vec()));
+        let scopes = backend.with_quarantine(|_, scopes| scopes.to_vec());
         Self {
             ended_for: scopes.into_iter().flatten().map(EndedScopeView::from).collect(),
             since: time(quarantine.since),
@@ -207,11 +206,11 @@ pub(in crate::api) async fn end_quarantine(
 }
 
 async fn remaining(api: &Api, tenant: &str, quarantine: &Quarantine) -> Vec<Outlook> {
-    let Some(client) = api.backend.client().filter(|_| quarantine.ended.is_none()) else {
+    if quarantine.ended.is_some() {
         return Vec::new();
-    };
-    let since = client.unknown_since(Instant::now() + SHARD_TIMEOUT).await;
-    Outlook::remaining(client, &api.policy, tenant, since.unwrap_or(quarantine.backup_at))
+    }
+    let since = api.backend.unknown_since(Instant::now() + SHARD_TIMEOUT).await;
+    Outlook::remaining(&api.backend, &api.policy, tenant, since.unwrap_or(quarantine.backup_at))
 }
 
 /// The operations in quarantine that the body names.
@@ -313,9 +312,8 @@ async fn end_scopes(
     scopes: Vec<EndedScope>,
     deadline: Instant,
 ) -> Result<(), Problem> {
-    let client = backend.client().ok_or_else(never_restored)?;
     for scope in scopes {
-        client.end_quarantine_for(scope.clone(), deadline).await?.map_err(|it| match it {
+        backend.end_quarantine_for(scope.clone(), deadline).await?.map_err(|it| match it {
             Refusal::TooLong => conflict(format!(
                 "a quarantine can end for at most {ENDED_SCOPES_MAX} scopes; force all of it to end"
             )),

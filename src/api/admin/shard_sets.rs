@@ -45,9 +45,8 @@ pub(crate) struct ShardSetView<'a> {
 impl ShardSetView<'_> {
     /// The sets that have replicas, oldest first.
     pub(super) fn all(backend: &Store) -> Vec<Self> {
-        let Some(client) = backend.client() else { return Vec::new() };
-        let sets = client.shard_sets();
-        let view = |set| Self::of(set, client.recommended_shards(set));
+        let (.., sets) = backend.naming_state();
+        let view = |set| Self::of(set, backend.recommended_shards(set));
         sets.iter().filter_map(view).collect()
     }
 

@@ -13,14 +13,15 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tower::ServiceExt;
 
-use crate::api::claims::tests::backend::MemoryBackend;
 use crate::config::Policy;
 use crate::net::body::budget::BodyMemory;
+use crate::service::backend::tests::MemoryBackend;
 
 mod access;
 mod import;
 mod metadata;
 mod records;
+mod released_traits;
 
 struct Served {
     backend: MemoryBackend,
@@ -62,7 +63,13 @@ fn serve_under(policy: &str, backend: MemoryBackend) -> Served {
     let (policy, _) = Policy::parse(Path::new("policy.toml"), policy).unwrap();
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let memory = BodyMemory::new(BodyMemory::DEFAULT);
-    let router = crate::api::router(backend.clone(), Arc::new(policy), metrics, memory);
+    let router = crate::api::next_router(
+        &mut Default::default(),
+        backend.store(),
+        Arc::new(policy),
+        metrics,
+        memory,
+    );
     Served { backend, router }
 }
 

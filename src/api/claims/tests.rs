@@ -16,9 +16,8 @@ use tower::ServiceExt;
 use super::*;
 use crate::config::Policy;
 use crate::net::body::budget::BodyMemory;
-use backend::MemoryBackend;
+use crate::service::backend::tests::MemoryBackend;
 
-pub(in crate::api) mod backend;
 mod batches;
 mod hosts;
 mod middleware;
@@ -113,7 +112,13 @@ fn serve_policy(text: &str) -> Served {
     let (policy, _) = Policy::parse(Path::new("policy.toml"), text).unwrap();
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let memory = BodyMemory::new(BodyMemory::DEFAULT);
-    let router = crate::api::router(backend.clone(), Arc::new(policy), metrics, memory);
+    let router = crate::api::next_router(
+        &mut Default::default(),
+        backend.store(),
+        Arc::new(policy),
+        metrics,
+        memory,
+    );
     Served { backend, router }
 }
 

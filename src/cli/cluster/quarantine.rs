@@ -98,7 +98,7 @@ impl Forecast {
     pub(super) async fn refine(&mut self, client: &Client) {
         let metadata = client.meta().borrow().clone();
         if let Some(active) = &metadata.policy
-            && let Ok(Some(earlier)) = EarlierPolicies::read(client, active).await
+            && let Ok(Some(earlier)) = EarlierPolicies::read(&client.clone().into(), active).await
         {
             self.policy.precedents = earlier.compare(&self.policy);
         }

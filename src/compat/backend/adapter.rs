@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use cluster::features::FeatureStatus;
-use cluster::meta::{Change, Meta, Refusal};
+use cluster::features::{ENVELOPES, FeatureStatus};
+use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
 use cluster::stats::History;
 use cluster::{
     AcceptError, Address, Addresses, Client, ClusterTime, IndeterminateRecord,
@@ -121,6 +121,15 @@ impl<B: ClaimStore> CustomStore for Adapter<B> {
 
     fn client(&self) -> Option<&Client> {
         (self.client)(&self.backend)
+    }
+
+    fn feature_version(&self) -> u16 {
+        // The released traits cannot carry the fields that envelopes add.
+        self.admin().map_or(0, |it| it.features().active.min(ENVELOPES - 1))
+    }
+
+    fn quarantine(&self) -> Option<(Quarantine, Vec<EndedScope>)> {
+        self.client()?.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()))
     }
 
     fn under_policy(&self, policy: &Policy) -> Store {

@@ -97,7 +97,7 @@ impl Bench {
         };
         Job {
             resumes: None,
-            backend: Store::for_claims(self.backend.clone()),
+            backend: self.backend.store(),
             upstream: self.upstream.clone(),
             claim,
             input: Arc::new(ClaimInput::new(

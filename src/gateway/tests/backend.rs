@@ -4,16 +4,18 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster::RecordLookup;
 use cluster::SubmitError;
-use protocol::internal::machine::MemoryRecords;
-use protocol::internal::{Batch, Command, CommandOutput, Machine, Outcome, Record, RecordStore};
+use cluster::features::BASELINE;
+use cluster::internal::RecordLookup;
+use protocol::internal::{Command, CommandOutput, Record};
+use protocol::naming::Qualifier;
 use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::stub::TIMEOUT;
-use crate::service::backend::{ClaimStore, Clock};
+use crate::service::backend::tests::{Double, MemoryShard, current};
+use crate::service::backend::{ClaimStore, Clock, Store};
 
 /// The wall clock's reading when a test begins.
 const START: u64 = 1_700_000_000_000;
@@ -27,6 +29,8 @@ pub(in crate::gateway) enum Kind {
     Release,
     Unknown,
     Revise,
+    Withdraw,
+    Report,
 }
 
 /// A fault to inject into a submission.
@@ -53,7 +57,7 @@ pub(in crate::gateway) struct TestBackend(Arc<Inner>);
 
 struct Inner {
     started: Instant,
-    state: Mutex<Shard>,
+    state: Mutex<State>,
     /// Command kinds that are currently blocked.
     held: watch::Sender<Vec<Kind>>,
     /// Number of commands submitted so far, decided or not.
@@ -61,11 +65,9 @@ struct Inner {
 }
 
 #[derive(Default)]
-struct Shard {
-    machine: Machine,
-    records: MemoryRecords,
-    index: u64,
-    log: Vec<(Kind, Option<Outcome>)>,
+struct State {
+    shard: MemoryShard,
+    log: Vec<Kind>,
     faults: VecDeque<(Kind, Fault)>,
     clock_lost: bool,
 }
@@ -78,6 +80,22 @@ impl TestBackend {
             held: watch::Sender::new(Vec::new()),
             count: watch::Sender::new(0),
         }))
+    }
+
+    /// A backend that its gateway reaches only through the released traits.
+    pub(in crate::gateway) fn released() -> Self {
+        let backend = Self::new();
+        backend.with_shard(|it| it.feature_version = BASELINE);
+        backend
+    }
+
+    pub(in crate::gateway) fn is_released(&self) -> bool {
+        self.with_shard(|it| it.feature_version == BASELINE)
+    }
+
+    /// The store of a cluster with the current feature version.
+    pub(in crate::gateway) fn store(&self) -> Store {
+        current(self)
     }
 
     /// Queues a fault for one submission of this kind.
@@ -107,7 +125,7 @@ impl TestBackend {
 
     /// The kinds of the submitted commands, in order.
     pub(in crate::gateway) fn kinds(&self) -> Vec<Kind> {
-        self.0.state.lock().unwrap().log.iter().map(|(kind, _)| *kind).collect()
+        self.0.state.lock().unwrap().log.clone()
     }
 
     /// Waits for `times` submissions of this kind.
@@ -140,8 +158,8 @@ impl TestBackend {
 
     /// The sole record.
     pub(in crate::gateway) fn record(&self) -> Option<Record> {
-        let shard = self.0.state.lock().unwrap();
-        let mut records = shard.records.iter().map(|(_, record)| record.clone());
+        let state = self.0.state.lock().unwrap();
+        let mut records = state.shard.records.iter().map(|(_, record)| record.clone());
         let record = records.next();
         assert!(records.next().is_none(), "more than one record");
         record
@@ -149,13 +167,13 @@ impl TestBackend {
 
     /// The name of the sole record.
     pub(in crate::gateway) fn name(&self) -> Option<RecordName> {
-        self.0.state.lock().unwrap().records.iter().map(|(name, _)| name.clone()).next()
+        self.0.state.lock().unwrap().shard.records.iter().map(|(name, _)| name.clone()).next()
     }
 
     /// Applies a command as if another process had submitted it.
     pub(in crate::gateway) fn decide(&self, command: Command) -> CommandOutput {
         let at = self.wall();
-        self.0.state.lock().unwrap().decide(command, at)
+        self.with_shard(|it| it.apply(command, None, at))
     }
 
     async fn wait_while_held(&self, kind: Kind) {
@@ -164,14 +182,7 @@ impl TestBackend {
     }
 }
 
-impl Shard {
-    fn decide(&mut self, command: Command, at: Timestamp) -> CommandOutput {
-        self.index += 1;
-        let batch = Batch { at, order: None, commands: vec![command] };
-        let Ok(mut decided) = self.machine.apply(&mut self.records, self.index, &batch);
-        decided.remove(0)
-    }
-
+impl State {
     fn take_fault(&mut self, kind: Kind) -> Option<Fault> {
         let at = self.faults.iter().position(|(faulty, _)| *faulty == kind)?;
         self.faults.remove(at).map(|(_, fault)| fault)
@@ -189,22 +200,26 @@ impl Clock for TestBackend {
     }
 }
 
-impl ClaimStore for TestBackend {
-    async fn submit(
+impl Double for TestBackend {
+    fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T {
+        work(&mut self.0.state.lock().unwrap().shard)
+    }
+
+    async fn commit(
         &self,
-        command: protocol::Command,
+        command: Command,
+        qualifier: Option<Qualifier>,
         deadline: Instant,
-    ) -> Result<protocol::CommandOutput, SubmitError> {
+    ) -> Result<CommandOutput, SubmitError> {
         assert!(deadline > Instant::now(), "a submission has time");
-        let command = Command::from(command);
         let kind = Kind::of(&command);
-        self.0.state.lock().unwrap().log.push((kind, None));
+        self.0.state.lock().unwrap().log.push(kind);
         self.0.count.send_modify(|count| *count += 1);
         self.wait_while_held(kind).await;
         let at = self.wall();
         let decided = {
-            let mut shard = self.0.state.lock().unwrap();
-            match shard.take_fault(kind) {
+            let mut state = self.0.state.lock().unwrap();
+            match state.take_fault(kind) {
                 Some(Fault::Refused(SubmitErrorKind::NoLeader)) => Err(SubmitError::NoLeader),
                 Some(Fault::Refused(SubmitErrorKind::DiskFull)) => Err(SubmitError::DiskFull),
                 Some(Fault::Refused(SubmitErrorKind::ConfigMismatch)) => {
@@ -212,14 +227,32 @@ impl ClaimStore for TestBackend {
                 }
                 Some(Fault::Refused(SubmitErrorKind::Lost)) => Err(SubmitError::Lost),
                 Some(Fault::ResponseLost) => {
-                    shard.decide(command, at);
+                    state.shard.apply(command, qualifier, at);
                     Err(SubmitError::Lost)
                 }
-                None => Ok(shard.decide(command, at).into()),
+                None => Ok(state.shard.apply(command, qualifier, at)),
             }
         };
         self.0.count.send_modify(|count| *count += 1);
         decided
+    }
+
+    fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError> {
+        self.with_shard(|shard| {
+            shard.index += 1;
+            shard.machine.time = shard.machine.time.max(self.wall());
+            Ok(shard.look_up(name, shard.machine.time))
+        })
+    }
+}
+
+impl ClaimStore for TestBackend {
+    async fn submit(
+        &self,
+        command: protocol::Command,
+        deadline: Instant,
+    ) -> Result<protocol::CommandOutput, SubmitError> {
+        self.commit(command.into(), None, deadline).await.map(Into::into)
     }
 
     async fn submit_or_repeat(
@@ -234,19 +267,18 @@ impl ClaimStore for TestBackend {
         None
     }
 
-    async fn read(&self, name: &RecordName, _: Instant) -> Result<RecordLookup, SubmitError> {
-        let mut shard = self.0.state.lock().unwrap();
-        shard.index += 1;
-        shard.machine.time = shard.machine.time.max(self.wall());
-        let position = ShardPosition { epoch: 0, index: shard.index, time: shard.machine.time };
-        let Ok(record) = shard.records.get(name);
-        Ok(RecordLookup { record: record.map(Into::into), basis: position })
+    async fn read(
+        &self,
+        name: &RecordName,
+        _: Instant,
+    ) -> Result<cluster::RecordLookup, SubmitError> {
+        self.look_up(name).map(Into::into)
     }
 
     fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {
-        let shard = self.0.state.lock().unwrap();
-        let position = ShardPosition { epoch: 0, index: shard.index, time: self.wall() };
-        (!shard.clock_lost).then_some(position).ok_or(SubmitError::ClockNotTrusted)
+        let state = self.0.state.lock().unwrap();
+        let position = state.shard.position(self.wall());
+        (!state.clock_lost).then_some(position).ok_or(SubmitError::ClockNotTrusted)
     }
 
     async fn credential_key(&self) -> Result<[u8; 32], crate::problem::Problem> {
@@ -267,6 +299,8 @@ impl Kind {
             Command::Release { .. } => Self::Release,
             Command::Unknown { .. } => Self::Unknown,
             Command::Revise { .. } => Self::Revise,
+            Command::Withdraw { .. } => Self::Withdraw,
+            Command::Report { .. } => Self::Report,
             other => panic!("a gateway never submits {other:?}"),
         }
     }

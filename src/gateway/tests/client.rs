@@ -15,7 +15,6 @@ use super::stub::{Stub, TIMEOUT};
 use super::{API_KEY, policy};
 use crate::auth::tenant::Tenants;
 use crate::config::GatewaySettings;
-use crate::gateway;
 use crate::gateway::Gateway;
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener;
@@ -90,7 +89,10 @@ impl Served {
             upstream_tls: tls,
             tls: None,
         };
-        let gateway = gateway::Gateway::new(backend.clone(), policy, tenants, settings, memory);
+        let gateway = match backend.is_released() {
+            true => Gateway::new(backend.clone(), policy, tenants, settings, memory),
+            false => Gateway::with_store(backend.store(), policy, tenants, settings, memory),
+        };
         let (stopper, stop) = shutdown::channel();
         let router = gateway.router();
         tokio::spawn(listener::serve(listener, router, stop, Duration::ZERO));

@@ -209,9 +209,8 @@ pub(crate) async fn apply(
     if let Some(terms) = &update.from_backup {
         warnings.extend(pin_meaning(&mut policy, terms));
     }
-    let latest = latest_metadata(backend, Instant::now() + STEP).await?;
-    let (metadata, stored) =
-        backend.client().map_or((latest, FormerNamings::default()), Client::former_namings);
+    latest_metadata(backend, Instant::now() + STEP).await?;
+    let (metadata, stored, _) = backend.naming_state();
     let (active, document) = (metadata.clone(), stored.document.clone());
     let size = bytes + document.len() + active.policy.as_ref().map_or(0, |it| it.text.len());
     let (folder, is_restore) = (update.folder.clone(), update.from_backup.is_some());
@@ -219,7 +218,7 @@ pub(crate) async fn apply(
     let work = move || Plan::new(update, policy, warnings, &active, &document);
     let mut plan = offload::run_unqueued(size, work).await?;
     if !abandons && !metadata.policy.as_ref().is_some_and(is_staged) {
-        super::since_backup::refuse_loss(backend.client(), &plan)?;
+        super::since_backup::refuse_loss(backend, &plan)?;
     }
     if let Some(next) = &mut plan.next {
         keep_compatible(backend, next, &plan.policy, &mut plan.report.warnings).await?;

@@ -60,9 +60,9 @@ impl<'a> Census<'a> {
         raise: Raise,
         mut visit: impl FnMut(&CensusGroup),
     ) -> Result<Self, SubmitError> {
-        let mut census = Self::new(policy, history);
+        let (mut census, store) = (Self::new(policy, history), client.clone().into());
         census.keeps_revoked_keys = policy.auth_options.delegates()
-            && policy.listed().any(|it| journal::may_be_lost(client, it));
+            && policy.listed().any(|it| journal::may_be_lost(&store, it));
         let mut request = CensusRequest::default();
         let boundaries: BTreeSet<_> = history.0.iter().map(boundary).collect();
         (request.naming, request.boundaries) = (naming, boundaries.into_iter().collect());

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::response::Response;
-use cluster::Client;
 use cluster::meta::{FormerNamings, Meta, PolicyDocument};
 use futures_util::FutureExt;
 use futures_util::future::Either;
@@ -40,14 +39,13 @@ pub(crate) async fn watch_policy(
     let mut updates = backend.meta();
     let (mut loaded, mut is_incomplete) = (None, false);
     loop {
-        let metadata = updates.borrow_and_update().clone();
-        let (metadata, FormerNamings { document: namings, progress, .. }, sets) = backend
-            .client()
-            .map_or((metadata, FormerNamings::default(), Arc::default()), Client::naming_state);
+        updates.mark_unchanged();
+        let (metadata, FormerNamings { document: namings, progress, .. }, sets) =
+            backend.naming_state();
         NamingProgress::decode(&progress).set_gauges();
         let sets = SetNames::new(&sets);
         let active = metadata.policy.as_ref();
-        let inherits = backend.client().is_some_and(Client::inherits_quarantine);
+        let inherits = backend.inherits_quarantine();
         let active =
             active.map(|it| (it.version, it.naming, namings.clone(), sets.clone(), inherits));
         let document = metadata.policy.as_ref().filter(|it| !is_staged(it));
@@ -58,7 +56,7 @@ pub(crate) async fn watch_policy(
             let parse = move || load(&copy, &namings, &folder).with_sets(sets);
             let mut policy = offload::run_unqueued(bytes, parse).await;
             (policy, is_incomplete) =
-                since_backup::with_precedents(backend.client(), document, policy).await;
+                since_backup::with_precedents(&backend, document, policy).await;
             take = offload::run_unqueued(bytes, move || {
                 take(Arc::new(policy), version);
                 metrics::gauge!(POLICY_VERSION).set(version as f64);

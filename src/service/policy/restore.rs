@@ -13,7 +13,6 @@ mod homes;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use cluster::Client;
 use cluster::meta::{PlacementError, PolicyDocument};
 use thiserror::Error;
 
@@ -94,7 +93,7 @@ impl RestorePolicy {
         let metadata = metadata.map_err(|error| RestoreError::Backup(error.into()))?;
         let active = metadata.policy.as_ref();
         let nodes = metadata.nodes.iter().map(|(id, node)| (*id, node.region.as_str()));
-        let regions = Regions::new(nodes, &backend.client().map(Client::zones).unwrap_or_default());
+        let regions = Regions::new(nodes, &backend.zones());
         let (stored, last) = policies(backup, &choice, folder)?;
         let last = last.as_ref().unwrap_or(&stored);
         let homes = RestoredHomes::plan(last, &stored, &namings.sets, &regions)?;

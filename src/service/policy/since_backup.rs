@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::SubmitError;
 use cluster::meta::{EndedScope, PolicyDocument, Quarantine};
-use cluster::{Client, SubmitError};
 use futures_util::future::try_join_all;
 use protocol::Timestamp;
 use tokio::time::timeout;
@@ -18,6 +18,7 @@ use super::restore::AUTHOR;
 use crate::config::naming::{PolicyChange, Precedents};
 use crate::config::{OperationSettings, Policy};
 use crate::net::offload;
+use crate::service::backend::Store;
 
 /// How long loading a policy may wait for earlier ones.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,10 +38,10 @@ pub(crate) struct EarlierPolicies {
 impl EarlierPolicies {
     /// Reads the policies before `active`. Returns `None` if no restore has installed a policy.
     pub(crate) async fn read(
-        client: &Client,
+        store: &Store,
         active: &PolicyDocument,
     ) -> Result<Option<Self>, SubmitError> {
-        let mut history = client.policy_history();
+        let mut history = store.policy_history();
         history.retain(|it| it.version < active.version);
         history.sort_by_key(|it| it.version);
         let oldest = history.first().unwrap_or(active).version;
@@ -53,9 +54,9 @@ impl EarlierPolicies {
             None => (0, 0),
         };
         let kept = history.iter().filter(|it| it.version >= first);
-        let reads = try_join_all(Vec::from_iter(kept.map(|it| client.earlier_policy(it.version))));
+        let reads = try_join_all(Vec::from_iter(kept.map(|it| store.earlier_policy(it.version))));
         let mut documents = timeout(READ_TIMEOUT, reads).await.or(Err(SubmitError::TimedOut))??;
-        if first < oldest || client.inherits_quarantine() {
+        if first < oldest || store.inherits_quarantine() {
             documents.insert(0, None);
         }
         let is_same = |it: &&PolicyDocument| it.text == active.text && it.terms == active.terms;
@@ -98,18 +99,17 @@ impl EarlierPolicies {
 /// Gives `policy`, which was read from `document`, its precedents if a restore makes them matter.
 /// Also returns whether they are still missing, so that the caller must try again.
 pub(super) async fn with_precedents(
-    client: Option<&Client>,
+    store: &Store,
     document: &PolicyDocument,
     mut policy: Policy,
 ) -> (Policy, bool) {
-    let Some(client) = client else { return (policy, false) };
     let lookups = policy.listed().filter_map(|it| it.reconcile.as_ref());
-    let (max_age, now) = (lookups.map(|it| it.max_age).max(), client.time());
+    let (max_age, now) = (lookups.map(|it| it.max_age).max(), store.time());
     let matters = |it: &Quarantine| it.ended.is_none() || Some(now.since(it.since)) <= max_age;
-    if client.with_quarantine(|it, _| matters(it)) != Some(true) {
+    if store.with_quarantine(|it, _| matters(it)) != Some(true) {
         return (policy, false);
     }
-    match EarlierPolicies::read(client, document).await {
+    match EarlierPolicies::read(store, document).await {
         Ok(None) => (policy, false),
         Ok(Some(earlier)) => {
             let bytes = earlier.documents.iter().flatten().map(|it| it.text.len()).sum();
@@ -128,11 +128,11 @@ pub(super) async fn with_precedents(
 
 /// Refuses a change after which retries that the backup lacks would not be recognized. Those have
 /// no record, so a former naming cannot find them. Revoking an API key is never refused.
-pub(super) fn refuse_loss(client: Option<&Client>, plan: &Plan) -> Result<(), ApplyError> {
-    let (Some(client), Some(old)) = (client, plan.replaced.as_ref()) else { return Ok(()) };
-    let state = client.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()));
+pub(super) fn refuse_loss(store: &Store, plan: &Plan) -> Result<(), ApplyError> {
+    let Some(old) = &plan.replaced else { return Ok(()) };
+    let state = store.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()));
     let Some((quarantine, scopes)) = state else { return Ok(()) };
-    let (change, now) = (PolicyChange { old, new: &plan.policy }, client.cluster_time().earliest());
+    let (change, now) = (PolicyChange { old, new: &plan.policy }, store.cluster_time().earliest());
     let is_quarantined =
         |name: &str| quarantine.ended.is_none() && !scopes.iter().any(|it| it.covers("", name));
     let needs_name = |it: &&OperationSettings| {

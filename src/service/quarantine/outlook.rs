@@ -1,6 +1,5 @@
 //! Who decides each operation's unknown keys, and until when.
 
-use cluster::Client;
 use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,6 +9,7 @@ use super::restored_at;
 use crate::config::naming::{LookupReach, Precedent};
 use crate::config::reconcile::{KeyKind, LookupRule};
 use crate::config::{OperationSettings, Policy, Protect};
+use crate::service::backend::Store;
 
 const OTHER_VALUES: &str = "the lost cluster may have sent its requests with other values";
 
@@ -51,13 +51,13 @@ pub(crate) struct Outlook {
 impl Outlook {
     /// The operations that are in quarantine for `tenant`, or for any tenant if that is empty.
     pub(crate) fn remaining(
-        client: &Client,
+        store: &Store,
         policy: &Policy,
         tenant: &str,
         known_until: Timestamp,
     ) -> Vec<Self> {
-        let remaining = client.with_quarantine(|quarantine, scopes| {
-            let (endings, clock) = (Endings { quarantine, scopes, policy }, client.cluster_time());
+        let remaining = store.with_quarantine(|quarantine, scopes| {
+            let (endings, clock) = (Endings { quarantine, scopes, policy }, store.cluster_time());
             let restored_at = restored_at(quarantine, clock);
             let times = Times { known_until, restored_at, now: clock.latest() };
             let is_closed = |it: &&OperationSettings| endings.of(tenant, it, &it.name).is_none();

@@ -81,8 +81,9 @@ fn set_gauges(client: &Client, remaining: &[Outlook]) {
 /// Ends the quarantine of each operation whose retention has passed, and all of it with the last.
 /// A change that is refused is tried again in the next round.
 async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(), SubmitError> {
+    let store = Store::from(client.clone());
     let known_until = client.unknown_since(soon()).await?;
-    let remaining = Outlook::remaining(client, policy, "", known_until);
+    let remaining = Outlook::remaining(&store, policy, "", known_until);
     set_gauges(client, &remaining);
     let now = client.cluster_time().earliest();
     let is_due = |it: &Outlook| it.ends_at.is_some_and(|end| end <= now);
@@ -98,7 +99,7 @@ async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(),
     if metadata.naming() != policy.naming_version() {
         return Ok(());
     }
-    let remaining = Outlook::remaining(client, policy, "", known_until);
+    let remaining = Outlook::remaining(&store, policy, "", known_until);
     let end = QuarantineEnd { at: client.time(), by: AUTHOR.into(), reason: REASON.into() };
     if remaining.iter().all(is_due) {
         let change = Change::EndQuarantine { epoch, by: end.by, reason: end.reason };

@@ -64,7 +64,8 @@ async fn a_rejection_is_not_reported_as_a_missing_record_when_reads_fail() {
     served.backend.fail_reads();
     for (fence, code) in [(grant["fence"].clone(), "invalid-request"), (json!(99), "stale-fence")] {
         let mut body = with(released(&grant, "A"), "fence", fence);
-        assert_eq!(served.resolve("ops", body.clone()).await.1["code"], code);
+        // A release must first read whether the request may be pending.
+        assert_eq!(served.resolve("ops", body.clone()).await.1["code"], "shard-unavailable");
         body.as_object_mut().unwrap().remove("verdict");
         let (_, problem) = served.send("POST", "/v1/admin/records/forget", "ops", body).await;
         assert_eq!(problem["code"], code);

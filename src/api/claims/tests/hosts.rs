@@ -68,7 +68,6 @@ async fn record_without_a_host_is_found_until_it_expires() {
 #[tokio::test]
 async fn duplicates_that_race_with_the_upgrade_run_once() {
     let served = serve_at(7, SCOPED);
-    served.backend.enable_withdrawals();
     let claim_without_host = served.backend.pause_command();
     let duplicate = async {
         claim_without_host.wait().await;

@@ -6,12 +6,6 @@ use cluster::SubmitError;
 
 use super::*;
 
-fn serve_withdrawing() -> Served {
-    let served = serve();
-    served.backend.enable_withdrawals();
-    served
-}
-
 /// Commits the next claim, and fails its request.
 fn lose_claim(served: &Served) {
     served.backend.lose_response();
@@ -36,7 +30,7 @@ async fn abandoned_claim_is_withdrawn_on_every_route_even_after_its_lease() {
     };
     for (path, body) in routes {
         for outage in [Millis::ZERO, Millis::from_secs(3600)] {
-            let served = serve_withdrawing();
+            let served = serve();
             lose_claim(&served);
             (0..3).for_each(|_| served.backend.refuse(SubmitError::TimedOut));
             assert_eq!(status(served.call(path, body("1")).await), 503, "{path}");
@@ -49,7 +43,7 @@ async fn abandoned_claim_is_withdrawn_on_every_route_even_after_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn grant_that_a_resent_attempt_received_is_kept() {
-    let served = serve_withdrawing();
+    let served = serve();
     lose_claim(&served);
     served.backend.refuse(SubmitError::DiskFull);
     assert_eq!(served.claim("1").await.status, 503);
@@ -63,7 +57,7 @@ async fn grant_that_a_resent_attempt_received_is_kept() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_duplicate_does_not_withdraw_a_delivered_grant() {
-    let served = serve_withdrawing();
+    let served = serve();
     served.granted("1").await;
     lose_claim(&served);
     assert_eq!(served.claim("1").await.status, 503);
@@ -73,7 +67,7 @@ async fn failed_duplicate_does_not_withdraw_a_delivered_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn claim_that_was_never_submitted_needs_no_withdrawal() {
-    let served = serve_withdrawing();
+    let served = serve();
     served.backend.refuse(SubmitError::NoLeader);
     assert_eq!(served.claim("1").await.status, 503);
     pause().await;

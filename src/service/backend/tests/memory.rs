@@ -5,20 +5,21 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cluster::features::FeatureStatus;
+use cluster::internal::RecordLookup;
 use cluster::meta::{Change, MemberState, Meta, Placement, Refusal};
-use cluster::{IndeterminateRecord, RecordLookup};
 use cluster::{
     MemberStatus, NodeId, NodeStatus, Peer, Readiness, ReplicaStatus, ShardDigest, ShardId,
     ShardStatus, SubmitError, TransferError,
 };
 use protocol::command::ShardCommand;
-use protocol::internal::machine::MemoryRecords;
-use protocol::internal::{Batch, Machine, RecordStore};
+use protocol::internal::{Command, CommandOutput};
+use protocol::naming::Qualifier;
 use protocol::{Millis, RecordName, ShardPosition, Timestamp};
 
 use tokio::sync::{Barrier, watch};
 
-use crate::service::backend::{ClaimStore, Clock, ClusterAdmin};
+use super::{Double, MemoryShard, current};
+use crate::service::backend::{self, ClaimStore, Clock, ClusterAdmin, Store};
 
 /// The wall clock's reading when a test begins: 2023-11-14T22:13:20Z.
 const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
@@ -28,19 +29,16 @@ const PROPAGATION_DELAY: Duration = Duration::from_millis(20);
 
 /// The in-memory backend. Clones share state.
 #[derive(Clone)]
-pub(in crate::api) struct MemoryBackend(Arc<Mutex<Shard>>);
+pub(crate) struct MemoryBackend(Arc<Mutex<State>>);
 
-struct Shard {
-    machine: Machine,
-    records: MemoryRecords,
-    index: u64,
+struct State {
+    shard: MemoryShard,
     now: Timestamp,
     submitted: usize,
     faults: VecDeque<Fault>,
     clock_trusted: bool,
     reads_fail: bool,
     pause: Option<Arc<Barrier>>,
-    withdraws_grants: bool,
     /// Whether the sender has lost its last observed shard index.
     index_forgotten: bool,
     /// The committed cluster metadata, if any. `known` is this process's copy.
@@ -48,7 +46,6 @@ struct Shard {
     known: watch::Sender<Arc<Meta>>,
     /// Metadata changes with their base versions.
     changes: Vec<(u64, Change)>,
-    features: FeatureStatus,
 }
 
 /// A fault to inject into the next submission.
@@ -59,80 +56,76 @@ enum Fault {
 
 impl Default for MemoryBackend {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Shard {
-            machine: Machine::default(),
-            records: MemoryRecords::default(),
-            index: 0,
+        Self(Arc::new(Mutex::new(State {
+            shard: MemoryShard::default(),
             now: START,
             submitted: 0,
             faults: VecDeque::new(),
             clock_trusted: true,
             reads_fail: false,
             pause: None,
-            withdraws_grants: false,
             index_forgotten: false,
             metadata: None,
             known: watch::Sender::default(),
             changes: Vec::new(),
-            features: FeatureStatus::default(),
         })))
     }
 }
 
 impl MemoryBackend {
-    pub(in crate::api) fn advance(&self, span: Millis) {
-        let mut shard = self.0.lock().unwrap();
-        shard.now = shard.now.plus(span);
+    pub(crate) fn store(&self) -> Store {
+        current(self)
     }
 
-    pub(in crate::api) fn set_feature_version(&self, version: u16) {
-        self.0.lock().unwrap().features.active = version;
+    pub(crate) fn advance(&self, span: Millis) {
+        let mut state = self.0.lock().unwrap();
+        state.now = state.now.plus(span);
+    }
+
+    pub(crate) fn set_feature_version(&self, version: u16) {
+        self.0.lock().unwrap().shard.feature_version = version;
     }
 
     /// Sets the committed metadata and this process's possibly stale copy.
-    pub(in crate::api) fn tell(&self, metadata: Meta, known: Meta) {
-        let mut shard = self.0.lock().unwrap();
-        shard.metadata = Some(metadata);
-        shard.known.send_replace(Arc::new(known));
+    pub(crate) fn tell(&self, metadata: Meta, known: Meta) {
+        let mut state = self.0.lock().unwrap();
+        state.metadata = Some(metadata);
+        state.known.send_replace(Arc::new(known));
     }
 
     /// Metadata changes with their base versions.
-    pub(in crate::api) fn changes(&self) -> Vec<(u64, Change)> {
+    pub(crate) fn changes(&self) -> Vec<(u64, Change)> {
         self.0.lock().unwrap().changes.clone()
     }
 
-    pub(in crate::api) fn submitted(&self) -> usize {
+    pub(crate) fn submitted(&self) -> usize {
         self.0.lock().unwrap().submitted
     }
 
     /// Commits the next command but drops its response.
-    pub(in crate::api) fn lose_response(&self) {
+    pub(crate) fn lose_response(&self) {
         self.0.lock().unwrap().faults.push_back(Fault::ResponseLost);
     }
 
     /// Fails the next command without committing it.
-    pub(in crate::api) fn refuse(&self, error: SubmitError) {
+    pub(crate) fn refuse(&self, error: SubmitError) {
         self.0.lock().unwrap().faults.push_back(Fault::Refused(error));
     }
 
     /// The next command waits at the barrier twice: when it arrives, and before it applies.
-    pub(super) fn pause_command(&self) -> Arc<Barrier> {
+    pub(crate) fn pause_command(&self) -> Arc<Barrier> {
         Arc::clone(self.0.lock().unwrap().pause.insert(Arc::new(Barrier::new(2))))
     }
 
-    pub(in crate::api) fn fail_reads(&self) {
+    pub(crate) fn fail_reads(&self) {
         self.0.lock().unwrap().reads_fail = true;
     }
 
-    pub(in crate::api) fn distrust_clock(&self) {
+    pub(crate) fn distrust_clock(&self) {
         self.0.lock().unwrap().clock_trusted = false;
     }
 
-    pub(super) fn enable_withdrawals(&self) {
-        self.0.lock().unwrap().withdraws_grants = true;
-    }
-
-    pub(super) fn forget_index(&self) {
+    pub(crate) fn forget_index(&self) {
         self.0.lock().unwrap().index_forgotten = true;
     }
 }
@@ -147,35 +140,52 @@ impl Clock for MemoryBackend {
     }
 }
 
-impl ClaimStore for MemoryBackend {
-    async fn submit(
+impl Double for MemoryBackend {
+    fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T {
+        work(&mut self.0.lock().unwrap().shard)
+    }
+
+    async fn commit(
         &self,
-        command: protocol::Command,
+        command: Command,
+        qualifier: Option<Qualifier>,
         _: Instant,
-    ) -> Result<protocol::CommandOutput, SubmitError> {
+    ) -> Result<CommandOutput, SubmitError> {
         let pause = self.0.lock().unwrap().pause.take();
         if let Some(barrier) = pause {
             barrier.wait().await;
             barrier.wait().await;
         }
-        let mut shard = self.0.lock().unwrap();
-        shard.submitted += 1;
-        let fault = shard.faults.pop_front();
+        let mut state = self.0.lock().unwrap();
+        state.submitted += 1;
+        let fault = state.faults.pop_front();
         if let Some(Fault::Refused(error)) = fault {
             return Err(error);
         }
-        shard.index += 1;
-        let (index, at) = (shard.index, shard.now);
-        let Shard { machine, records, .. } = &mut *shard;
-        let Ok(mut decided) = machine.apply(
-            records,
-            index,
-            &Batch { at, order: None, commands: vec![command.into()] },
-        );
-        match fault {
-            Some(Fault::ResponseLost) => Err(SubmitError::Lost),
-            _ => Ok(decided.remove(0).into()),
-        }
+        let at = state.now;
+        let output = state.shard.apply(command, qualifier, at);
+        if fault.is_some() { Err(SubmitError::Lost) } else { Ok(output) }
+    }
+
+    fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError> {
+        let state = self.0.lock().unwrap();
+        (!state.reads_fail)
+            .then(|| state.shard.look_up(name, state.now))
+            .ok_or(SubmitError::NoLeader)
+    }
+
+    fn admin(&self) -> Option<&dyn backend::CustomAdmin> {
+        Some(self)
+    }
+}
+
+impl ClaimStore for MemoryBackend {
+    async fn submit(
+        &self,
+        command: protocol::Command,
+        deadline: Instant,
+    ) -> Result<protocol::CommandOutput, SubmitError> {
+        self.commit(command.into(), None, deadline).await.map(Into::into)
     }
 
     async fn submit_or_repeat(
@@ -190,23 +200,19 @@ impl ClaimStore for MemoryBackend {
         None
     }
 
-    async fn read(&self, name: &RecordName, _: Instant) -> Result<RecordLookup, SubmitError> {
-        let shard = self.0.lock().unwrap();
-        if shard.reads_fail {
-            return Err(SubmitError::NoLeader);
-        }
-        let Ok(record) = shard.records.get(name);
-        Ok(RecordLookup {
-            record: record.map(Into::into),
-            basis: ShardPosition { epoch: 0, index: shard.index, time: shard.now },
-        })
+    async fn read(
+        &self,
+        name: &RecordName,
+        _: Instant,
+    ) -> Result<cluster::RecordLookup, SubmitError> {
+        self.look_up(name).map(Into::into)
     }
 
     fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {
-        let shard = self.0.lock().unwrap();
-        let index = if shard.index_forgotten { 0 } else { shard.index };
-        let position = ShardPosition { epoch: 0, index, time: shard.now };
-        shard.clock_trusted.then_some(position).ok_or(SubmitError::ClockNotTrusted)
+        let state = self.0.lock().unwrap();
+        let index = if state.index_forgotten { 0 } else { state.shard.index };
+        let position = ShardPosition { index, ..state.shard.position(state.now) };
+        state.clock_trusted.then_some(position).ok_or(SubmitError::ClockNotTrusted)
     }
 
     fn outline_secret(&self) -> [u8; 32] {
@@ -216,10 +222,6 @@ impl ClaimStore for MemoryBackend {
     fn stores_details(&self) -> bool {
         true
     }
-
-    fn withdraws_grants(&self) -> bool {
-        self.0.lock().unwrap().withdraws_grants
-    }
 }
 
 impl ClusterAdmin for MemoryBackend {
@@ -228,26 +230,12 @@ impl ClusterAdmin for MemoryBackend {
         after: Option<(Timestamp, RecordName)>,
         limit: usize,
         _: Instant,
-    ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
-        let shard = self.0.lock().unwrap();
-        let mut all: Vec<_> = shard
-            .records
-            .iter()
-            .filter_map(|(name, record)| {
-                let since = record.indeterminate_since()?;
-                Some(IndeterminateRecord {
-                    since,
-                    name: name.clone(),
-                    record: record.clone().into(),
-                })
-            })
-            .filter(|it| {
-                after.as_ref().is_none_or(|after| (it.since, &it.name) > (after.0, &after.1))
-            })
-            .collect();
-        all.sort_by(|a, b| (a.since, &a.name).cmp(&(b.since, &b.name)));
-        all.truncate(limit);
-        Ok(all)
+    ) -> Result<Vec<cluster::IndeterminateRecord>, SubmitError> {
+        Ok(self
+            .with_shard(|it| it.indeterminate(after, limit))
+            .into_iter()
+            .map(Into::into)
+            .collect())
     }
 
     fn readiness(&self) -> Readiness {
@@ -294,7 +282,7 @@ impl ClusterAdmin for MemoryBackend {
         if !inner.clock_trusted {
             return Err(SubmitError::Stopping);
         }
-        let digest = ShardDigest { applied_index: inner.index, digest: [0xab; 32] };
+        let digest = ShardDigest { applied_index: inner.shard.index, digest: [0xab; 32] };
         Ok((shard == ShardId(0)).then_some(digest))
     }
 
@@ -312,7 +300,9 @@ impl ClusterAdmin for MemoryBackend {
     }
 
     fn features(&self) -> FeatureStatus {
-        self.0.lock().unwrap().features.clone()
+        let mut features = FeatureStatus::default();
+        features.active = self.with_shard(|it| it.feature_version);
+        features
     }
 
     fn meta(&self) -> watch::Receiver<Arc<Meta>> {
@@ -326,15 +316,15 @@ impl ClusterAdmin for MemoryBackend {
         change: Change,
         _: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let mut shard = self.0.lock().unwrap();
-        let metadata = shard.metadata.clone().ok_or(SubmitError::NoLeader)?;
+        let mut state = self.0.lock().unwrap();
+        let metadata = state.metadata.clone().ok_or(SubmitError::NoLeader)?;
         if base != metadata.version {
             let version = metadata.version;
-            shard.known.send_replace(Arc::new(metadata));
+            state.known.send_replace(Arc::new(metadata));
             return Ok(Err(Refusal::Stale(version)));
         }
-        shard.changes.push((base, change));
-        let (known, next) = (shard.known.clone(), Arc::new(Meta { version: base + 1, ..metadata }));
+        state.changes.push((base, change));
+        let (known, next) = (state.known.clone(), Arc::new(Meta { version: base + 1, ..metadata }));
         tokio::spawn(async move {
             tokio::time::sleep(PROPAGATION_DELAY).await;
             known.send_replace(next);
