@@ -78,6 +78,12 @@ pub trait ObjectStore: Display + Send + Sync {
         })
     }
 
+    /// Whether the bucket or directory itself is known not to exist.
+    #[doc(hidden)]
+    fn is_absent(&self) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// Deletes an object, if it exists.
     fn delete(&self, name: String) -> BoxFuture<'_, io::Result<()>>;
 }

@@ -64,12 +64,13 @@ pub async fn run_continuously(
     let mut status = BackupStatus { location, started_at, ..BackupStatus::default() };
     let (published, mut writer) = (&client.control().queries.backup, None);
     let work = async {
+        *published.lock().expect("no holder panics") = Some(status.clone());
+        // A new cluster waits for this node's check, which must not wait for the next round.
+        drop(client.meta().wait_for(|metadata| metadata.version > 0).await);
+        let first_round = clock::now();
         loop {
-            *published.lock().expect("no holder panics") = Some(status.clone());
-            // A new cluster waits for this node's check, which must not wait for the next round.
-            drop(client.meta().wait_for(|metadata| metadata.version > 0).await);
             let next_round = clock::now() + ROUND;
-            if let Err(error) = check_for_predecessor(client, store).await {
+            if let Err(error) = check_for_predecessor(client, store, first_round).await {
                 note_result(&mut status, Err(error));
             } else if client.leads_metadata() {
                 let result = lead(client, cluster, store, &mut writer, &mut status).await;

@@ -1,7 +1,7 @@
 //! Decides whether a cluster may write to a location, and whether a new cluster may grant claims.
 
 use std::io::ErrorKind;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -17,6 +17,9 @@ use crate::runtime::random;
 use crate::types::ShardId;
 
 pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a new cluster waits for a location that does not exist, in case it is being mounted.
+const MOUNT_WAIT: Duration = Duration::from_secs(5);
 
 /// Checks that the store accepts writes, and refuses to create an object twice. Otherwise two
 /// writers could both commit, and two restores could share an epoch.
@@ -41,12 +44,19 @@ pub(in crate::backup) async fn probe(store: &dyn ObjectStore) -> Result<(), Back
 pub(super) async fn check_for_predecessor(
     client: &Client,
     store: &dyn ObjectStore,
+    first_check: Instant,
 ) -> Result<(), BackupError> {
     let node = client.router().own();
     if !matches!(client.hold(), Some(Hold::Unchecked(nodes)) if nodes.contains(&node)) {
         return Ok(());
     }
-    let has_backup = Index::newest(store).await?.is_some() || is_backup_directory(store).await?;
+    let has_backup = match Index::newest(store).await {
+        Err(_) if clock::now() >= first_check + MOUNT_WAIT && store.is_absent().await => {
+            tracing::warn!(location = %store, "the backup location does not exist; starting empty");
+            false
+        }
+        newest => newest?.is_some() || is_backup_directory(store).await?,
+    };
     let change = HoldChange::Checked { node, has_backup };
     let changed = client.change_hold(change, clock::now() + METADATA_TIMEOUT).await;
     changed.map(drop).map_err(of(ShardId::META))
