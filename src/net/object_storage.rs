@@ -120,6 +120,18 @@ impl cluster::backup::ObjectStore for ObjectStorage {
         .boxed()
     }
 
+    fn is_absent(&self) -> BoxFuture<'_, bool> {
+        async move {
+            let Backend::Directory(root) = &self.backend else {
+                let is_no_bucket = |it: io::Error| it.to_string().contains(": NoSuchBucket");
+                return self.list("").await.is_err_and(is_no_bucket);
+            };
+            let root = root.clone();
+            tokio::task::spawn_blocking(move || directory::is_absent(&root)).await.unwrap_or(false)
+        }
+        .boxed()
+    }
+
     fn delete(&self, name: String) -> BoxFuture<'_, io::Result<()>> {
         async move {
             let (store, path) = self.open(&name, Access::Existing).await?;
@@ -163,7 +175,10 @@ mod tests {
         let store = ObjectStorage::new(Location::Directory(root.clone()), Retries::Few);
         let put = |text| store.put("parts/1".to_owned(), Bytes::from(text), true);
         assert!(put("unmounted").await.is_err() && store.list("parts").await.is_err());
-        assert!(!root.exists());
+        assert!(!root.exists() && store.is_absent().await);
+        std::os::unix::fs::symlink("volume", parent.path().join("a b")).unwrap();
+        assert!(!store.is_absent().await);
+        fs::create_dir(parent.path().join("volume")).unwrap();
         fs::create_dir_all(&root).unwrap();
         assert!(store.list("parts").await.unwrap().is_empty());
         put("first").await.unwrap();

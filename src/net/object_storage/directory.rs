@@ -46,6 +46,12 @@ pub(super) async fn open(
     tokio::task::spawn_blocking(open).await?
 }
 
+/// Whether nothing has created `root` yet. A dangling link on the way shows a missing mount.
+pub(super) fn is_absent(root: &Path) -> bool {
+    matches!(root.try_exists(), Ok(false))
+        && !root.ancestors().any(|it| it.is_symlink() && !it.exists())
+}
+
 /// Durably creates a directory.
 fn create_private(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };

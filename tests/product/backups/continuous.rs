@@ -10,7 +10,7 @@ use http::{Method, Response};
 use memchr::memmem;
 use serde_json::Value;
 
-use super::{await_readiness, fail, recreate, succeed};
+use super::{fail, recreate, succeed};
 use crate::encryption::{ENCRYPTION, KEY_ID, reload_keys, write_keys};
 use crate::passthrough_auth::{passthrough, post};
 use crate::support::cluster::{Cluster, Setup};
@@ -85,8 +85,6 @@ fn backup_outlasts_an_unusable_target_and_drops_erased_responses() {
         let mount = cluster.folder.path().join("mount");
         fs::create_dir(&mount).unwrap();
         cluster.start(0, &[]);
-        await_readiness(&cluster, 0, &["has not yet seen"]).await;
-        cluster.cli("cluster start-empty --config 1.toml --reason new").await.unwrap();
         cluster.ready().await;
         fails_with(&cluster, "does not exist; create or mount it").await;
         assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 200);

@@ -49,11 +49,12 @@ fn no_node_grants_before_the_restore_even_if_only_one_knows_the_location() {
         let mut new = Setup::new(rules(), upstream.address).prepare();
         let file = new.folder.path().join("3.toml");
         fs::write(&file, fs::read_to_string(&file).unwrap() + "[backup]\nurl = 'mount'\n").unwrap();
+        std::os::unix::fs::symlink("volume", new.folder.path().join("mount")).unwrap();
         (0..3).for_each(|node| new.start(node, &[]));
         assert_refused(&new, &orders).await;
         await_readiness(&new, 0, &["node 3 has not yet seen"]).await;
 
-        fs::rename(old.folder.path().join("backup"), new.folder.path().join("mount")).unwrap();
+        fs::rename(old.folder.path().join("backup"), new.folder.path().join("volume")).unwrap();
         await_readiness(&new, 0, &["restore it first"]).await;
         let status = format!("cluster status --api {}", new.api(0));
         until("the status shows the hold", || async {

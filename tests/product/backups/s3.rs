@@ -176,6 +176,18 @@ fn check_fails_like_a_restore_without_permission_to_write() {
     });
 }
 
+#[test]
+fn cluster_serves_before_its_bucket_is_created() {
+    run(async {
+        let s3 = MockS3::start().await;
+        s3.bucket().is_missing = true;
+        let cluster = start(&Upstream::start().await, 1, Some(&s3)).await;
+        fails_with(&cluster, "NoSuchBucket").await;
+        s3.bucket().is_missing = false;
+        backed_up(&cluster).await;
+    });
+}
+
 /// Makes `s3` the proxy, and returns its address in a spelling that is not exempt from proxies.
 fn use_as_proxy(cluster: &mut Cluster, s3: &MockS3) -> String {
     let proxy = format!("http://user:secret@{}", s3.address).leak();

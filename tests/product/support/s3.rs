@@ -31,6 +31,7 @@ pub(crate) struct Bucket {
     /// As with SeaweedFS: a listing silently ends after this many objects and markers.
     pub(crate) listed_max: Option<usize>,
     pub(crate) is_read_only: bool,
+    pub(crate) is_missing: bool,
     pub(crate) ignores_conditions: bool,
     /// Whether a conditional write that applies gets a 500.
     pub(crate) fails_after_writing: bool,
@@ -100,6 +101,7 @@ impl Bucket {
         }
         let name = head.uri.path().trim_start_matches("/backups").trim_start_matches('/');
         match head.method {
+            _ if self.is_missing => Err((404, "NoSuchBucket")),
             Method::GET if name.is_empty() => Ok(self.list(head.uri.query().unwrap())),
             Method::GET | Method::HEAD => {
                 self.counts.reads += 1;
