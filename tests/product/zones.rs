@@ -170,7 +170,8 @@ fn removed_zone_home_is_restored_without_its_region() {
             let new = Setup::single(without.to_owned(), upstream.address).start().await;
             let location = lost.folder.path().join(backup);
             let restore = format!("cluster restore {} --config 1.toml", location.display());
-            let check = new.cli(&format!("{restore} --check")).await;
+            new.cli(&format!("{restore} --check")).await.unwrap();
+            let check = new.cli(&format!("{restore} --check --strict")).await;
             assert_eq!(check.is_err_and(|it| it.contains("3 zones")), backup == "listed");
             new.cli(&format!("{restore} --policy policy.toml")).await.unwrap();
             assert_replayed(&orders, new.gateway(0), &upstream).await;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use cluster::backup::{self, Backup, Progress};
+use cluster::backup::{self, Backup, BackupError, Progress};
 use cluster::meta::PolicyDocument;
 use cluster::{Client, Clock, SystemClock};
 use serde_json::json;
@@ -50,6 +50,10 @@ pub(super) struct RestoreArgs {
     /// --config; change nothing, even with --fill-from
     #[arg(long)]
     check: bool,
+    /// With --check, fail instead of warning if this host cannot write to the location, or if the
+    /// nodes in --config lack the zones that a home needs
+    #[arg(long, requires = "check")]
+    strict: bool,
     /// Rehearse: use no restore epoch and only read the backup. The cluster then replays keys, but
     /// never executes one
     #[arg(long, conflicts_with_all = ["show_policy", "fill_from"])]
@@ -121,7 +125,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         let (regions, folder) = (regions(&process, &options), folder(&args.config));
         let check = PolicyCheck::new(&document, &coverage.namings, &choice, &regions, &folder);
         usable = require_epoch(args, backup, source)
-            .and_then(|()| check_policy(check?, &coverage, backup, source));
+            .and_then(|()| check_policy(args, check?, &coverage, backup, source));
     }
     drop(opened_source);
     let quarantine =
@@ -148,17 +152,30 @@ fn show_policy(document: &PolicyDocument) {
     print!("{}", escapable(&document.text));
 }
 
-/// Fails if the backup's location has no epoch left, or cannot record one.
+/// Reports what would stop a restore from here, but not one with other credentials or nodes.
+fn local_obstacle(args: &RestoreArgs, error: CliError) -> Result<(), CliError> {
+    if args.strict {
+        return Err(error);
+    }
+    eprintln!("warning: a restore from here would fail: {}", printable(&error.to_string()));
+    Ok(())
+}
+
+/// Checks that the backup's location has an epoch left, and can record one.
 fn require_epoch(
     args: &RestoreArgs,
     backup: &Backup,
     source: Option<&Backup>,
 ) -> Result<(), CliError> {
-    let left = runtime()?.block_on(backup.check_restore(source, args.drill))?;
+    let runtime = runtime()?;
+    let left = runtime.block_on(backup.check_restore(source, true))?;
     if left <= FEW_RESTORES {
         eprintln!("warning: this backup has {left} restores left; rehearse with --drill");
     }
-    Ok(())
+    match runtime.block_on(backup.check_restore(source, args.drill)) {
+        Err(error @ BackupError::Io { .. }) => local_obstacle(args, error.into()),
+        checked => Ok(checked.map(drop)?),
+    }
 }
 
 /// The regions of the cluster that a process file would create.
@@ -168,12 +185,16 @@ fn regions(process: &Process, options: &ProcessOptions) -> Regions {
 }
 
 fn check_policy(
+    args: &RestoreArgs,
     mut check: PolicyCheck,
     coverage: &CoverageReport,
     backup: &Backup,
     source: Option<&Backup>,
 ) -> Result<(), CliError> {
     check.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if let Some(error) = check.misplaced.take() {
+        local_obstacle(args, RestoreError::from(error).into())?;
+    }
     if check.needs_records() {
         let now = SystemClock.wall();
         coverage.for_each_record(backup, source, |name, record| check.add(name, record, now))?;

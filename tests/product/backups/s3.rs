@@ -164,12 +164,15 @@ fn store_that_ignores_conditions_is_refused() {
 }
 
 #[test]
-fn check_fails_like_a_restore_without_permission_to_write() {
+fn only_a_strict_check_needs_permission_to_write() {
     run(async {
         let s3 = MockS3::start().await;
         let cluster = after_loss(&s3).await;
         s3.bucket().is_read_only = true;
-        for restore in ["restore --check", "restore"].map(|it| format!("{it} {}", s3.url())) {
+        assert_eq!(succeed(&cluster, &format!("restore {} --check", s3.url())).await["records"], 1);
+        for restore in
+            ["restore --check --strict", "restore"].map(|it| format!("{it} {}", s3.url()))
+        {
             fail(&cluster, &restore, &["AccessDenied"]).await;
             succeed(&cluster, &format!("{restore} --drill")).await;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use cluster::meta::{Meta, PolicyDocument};
+use cluster::meta::{Meta, PlacementError, PolicyDocument};
 use protocol::decide::RecordStatus;
 use protocol::internal::Record;
 use protocol::internal::decide::standing;
@@ -22,6 +22,8 @@ pub(crate) struct PolicyCheck {
     plan: Plan,
     unprotected: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
+    /// Set if the nodes lack the zones that a home needs.
+    pub(crate) misplaced: Option<PlacementError>,
 }
 
 impl PolicyCheck {
@@ -35,7 +37,11 @@ impl PolicyCheck {
     ) -> Result<Self, RestoreError> {
         let (stored, replacement) = policies(backup, choice, folder)?;
         let last = replacement.as_ref().unwrap_or(&stored);
-        let warnings = RestoredHomes::plan(last, &stored, &namings.sets, regions)?.warnings;
+        let (warnings, misplaced) = match RestoredHomes::plan(last, &stored, &namings.sets, regions)
+        {
+            Ok(homes) => (homes.warnings, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
         let metadata = Meta { policy: Some(backup.clone()), ..Meta::default() };
         let plan_for =
             |update, policy| Plan::new(update, policy, Vec::new(), &metadata, &namings.former);
@@ -48,7 +54,7 @@ impl PolicyCheck {
             let update = PolicyUpdate { text, abandon_old_names, from_backup: None, ..install };
             plan = plan_for(update, policy).map_err(RestoreError::InvalidReplacement)?;
         }
-        Ok(Self { plan, unprotected: BTreeSet::new(), warnings })
+        Ok(Self { plan, unprotected: BTreeSet::new(), warnings, misplaced })
     }
 
     /// Whether the result depends on the records. Only then must they be [added](Self::add).
