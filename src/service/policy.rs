@@ -19,7 +19,7 @@ pub(crate) mod since_backup;
 mod tests;
 mod upgrade;
 
-pub(crate) use access::widened_access;
+pub(crate) use access::{revived_access, widened_access};
 pub(crate) use apply::{ApplyError, BackupNamings, PolicyUpdate, apply};
 pub(crate) use audit::Purpose;
 pub(crate) use diff::difference;

@@ -11,7 +11,9 @@ use sha2::{Digest, Sha256};
 use super::kubernetes::ResourcePath;
 use super::{AUTHOR, Hook, Obstacle};
 use crate::cli::{FIRST_AUTHOR, hex};
-use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
+use crate::service::policy::{
+    self, ApplyError, PolicyUpdate, difference, revived_access, widened_access,
+};
 
 const ANNOTATION: &str = "oncegate/applied-policy";
 
@@ -115,7 +117,7 @@ async fn refuse_revival(
     active: &PolicyDocument,
     wanted: &str,
 ) -> Result<(), Obstacle> {
-    let revived = widened_access(&active.text, wanted);
+    let (revived, _) = revived_access(&active.text, wanted);
     if revived.is_empty() {
         return Ok(());
     }

@@ -16,7 +16,7 @@ use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
 use crate::cli::response::decode;
 use crate::cli::toml_text::escapable;
-use crate::service::policy::{difference, widened_access};
+use crate::service::policy::{difference, revived_access};
 use crate::telemetry::text::printable;
 
 /// Allows for downloading the largest policy.
@@ -113,7 +113,7 @@ pub(super) fn diff(args: &DiffArgs) -> Result<(), CliError> {
 pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let (active, earlier) = (fetch(&args.api, None)?, fetch(&args.api, Some(args.version))?);
     let [active, earlier]: [PolicyResponse<'_>; 2] = [decode(&active)?, decode(&earlier)?];
-    let revived = widened_access(active.policy, earlier.policy);
+    let (revived, others) = revived_access(active.policy, earlier.policy);
     if !revived.is_empty() && !args.revive_credentials && !args.check {
         return Err(CliError::Message(format!(
             "version {} would bring back access through {}; pass --revive-credentials to allow \
@@ -121,6 +121,9 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
             args.version,
             printable(&revived.join(", "))
         )));
+    }
+    if !others.is_empty() {
+        eprintln!("warning: review the rollback of {}", printable(&others.join(", ")));
     }
     let body = PolicyBody {
         policy: earlier.policy.into(),

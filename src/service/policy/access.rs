@@ -22,6 +22,27 @@ pub(crate) fn widened_access(active: &str, next: &str) -> Vec<String> {
     widening.map(|it| it.path.to_string()).collect()
 }
 
+/// The part of [`widened_access`] that a rollback needs consent for, and the rest. The rest admits
+/// nobody whom `active` refuses.
+pub(crate) fn revived_access(active: &str, earlier: &str) -> (Vec<String>, Vec<String>) {
+    let (difference, mut revived, mut rest) =
+        (Difference::between(active, earlier), vec![], vec![]);
+    for change in difference.changes.iter().filter(|it| difference.may_widen(it)) {
+        let admits = match change.path.keys()[..] {
+            ["auth", "api_key_header"]
+            | ["auth", "passthrough", "credentials"]
+            | ["auth", _, "ca_file" | "cache" | "timeout" | "from" | "secret_header"]
+            | ["sso", "ca_file"] => false,
+            ["admin" | "auth" | "sso", ..]
+            | ["tenant", "name" | "credentials", ..]
+            | ["operation" | "defaults", "tenant" | "second_approval" | "match"] => true,
+            _ => false,
+        };
+        if admits { &mut revived } else { &mut rest }.push(change.path.to_string());
+    }
+    (revived, rest)
+}
+
 impl Difference {
     /// Whether one of its changes may widen access.
     pub(super) fn may_widen(&self, change: &Change) -> bool {
@@ -101,7 +122,7 @@ mod tests {
             (&group, &limited, ""),
             (&limited, "", ""),
         ] {
-            assert_eq!(widened_access(active, earlier).concat(), expected);
+            assert_eq!(revived_access(active, earlier).0.concat(), expected);
         }
     }
 
@@ -120,7 +141,7 @@ mod tests {
             ("auth.unlisted_tenants = 'reject'", ""),
             ("defaults.second_approval = true", ""),
         ] {
-            assert_eq!(widened_access(narrow, wide).len(), 1, "{wide}");
+            assert_eq!(revived_access(narrow, wide).0.len(), 1, "{wide}");
             assert_eq!(widened_access(wide, narrow), [""; 0], "{wide}");
         }
     }
@@ -140,6 +161,14 @@ mod tests {
             assert_eq!(widened_access(&other, base), [setting]);
         }
         assert_eq!(widened_access("", "[[operation]]\nmatch = 'POST /a'\nlease = '9s'"), [""; 0]);
+    }
+
+    #[test]
+    fn setting_that_admits_nobody_needs_no_consent() {
+        for setting in ["cors.origins", "auth.forward.timeout", "defaults.forward.tenant_header"] {
+            let found = revived_access("", &format!("{setting} = 'x'"));
+            assert_eq!(found, (vec![], vec![setting.to_owned()]));
+        }
     }
 
     #[test]

@@ -48,3 +48,14 @@ fn rollback_that_restores_the_default_groups_claim_needs_consent() {
         cluster.cli(&format!("{rollback} --revive-credentials")).await.unwrap();
     });
 }
+
+#[test]
+fn rollback_restores_a_cors_origin_without_consent() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with("[cors]\norigins = ['https://shop.test']\n"), &upstream).await;
+        apply(&cluster, &with("")).await;
+        let output = cluster.cli(&format!("policy rollback 1 --api {}", cluster.api(0))).await;
+        assert!(output.unwrap().contains("version 3 is active"));
+    });
+}
