@@ -23,6 +23,11 @@ const RISK: &str = "\
 warning: where the quarantine has ended, a request that executed after the backup and was not \
 imported executes again if its client retries it";
 
+const REMEDY: &str = "\
+to keep new keys running, raise the reconciler's max_age or the downstream's retention if your API \
+remembers requests for longer. Otherwise import what was executed since the backup, and run \
+`oncegate cluster end-quarantine --force` before that time\n";
+
 #[derive(Debug, Args)]
 pub(super) struct EndQuarantineArgs {
     #[command(flatten)]
@@ -52,11 +57,17 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
         scope += &format!(" {} {name} {value:?}", if scope.is_empty() { "for" } else { "of" });
     }
     let response = args.api.post("/v1/admin/cluster/end-quarantine", body)?;
+    let EndQuarantineResponse { known_until, continues, .. } = decode(&response)?;
+    // On standard error, because scripts discard or parse the output.
+    if let Some((at, operation)) = first_deadline(&continues) {
+        let (at, operation) = (printable(at), label(operation));
+        eprintln!("warning: {operation} stays in quarantine, and its new keys get 409 from {at}");
+        eprint!("{REMEDY}");
+    }
     if args.api.json {
         println!("{response}");
         return Ok(());
     }
-    let EndQuarantineResponse { known_until, continues, .. } = decode(&response)?;
     if continues.is_empty() {
         println!("the quarantine has ended{scope}: keys absent from the backup now execute as new");
     } else {
@@ -71,6 +82,11 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
     }
     println!("{RISK}");
     Ok(())
+}
+
+/// When the first of these operations will block new keys, and its name.
+fn first_deadline(operations: &[OutlookView]) -> Option<(&String, &String)> {
+    operations.iter().filter_map(|it| Some((it.decided_until.as_ref()?, &it.operation))).min()
 }
 
 /// What happens to the keys that a backup lacks, if it is restored now.
@@ -133,7 +149,7 @@ pub(super) fn lines(operations: &[OutlookView]) -> String {
         text += "to open the BLOCKED operations, import what they executed since the backup, \
                  and run `oncegate cluster end-quarantine`\n";
     }
-    text
+    text + first_deadline(operations).map_or("", |_| REMEDY)
 }
 
 /// An operation's name for the terminal.

@@ -31,6 +31,15 @@ fn unforced_end_opens_only_blocked_operations_and_follows_their_renaming() {
             output.contains("those of: orders") && output.contains("executes again"),
             "{output}"
         );
+        let mut script = std::process::Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        let words = format!("cluster end-quarantine --reason x --json --api {}", cluster.api(0));
+        let ended = script.args(words.split(' ')).env("ONCEGATE_TOKEN", "ops").output().unwrap();
+        let json: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
+        let deadlines = json["continues"].as_array().unwrap().iter();
+        let deadline = deadlines.filter_map(|it| it["decided_until"].as_str()).min().unwrap();
+        for text in [output, String::from_utf8(ended.stderr).unwrap()] {
+            assert!(text.contains(deadline) && text.contains("end-quarantine --force"), "{text}");
+        }
 
         let renamed = rules.replace("name = 'plain'", "name = 'simple'");
         assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
