@@ -19,8 +19,10 @@ use std::time::Duration;
 use cluster::SubmitError;
 use futures_util::future::join_all;
 use protocol::annex::LookupResult;
+use protocol::cause::Cause;
 use protocol::internal::Record;
 use protocol::internal::reconcile::Reconciliation;
+use protocol::internal::record::{Generation, State};
 use protocol::{Millis, RecordName, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -121,11 +123,34 @@ pub(crate) async fn look_up_now(
     let targets = Targets::new(policy);
     let target = targets.of_record(name, generation).map(|at| &targets.all[at]);
     let target = target.ok_or_else(|| conflict("no \"reconcile\" table applies to this record"))?;
+    if has_timed_out(generation) && read.basis.time < generation.drained_at() {
+        let wait = generation.drained_at().since(read.basis.time);
+        let detail = "the handler timed out and may still undo its work; retry after releasable_at";
+        return Err(conflict(detail).retry_after(wait));
+    }
     let client = &LookupClient::new(settings.clone());
     let worker = Worker { backend, client, target, policy };
     let conclusion = worker.conclude(name, generation, read.basis, None).await;
     let conclusion = conclusion.map_err(Problem::unavailable)?;
     conclusion.ok_or_else(|| conflict("the record was decided during the lookup"))
+}
+
+/// Whether somebody stopped waiting for the handler. It is then probably still running, and may
+/// remove a row that a lookup would take for a success.
+fn has_timed_out(generation: &Generation) -> bool {
+    let limit = generation.granted_at.plus(generation.terms.max_execution);
+    // A holder that reaches the limit reports no cause of its own. 524 is Cloudflare's timeout.
+    match generation.cause() {
+        Cause::Timeout | Cause::UpstreamStatus(408 | 504 | 524) => true,
+        Cause::Quarantined | Cause::Restored => false,
+        _ => matches!(generation.state, State::Indeterminate { since } if since >= limit),
+    }
+}
+
+/// Schedules the first lookup for now, or after a timeout for the end of the drain period.
+fn schedule(generation: &Generation) -> Reconciliation {
+    let drained = Reconciliation::new(generation);
+    if has_timed_out(generation) { drained } else { drained.immediate() }
 }
 
 /// Feeds separate queues for each operation, so that a slow API delays only its own records.
@@ -205,7 +230,7 @@ async fn scan(
                 // A name that was abandoned for key digests can no longer be read.
                 && backend.stored_name(&listed.name).is_ok_and(|stored| stored == listed.name)
             {
-                found[at].insert(listed.name, Reconciliation::new(generation).immediate());
+                found[at].insert(listed.name, schedule(generation));
             }
         }
         if after.is_none() {

@@ -27,6 +27,9 @@ const SLOW: &str = "max_execution = '10m'\n";
 /// The drain period is 7 s.
 const FAST: &str = "lease = '3s'\nmax_execution = '3s'\nanswer_within = '3s'\n";
 
+/// In place of a status, for a handler that never responds.
+const HANGS: u16 = 0;
+
 const LOOKUP: &str = "
 [operation.reconcile]
 url = 'http://API/payments/{upstream_key}'
@@ -50,12 +53,19 @@ type Shared = Arc<Mutex<Ledger>>;
 
 async fn pay(State(ledger): State<Shared>, headers: HeaderMap, _body: String) -> StatusCode {
     let [key, id] = ["idempotency-key", "x-request-id"].map(|it| headers[it].to_str().unwrap());
-    let mut ledger = ledger.lock().unwrap();
+    let status = charge(&mut ledger.lock().unwrap(), key, id);
+    if status == HANGS {
+        std::future::pending::<()>().await;
+    }
+    StatusCode::from_u16(status).unwrap()
+}
+
+fn charge(ledger: &mut Ledger, key: &str, id: &str) -> u16 {
     let (status, row) = *ledger.script.get(ledger.calls.len()).unwrap_or(&(201, Some("paid")));
     ledger.calls.push((key.to_owned(), id.to_owned()));
     ledger.charges.extend((status != 429).then(|| key.to_owned()));
     ledger.rows.extend(row.map(|state| (key.to_owned(), state)));
-    StatusCode::from_u16(status).unwrap()
+    status
 }
 
 async fn look_up(State(ledger): State<Shared>, Path(key): Path<String>) -> Json<Value> {
@@ -171,6 +181,23 @@ fn a_payment_that_ends_in_a_500_is_found_before_the_drain_period_ends() {
         assert_eq!(shop.outcome().await.status, 201);
         assert_eq!(shop.calls_and_charges(), (1, 1));
         shop.assert_timeline(&["unknown"]).await;
+    });
+}
+
+#[test]
+fn a_success_after_a_timeout_is_stored_only_after_the_drain_period() {
+    run(async {
+        let timed_out = async |status| {
+            let shop = Shop::start(&format!("{FAST}{LOOKUP}"), &[(status, Some("paid"))]).await;
+            let started = Instant::now();
+            shop.pay(1).await;
+            // An operator's lookup must not cut the wait short either.
+            drop(records(&shop.cluster, &format!("lookup {RECORD}")).await);
+            assert_eq!(shop.outcome().await.status, 201);
+            assert!(started.elapsed() >= Duration::from_millis(6990), "{status}");
+            assert_eq!(shop.calls_and_charges(), (1, 1));
+        };
+        tokio::join!(timed_out(HANGS), timed_out(504));
     });
 }
 
