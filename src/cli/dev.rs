@@ -170,8 +170,11 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
     let listen = gateway.local_addr().map_err(failed_to("read the gateway's address"))?;
     let settings = gateway_settings(listen, &upstream)?;
     let client = nodes[0].client().clone();
+    let version = active_version(&client).await;
     let front = HostedGateway::start(client, gateway.into(), settings, &shared)?;
+    // Scripts take the banner to mean that every listener serves the active policy.
     front.policy_loaded().await;
+    futures_util::future::join_all(nodes.iter().map(|it| it.policy_loaded(version))).await;
     banner::print(&Banner {
         gateway: listen,
         apis: &apis,
@@ -181,6 +184,15 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
         own_policy: args.policy.is_some(),
     });
     Ok(run_until_stopped(nodes, Some(front), edge, signals).await?)
+}
+
+/// Brings a node's metadata up to date, and returns the version of its policy.
+async fn active_version(client: &Client) -> u64 {
+    let (backend, deadline) = (Store::from(client.clone()), Instant::now() + READY_TIMEOUT);
+    while latest_metadata(&backend, deadline).await.is_err() && Instant::now() < deadline {
+        tokio::time::sleep(READY_POLL).await;
+    }
+    client.meta().borrow().policy.as_ref().map_or(0, |it| it.version)
 }
 
 /// Applies the policy file if it changed since the last start, so that editing and restarting

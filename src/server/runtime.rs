@@ -38,9 +38,13 @@ pub(super) const DRAIN: Duration = Duration::from_secs(6);
 /// The length of a listener's accept queue, where clients wait while it is at its connection limit.
 const ACCEPT_QUEUE: u32 = 4096;
 
+/// The version of the policy that a listener serves.
+type PolicyVersion = watch::Receiver<u64>;
+
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
     client: Client,
+    api_policy: PolicyVersion,
     stopper: Stopper,
     thread: JoinHandle<()>,
     ended: oneshot::Receiver<NodeExit>,
@@ -99,7 +103,7 @@ impl ProcessContext {
 
 /// A node whose thread runs, but which may still be recovering.
 struct StartingNode {
-    started: mpsc::Receiver<Result<Client, ServerError>>,
+    started: mpsc::Receiver<Result<(Client, PolicyVersion), ServerError>>,
     stopper: Stopper,
     thread: JoinHandle<()>,
     ended: oneshot::Receiver<NodeExit>,
@@ -146,8 +150,9 @@ impl StartingNode {
             let clock = Arc::new(SystemClock);
             match Node::start_with_options(plan.config, options, plan.peers, clock).await {
                 Ok(node) => {
+                    let (router, policy) = reloading_api(node.client().clone(), &shared);
                     // `StartingNode::wait` receives this.
-                    let _ = started_sender.send(Ok(node.client().clone()));
+                    let _ = started_sender.send(Ok((node.client().clone(), policy)));
                     if let Some(location) = shared.options.backup.clone() {
                         let (client, stop) = (node.client().clone(), stop.clone());
                         backup::start(client, cluster.clone(), location, stop);
@@ -155,7 +160,7 @@ impl StartingNode {
                     if let Some(settings) = shared.options.webhook.clone() {
                         tokio::spawn(super::webhook::run(node.client().clone(), cluster, settings));
                     }
-                    run_node(node, api, http, shared, stop, ended_sender).await;
+                    run_node(node, api, router, http, shared, stop, ended_sender).await;
                 }
                 Err(failure) => {
                     let _ = started_sender.send(Err(failure.into()));
@@ -173,8 +178,8 @@ impl StartingNode {
     fn wait(self) -> Result<HostedNode, ServerError> {
         let Self { started, stopper, thread, ended } = self;
         let defect = || ServerError::Message("the node panicked during startup".to_owned());
-        let client = started.recv().map_err(|_| defect())??;
-        Ok(HostedNode { client, stopper, thread, ended })
+        let (client, api_policy) = started.recv().map_err(|_| defect())??;
+        Ok(HostedNode { client, api_policy, stopper, thread, ended })
     }
 }
 
@@ -193,6 +198,11 @@ impl HostedNode {
     /// The node's cluster client.
     pub(crate) fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Waits until the API serves policy `version` or a later one, or the node stops.
+    pub(crate) async fn policy_loaded(&self, version: u64) {
+        drop(self.api_policy.clone().wait_for(|loaded| *loaded >= version).await);
     }
 
     /// Resolves with the reason when the node fails or is removed.
@@ -293,13 +303,13 @@ pub(crate) fn serve_api(
     context: &ProcessContext,
 ) -> Result<tokio::task::JoinHandle<bool>, ServerError> {
     let listener = port(listener, context.limits.api)?;
-    let router = reloading_api(client, context);
+    let (router, _) = reloading_api(client, context);
     tokio::spawn(telemetry::upkeep(context.metrics.clone()));
     Ok(tokio::spawn(listener::serve_routes(listener, router, context.edge.clone(), DRAIN)))
 }
 
 /// Starts the reconciler and returns the API router. Both reload on policy changes.
-fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
+fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVersion) {
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
@@ -316,6 +326,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
     let mut process = api::ProcessState::new(&context.options.reconciler);
+    let version = reloadable.version();
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);
         audit_retention.send_replace(Some((version, policy.audit_retention)));
@@ -330,7 +341,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> Routes {
         }
         reload.await;
     });
-    router
+    (router, version)
 }
 
 /// Compares this process with the others, for `/readyz/traffic`, until it starts to shut down.
@@ -366,12 +377,12 @@ pub(crate) fn stop_nodes(nodes: Vec<HostedNode>) {
 async fn run_node(
     node: Node,
     api: Port,
+    router: Routes,
     http: Handle,
     shared: ProcessContext,
     mut stop: Stop,
     ended: oneshot::Sender<NodeExit>,
 ) {
-    let router = reloading_api(node.client().clone(), &shared);
     let ProcessContext { metrics, edge, folder, .. } = shared;
     let upkeep = tokio::spawn(telemetry::upkeep(metrics));
     let namings = tokio::spawn(drain::run(node.client().clone(), folder));

@@ -140,6 +140,11 @@ impl ReloadableRouter {
         self.version.send_replace(version);
     }
 
+    /// Follows the version of the policy that serves requests, which starts at 0.
+    pub(crate) fn version(&self) -> watch::Receiver<u64> {
+        self.version.subscribe()
+    }
+
     /// Returns a handler that delegates each request to the current router.
     pub(crate) fn routes(&self, metadata: watch::Receiver<Arc<Meta>>) -> Routes {
         let (router, version) = (self.router.subscribe(), self.version.subscribe());
