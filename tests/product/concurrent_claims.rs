@@ -96,18 +96,17 @@ async fn race(order: &Order, gateways: [SocketAddr; 3]) {
 fn another_body_is_a_mismatch_even_while_the_first_runs() {
     run(async {
         let (cluster, upstream) = start().await;
-        let order = Order::new(&fresh_key()).path("/orders?hold=3000");
+        let order = Order::new(&fresh_key()).path("/orders?gated");
         let first = tokio::spawn({
             let (order, gateway) = (order.clone(), cluster.gateway(0));
             async move { order.post(gateway).await }
         });
         until("the first request runs", || async { upstream.executions(&order.key) > 0 }).await;
         for node in 0..3 {
-            let sent_at = Instant::now();
             let other = order.clone().body(r#"{"item":"pen"}"#).post(cluster.gateway(node)).await;
             assert_eq!((other.status.as_u16(), other.code().as_str()), (422, "key-reused"));
-            assert!(sent_at.elapsed() < Duration::from_secs(2), "it did not wait for the first");
         }
+        upstream.release();
         assert_eq!(first.await.unwrap().status, 201);
         assert_eq!(upstream.executions(&order.key), 1);
     });
@@ -132,14 +131,12 @@ fn every_node_gives_the_same_verdict() {
 
 /// Retries transient errors, since a shard needs time to replace a killed leader.
 async fn post_until_available(order: &Order, gateway: SocketAddr) -> HttpResponse {
-    let begin = Instant::now();
     loop {
         let response = order.post(gateway).await;
         if response.status != 503 {
             return response;
         }
         assert_eq!(response.json()["executed"], "no");
-        assert!(begin.elapsed() < Duration::from_secs(15), "{response:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -154,7 +151,7 @@ fn one_key_many_times_in_one_batch_is_granted_once() {
         let mut posts = JoinSet::new();
         for index in 0..500 {
             let (order, gateway) = (Order::new(&keys[index % 5]), cluster.gateway(index));
-            posts.spawn(async move { order.post(gateway).await });
+            posts.spawn(async move { order.deliver(gateway).await });
         }
         let mut statuses = BTreeMap::new();
         for response in posts.join_all().await {

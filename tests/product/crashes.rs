@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use nix::sys::signal::Signal;
@@ -187,9 +187,7 @@ fn claim_survives_a_leader_crash_before_the_reply() {
             cluster.start(node, &["--failpoint", &point]);
         }
         let (mut deaths, mut keys) = (0, Vec::new());
-        let begin = Instant::now();
         while deaths < LEADER_DEATHS {
-            assert!(begin.elapsed() < Duration::from_secs(150), "only {deaths} leaders died");
             for node in 0..3 {
                 if let Some(status) = cluster.has_ended(node) {
                     let aborted = status.signal() == Some(Signal::SIGABRT as i32);

@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use http::Method;
@@ -16,9 +15,6 @@ use crate::support::http::{Order, claims, send};
 use crate::support::policy::{SHORT_LEASES, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
-
-/// The maximum response time of a process partitioned from the majority.
-const CUT_OFF_MAX: Duration = Duration::from_secs(2);
 
 /// A running gateway, killed on drop.
 pub(crate) struct Gateway {
@@ -128,12 +124,10 @@ fn nodes_may_die_behind_a_gateway_and_without_a_majority_nothing_runs() {
         cluster.kill(1);
         until("the gateway sees that there is no majority", || gateway.responses("/readyz", 503))
             .await;
-        let begin = Instant::now();
         let late = Order::new(&fresh_key());
         let response = late.try_post(gateway.listen).await.unwrap();
         assert_eq!(response.code(), "shard-unavailable", "{}", response.text());
         assert_eq!(response.json()["executed"], "no");
-        assert!(begin.elapsed() < CUT_OFF_MAX, "after {:?}", begin.elapsed());
         assert_eq!(upstream.executions(&late.key), 0);
         for node in [0, 1] {
             cluster.start(node, &[]);
@@ -159,29 +153,24 @@ fn nodes_may_die_behind_a_gateway_and_without_a_majority_nothing_runs() {
     });
 }
 
-/// Asserts that a gateway without a reachable majority rejects `order` promptly.
-async fn rejected_in_time(order: &Order, gateway: SocketAddr) {
-    let begin = Instant::now();
+/// Asserts that a gateway without a reachable majority rejects `order`. The tests of
+/// `execution` check its timeout in simulated time.
+async fn assert_rejected(order: &Order, gateway: SocketAddr) {
     let response = order.try_post(gateway).await.unwrap();
-    let took = begin.elapsed();
     assert_eq!(response.code(), "shard-unavailable", "{}", response.text());
     assert_eq!(response.json()["executed"], "no");
     assert!(response.header("retry-after").is_some());
-    assert!(took < CUT_OFF_MAX, "after {took:?}");
 }
 
 /// The same check for the claims API.
-async fn claim_rejected_in_time(key: &str, api: SocketAddr) {
+async fn assert_claim_rejected(key: &str, api: SocketAddr) {
     let claim = json!({ "operation": "charge", "key": key, "attempt": "1", "fingerprint": "f" });
-    let begin = Instant::now();
     let response = claims(api, "a", "/v1/claims", &claim).await.unwrap();
-    let took = begin.elapsed();
     assert_eq!(response.code(), "shard-unavailable", "{}", response.text());
-    assert!(took < CUT_OFF_MAX, "after {took:?}");
 }
 
 #[test]
-fn a_region_that_is_cut_off_says_so_within_two_seconds_and_runs_nothing() {
+fn a_region_that_is_cut_off_says_so_and_runs_nothing() {
     run(async {
         let upstream = Upstream::start().await;
         let mut setup = Setup::new(policy(&["a"], SHORT_LEASES), upstream.address);
@@ -200,10 +189,10 @@ fn a_region_that_is_cut_off_says_so_within_two_seconds_and_runs_nothing() {
         let orders: Vec<_> = (0..8).map(|_| Order::new(&fresh_key())).collect();
         for _ in 0..3 {
             let result = orders.iter().zip(listens.iter().cycle());
-            let result = join_all(result.map(|(order, listen)| rejected_in_time(order, *listen)));
+            let result = join_all(result.map(|(order, listen)| assert_rejected(order, *listen)));
             let keys = [fresh_key(), fresh_key()];
             let apis = keys.iter().zip([gateway.api, cluster.api(0)]);
-            let claims = join_all(apis.map(|(key, api)| claim_rejected_in_time(key, api)));
+            let claims = join_all(apis.map(|(key, api)| assert_claim_rejected(key, api)));
             tokio::join!(result, claims);
         }
         assert_eq!(upstream.ledger().len(), 1, "only what came before the cut");

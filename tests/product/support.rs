@@ -27,6 +27,8 @@ pub(crate) fn run_within<F: Future<Output = ()>>(bound: Duration, test: F) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
+        // Borrowed, so that its clusters are dropped by the panic and print their logs.
+        let test = std::pin::pin!(test);
         tokio::time::timeout(bound, test).await.expect("the test ends within its bound");
     });
 }

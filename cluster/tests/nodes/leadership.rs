@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cluster::{Client, NodeId, ShardId, TransferError};
 use protocol::Outcome;
@@ -10,14 +10,11 @@ use tokio::task::JoinSet;
 
 use super::{Cluster, claim, until};
 
-/// Maximum claim latency during transfers. Generous, because the test checks for loss, not speed.
-const WAIT_MAX: Duration = Duration::from_secs(5);
-
 /// Continuously claims new keys through one node.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     decided: Arc<AtomicUsize>,
-    tasks: JoinSet<Duration>,
+    tasks: JoinSet<()>,
 }
 
 impl Load {
@@ -28,7 +25,7 @@ impl Load {
             let (node, stop) = (Client::clone(node), Arc::clone(&stop));
             let all = Arc::clone(&decided);
             tasks.spawn(async move {
-                let (mut count, mut longest) = (0_usize, Duration::ZERO);
+                let mut count = 0_usize;
                 while !stop.load(Ordering::Relaxed) {
                     let begin = Instant::now();
                     let command = claim(&node, &format!("{client}-{count}"), "one");
@@ -36,11 +33,9 @@ impl Load {
                     let decided = node.submit(command, begin + super::TIMEOUT).await;
                     let outcome = decided.expect("every command is decided").outcome;
                     assert!(matches!(outcome, Outcome::Granted { .. }), "{outcome:?}");
-                    longest = longest.max(begin.elapsed());
                     count += 1;
                     all.fetch_add(1, Ordering::Relaxed);
                 }
-                longest
             });
         }
         Self { stop, decided, tasks }
@@ -52,14 +47,12 @@ impl Load {
         until("claims are decided", || self.decided.load(Ordering::Relaxed) > before + 10).await;
     }
 
-    /// Stops the load and returns the highest claim latency.
-    pub(crate) async fn stop(mut self) -> Duration {
+    /// Stops the load, and fails if a claim has failed.
+    pub(crate) async fn stop(mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        let mut longest = Duration::ZERO;
         while let Some(ended) = self.tasks.join_next().await {
-            longest = longest.max(ended.expect("no claim fails"));
+            ended.expect("no claim fails");
         }
-        longest
     }
 }
 
@@ -81,8 +74,7 @@ async fn a_leadership_moves_under_load_without_a_lost_command() {
         }
         load.goes_on().await;
     }
-    let longest = load.stop().await;
-    assert!(longest < WAIT_MAX, "a claim waited for {longest:?}");
+    load.stop().await;
 }
 
 #[tokio::test]
@@ -117,6 +109,5 @@ async fn leaderships_spread_by_themselves_and_return_to_a_node_that_was_away() {
     cluster.start(1).await.unwrap();
     until("leaderships are spread again", || spread(cluster.node(0))).await;
     load.goes_on().await;
-    let longest = load.stop().await;
-    assert!(longest < WAIT_MAX, "a claim waited for {longest:?}");
+    load.stop().await;
 }

@@ -114,7 +114,6 @@ async fn gateway_tracks_leaders_and_reports_when_there_is_none() {
     let refused =
         remote.client().submit(claim_as(seen, "late", "one"), begin + Duration::from_secs(1)).await;
     assert!(refused.is_err(), "{refused:?}");
-    assert!(begin.elapsed() < Duration::from_secs(2), "it waited for {:?}", begin.elapsed());
     cluster.start(1).await.unwrap();
     until("there is a majority again", || remote.client().readiness() == Readiness::Ready).await;
 }

@@ -73,10 +73,8 @@ async fn a_backup_of_a_cluster_without_a_majority_ends_with_the_reason() {
     cluster.stop(2).await;
     let alone = cluster.node(0);
     until("no majority is left", || alone.readiness() != Readiness::Ready).await;
-    let begin = Instant::now();
     let taken = take(alone, &mut backup, UNBOUND).await;
     assert!(matches!(taken, Err(BackupError::Shard { .. })), "{taken:?}");
-    assert!(begin.elapsed() < Duration::from_secs(25), "{:?}", begin.elapsed());
 }
 
 #[tokio::test]

@@ -145,13 +145,15 @@ impl Order {
         }
     }
 
-    /// Like `post`, but retries 503 for as long as the test runs.
+    /// Like `post`, but retries 503 until the cluster must be stuck.
     pub(crate) async fn deliver(&self, gateway: SocketAddr) -> HttpResponse {
+        let stuck = Instant::now() + Duration::from_secs(120);
         loop {
             let response = self.try_post(gateway).await.unwrap();
             if response.status != 503 {
                 return response;
             }
+            assert!(Instant::now() < stuck, "still unavailable: {}", response.text());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

@@ -47,6 +47,7 @@ pub(crate) struct Upstream {
     responses: Arc<Mutex<HashMap<String, Responder>>>,
     /// The number of read-only requests.
     reads: Arc<AtomicUsize>,
+    is_released: tokio::sync::watch::Sender<bool>,
 }
 
 /// A response body sent in one piece.
@@ -62,6 +63,7 @@ impl Upstream {
             ledger: Arc::default(),
             responses: Arc::default(),
             reads: Arc::default(),
+            is_released: Default::default(),
         };
         tokio::spawn(upstream.clone().serve(listener));
         upstream
@@ -80,6 +82,11 @@ impl Upstream {
     /// The number of read-only requests received.
     pub(crate) fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
+    }
+
+    /// Lets the requests with `?gated` respond. They have executed already.
+    pub(crate) fn release(&self) {
+        self.is_released.send_replace(true);
     }
 
     /// Sets the handler for `path`. Its requests still count as executions.
@@ -127,6 +134,9 @@ impl Upstream {
         }
         let (number, execution) = self.execute(&head);
         tokio::time::sleep(Duration::from_millis(millis("hold"))).await;
+        if how.contains_key("gated") {
+            self.is_released.subscribe().wait_for(|it| *it).await.unwrap();
+        }
         if drop == Some("after") {
             return Err("dropped after the execution");
         }
