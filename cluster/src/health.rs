@@ -49,7 +49,7 @@ pub(crate) struct Health {
     pub(crate) monitor: Monitor,
     pub(crate) queue: QueueWatch,
     pub(crate) traffic: Traffic,
-    reports: watch::Sender<BTreeMap<NodeId, Report>>,
+    reports: watch::Sender<Arc<BTreeMap<NodeId, Report>>>,
 }
 
 impl Health {
@@ -67,9 +67,15 @@ impl Health {
     /// Refreshes the reports of all nodes until the future is dropped.
     pub(crate) async fn poll(&self) {
         loop {
-            self.reports.send_replace(self.fetch_reports().await);
+            self.reports.send_replace(self.fetch_reports().await.into());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The reports of the last poll. It hands out no lock guard, because a caller that took a
+    /// second one would deadlock with a poll that waits between the two.
+    fn reports(&self) -> Arc<BTreeMap<NodeId, Report>> {
+        self.reports.borrow().clone()
     }
 
     /// Sends the local node's report in the caller's wire version.
@@ -113,11 +119,11 @@ impl Health {
 
     /// The replication state of every node, as of the last poll.
     pub(crate) fn replication(&self) -> Vec<NodeReplication> {
-        replication::from_reports(&self.reports.borrow())
+        replication::from_reports(&self.reports())
     }
 
     fn stalled_leader(&self) -> Option<String> {
-        let reports = self.reports.borrow();
+        let reports = self.reports();
         self.router.shard_ids().find_map(|id| {
             let leader = self.router.leader(id)?;
             let replica = reports.get(&leader)?.replica(id).filter(|it| it.blocks_shard)?;

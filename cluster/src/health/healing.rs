@@ -39,14 +39,14 @@ impl Health {
             dead_after: healing.dead_after(),
             dead: healing.dead.clone(),
             drained: healing.drained.clone(),
-            slow: slow(&self.reports.borrow()),
+            slow: slow(&self.reports()),
             under_replicated: self.under_replicated(),
         }
     }
 
     /// The nodes that should not lead.
     pub(crate) fn avoided(&self) -> BTreeMap<NodeId, Avoidance> {
-        let (state, slow) = (self.router.meta_state(), slow(&self.reports.borrow()));
+        let (state, slow) = (self.router.meta_state(), slow(&self.reports()));
         let mut avoided = BTreeMap::from_iter(slow.into_iter().map(|node| (node, Avoidance::Slow)));
         avoided.extend(state.healing().drained.iter().map(|node| (*node, Avoidance::Drained)));
         avoided
@@ -54,7 +54,7 @@ impl Health {
 
     /// The nodes that this one, or any that it hears from, is connected to.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
-        let reports = self.reports.borrow();
+        let reports = self.reports();
         let indirect = reports.values().flat_map(|report| report.connected.iter().copied());
         indirect.chain(self.connected()).collect()
     }
@@ -63,7 +63,7 @@ impl Health {
         let meta = self.router.metadata();
         let placement = |id: ShardId| Some((id, meta.shards.get(usize::from(id.0))?));
         let (shards, connected) = (self.router.shard_ids().filter_map(placement), self.connected());
-        under_replicated(shards, &connected, &self.reports.borrow())
+        under_replicated(shards, &connected, &self.reports())
     }
 
     fn connected(&self) -> Vec<NodeId> {

@@ -102,3 +102,26 @@ async fn shards_use_the_active_naming_after_the_renaming_process_dies() {
         }
     }
 }
+
+/// A reader that takes the lock on the health reports twice stops the node at their next refresh.
+#[test]
+fn reading_the_status_never_blocks_the_node() {
+    let (done, finished) = std::sync::mpsc::channel();
+    let read = async move {
+        let cluster = Cluster::started(1, 16).await;
+        let node = cluster.node(0).clone();
+        let end = Instant::now() + std::time::Duration::from_secs(4);
+        let reader = move || {
+            while Instant::now() < end {
+                drop(node.healing());
+            }
+        };
+        tokio::task::spawn_blocking(reader).await.unwrap();
+        done.send(()).unwrap();
+    };
+    // A deadlock would also stop the timers of the node's runtime.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let node = std::thread::spawn(move || runtime.block_on(read));
+    finished.recv_timeout(3 * TIMEOUT).expect("the node has deadlocked");
+    node.join().unwrap();
+}
