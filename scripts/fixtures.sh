@@ -67,6 +67,10 @@ match = "POST /charges/{id}"
 scope = "account"
 scope_by = ["json:/shop"]
 isolate = "credential"
+[[operation]]
+match = "POST /transfers"
+name = "transfers"
+on_unknown = "resume"
 [[admin]]
 name = "ops"
 role = "operator"
@@ -84,7 +88,7 @@ tenant = "users"
 credentials = "stable"
 EOF
 # Enough tenants to exceed 1 MiB, and enough large records in one shard that its log is purged and its store writes a table.
-tenants=7000 bulk=150 files=(policy.toml exchanges.jsonl views.jsonl backup data)
+tenants=7000 bulk=150 files=(policy.toml exchanges.jsonl views.jsonl journals.jsonl backup data)
 if $continuous; then
     tenants=0 bulk=0
     mkdir live
@@ -135,6 +139,15 @@ view() {
     curl --silent --show-error --fail -H 'Authorization: Bearer ops' "http://${address[api]}/v1/admin/record?$1" |
         jq -c --arg query "$1" --argjson in_backup "$in_backup" '$ARGS.named + {record: .}' >>views.jsonl
 }
+transfer() { printf '{"operation":"transfers","key":"%s","payload":1,"attempt":"%s"}' "$1" "$2"; }
+# journaled TENANT KEY MARKER: ends an attempt with a journal's marker, and saves the journal's header.
+journaled() {
+    [[ $(post api "$1" /v1/claims unused "$(transfer "$2" first)") == 201 ]] || { cat response >&2 && exit 1; }
+    jq -c --arg tenant "$1" --arg key "$2" --arg marker "$3" --argjson in_backup "$in_backup" \
+        '$ARGS.named + {journal}' response >>journals.jsonl
+    jq -c --arg key "$2" --arg journal "$3" '{operation: "transfers", $key, fence, token, $journal, json: 1}' response >call
+    [[ $(post api "$1" /v1/claims/complete unused @call) == 200 ]] || { cat response >&2 && exit 1; }
+}
 # One record of every kind, for a tenant without a home and one with a home. Then two passthrough callers use the same key.
 write_records() {
     for tenant in a b; do
@@ -145,6 +158,9 @@ write_records() {
         finish "$tenant" "$1-unknown" unknown '{}'
         record 409 api "$tenant" /v1/claims unused "$(claim "$1-unknown" retry)"
         completed "$tenant" "$1-completed" 10
+        journaled "$tenant" "$1-finished" complete
+        journaled "$tenant" "$1-unfinished" incomplete
+        journaled "$tenant" "$1-blocked" 'blocked; step="receipt"'
         view "tenant=$tenant&operation=POST%20/orders&key=$1"
     done
     for user in alice bob; do proxy "$user" /orders "$1" "{\"user\":\"$user\"}"; done

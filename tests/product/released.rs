@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use ::http::Method;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::backups::continuous::backed_up;
 use crate::backups::recreate;
@@ -37,6 +37,16 @@ struct Exchange {
 struct View {
     query: String,
     record: Value,
+    in_backup: bool,
+}
+
+/// The header that the released binary gave an attempt, and the marker that ended the attempt.
+#[derive(Deserialize)]
+struct Journal {
+    tenant: String,
+    key: String,
+    journal: String,
+    marker: String,
     in_backup: bool,
 }
 
@@ -99,6 +109,39 @@ async fn check_details(cluster: &Cluster, release: &str, select: fn(&View) -> bo
     }
 }
 
+/// Retries the selected requests that have a journal. Releases before 0.4.0 kept none.
+async fn check_journals(cluster: &Cluster, release: &str, select: fn(&Journal) -> bool) {
+    if ["5d35907", "266019a", "e1cb474d"].iter().any(|it| release.starts_with(it)) {
+        return;
+    }
+    let lines = read(cluster, "journals.jsonl");
+    let journals: Vec<Journal> =
+        lines.lines().map(|line| serde_json::from_str(line).unwrap()).filter(select).collect();
+    assert!(!journals.is_empty());
+    for Journal { tenant, key, journal, marker, .. } in journals {
+        let call = async |path, mut body: Value| {
+            (body["operation"], body["key"]) = (json!("transfers"), json!(key));
+            http::claims(cluster.api(0), &tenant, path, &body).await.unwrap().json()
+        };
+        let retry = call("/v1/claims", json!({ "payload": 1, "attempt": fresh_key() })).await;
+        match marker.as_str() {
+            "complete" => assert_eq!(retry["state"], "completed", "{retry}"),
+            "incomplete" => {
+                let header = retry["journal"].as_str().unwrap_or_default();
+                assert!(header.starts_with(&journal), "{journal} became {retry}");
+                let end = json!({ "fence": retry["fence"], "token": retry["token"] });
+                assert_eq!(call("/v1/claims/unknown", end).await["state"], "claimable");
+            }
+            _ => {
+                assert_eq!(retry["code"], "outcome-indeterminate", "{retry}");
+                let path =
+                    format!("/v1/admin/record?tenant={tenant}&operation=transfers&key={key}");
+                assert_eq!(admin_get(cluster, &path).await["blocked_step"], "receipt");
+            }
+        }
+    }
+}
+
 async fn admin_get(cluster: &Cluster, path: &str) -> Value {
     let headers = [("authorization", "Bearer ops")];
     http::send(cluster.api(0), Method::GET, path, &headers, "").await.unwrap().json()
@@ -125,6 +168,12 @@ fn data_directories_of_0_3_0_replay_every_record() {
     check_data_directory("e1cb474d-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_4_0_replay_every_record_and_keep_journals() {
+    check_data_directory("b39db48f", 178);
+    check_data_directory("b39db48f-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -135,6 +184,7 @@ fn check_data_directory(release: &str, exchanges: usize) {
             cluster.ready().await;
             assert_eq!(replay(&cluster, |_| true).await, exchanges);
             check_details(&cluster, release, |_| true).await;
+            check_journals(&cluster, release, |_| true).await;
             let active = admin_get(&cluster, "/v1/admin/policy").await;
             assert!(active["policy"] == read(&cluster, "policy.toml").as_str());
             assert_eq!(Order::new(&fresh_key()).post(cluster.gateway(0)).await.status, 201);
@@ -190,10 +240,26 @@ fn backups_of_0_3_0_restore_their_records() {
 }
 
 #[test]
+fn backups_of_0_4_0_restore_their_records_and_journals() {
+    check_backup("b39db48f", 164);
+    check_backup("b39db48f-encrypted", 14);
+    check_backup("b39db48f-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
+    check_continued_backup("e1cb474d-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_4_0_is_continued_after_the_upgrade() {
+    check_continued_backup("b39db48f-continuous");
+}
+
+fn check_continued_backup(release: &str) {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = unpack("e1cb474d-continuous", &upstream);
+        let mut cluster = unpack(release, &upstream);
         let config = read(&cluster, "1.toml") + "[backup]\nurl = 'backup'\n";
         fs::write(cluster.folder.path().join("1.toml"), config).unwrap();
         cluster.start(0, &[]);
@@ -246,6 +312,7 @@ fn check_backup(release: &str, exchanges: usize) {
         }
         assert_eq!(replay(&cluster, |exchange| exchange.in_backup).await, exchanges);
         check_details(&cluster, release, |view| view.in_backup).await;
+        check_journals(&cluster, release, |journal| journal.in_backup).await;
         assert!(admin_get(&cluster, "/v1/admin/policy").await["policy"] == policy.as_str());
         assert_eq!(upstream.ledger().len(), 0);
     });
