@@ -89,6 +89,7 @@
 
 mod encoding;
 pub(crate) mod sealed;
+mod versions;
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::error::DecodeError;
@@ -97,6 +98,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 pub(crate) use encoding::{Encoding, Enveloped};
+pub(crate) use versions::version_for;
 
 /// The size limit of an encoded value. It fits a record with 16 revisions, each with headers and a
 /// 1 MiB body.
@@ -292,7 +294,7 @@ pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, version: u8, value:
 }
 
 /// Serializes `value` without copying or keeping its bytes.
-pub(crate) fn traverse<T: Serialize>(value: &T) {
+fn traverse<T: Serialize>(value: &T) {
     bincode::serde::encode_into_std_write(value, &mut std::io::sink(), CONFIG)
         .expect("a sink takes every write");
 }

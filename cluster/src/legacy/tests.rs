@@ -17,7 +17,8 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::codec::Encoding;
-use crate::features::{ENVELOPES, RECORD_ANNEX, version_for};
+use crate::codec::version_for;
+use crate::features::{ENVELOPES, RECORD_ANNEX};
 
 const GRANT: Grant = Grant { fence: Fence::new(0, 1), token: Token::new([3; 16]) };
 
