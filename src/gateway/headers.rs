@@ -17,7 +17,7 @@ use protocol::internal::journal::Journal;
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
-use crate::config::AuthSettings;
+use crate::config::{AuthSettings, Policy};
 use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
@@ -58,11 +58,10 @@ static HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 /// Request headers that the gateway sets or answers itself.
-static NOT_FROM_CLIENTS: [HeaderName; 5] = [FENCE, ATTEMPT, GRANT, JOURNAL, EXPECT];
+static NOT_FROM_CLIENTS: [HeaderName; 4] = [FENCE, ATTEMPT, GRANT, EXPECT];
 
 /// Response headers that the gateway sets, or that are meant for it.
-static NOT_FOR_CLIENTS: [HeaderName; 7] =
-    [REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM, JOURNAL];
+static NOT_FOR_CLIENTS: [HeaderName; 6] = [REPLAYED, OUTCOME, STATUS, EXPIRES, STALE, PROBLEM];
 
 /// The gateway's `Via` entry.
 const VIA_US: &str = "1.1 oncegate";
@@ -89,6 +88,8 @@ pub(crate) struct Caller<'a> {
     pub(crate) tenants: &'a Tenants,
     /// Names the trusted gateway's headers, which are never forwarded.
     pub(crate) auth: &'a AuthSettings,
+    /// Shows whether any handler keeps a journal.
+    pub(crate) policy: &'a Policy,
     /// The key and sub-account headers. Their aliases are removed so that the upstream reads the
     /// same values as the gateway.
     pub(crate) read: Vec<&'a HeaderName>,
@@ -121,6 +122,10 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     headers.reserve(8);
     drop_connection_fields(&mut headers);
     remove_all(&mut headers, &NOT_FROM_CLIENTS);
+    // A handler may read its journal before the policy says so, but accepts none without `since`.
+    remove_journal_if(&mut headers, |value| {
+        value.contains("since") || caller.policy.listed().any(|it| it.resume.is_some())
+    });
     if !caller.authorization {
         caller.tenants.remove_credentials(&mut headers);
     }
@@ -181,6 +186,15 @@ pub(super) fn set_journal(headers: &mut HeaderMap, journal: Option<&Journal>) {
     };
 }
 
+/// Removes `Idempotency-Journal` if any of its lines, in lower case, `is_ours`. Applications that
+/// predate journals may have a header of that name.
+fn remove_journal_if(headers: &mut HeaderMap, is_ours: impl Fn(&str) -> bool) {
+    let text = |line: &HeaderValue| String::from_utf8_lossy(line.as_bytes()).to_ascii_lowercase();
+    if headers.get_all(JOURNAL).iter().any(|line| is_ours(&text(line))) {
+        headers.remove(JOURNAL);
+    }
+}
+
 /// Filters upstream response headers for the client.
 pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
     // `Transfer-Encoding` overrides `Content-Length` (RFC 9112, 6.3).
@@ -189,6 +203,9 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
     }
     drop_connection_fields(&mut headers);
     remove_all(&mut headers, &NOT_FOR_CLIENTS);
+    remove_journal_if(&mut headers, |value| {
+        value.contains("complete") || value.contains("blocked")
+    });
     drop_unclear_length(&mut headers);
     headers
 }

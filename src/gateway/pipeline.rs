@@ -298,6 +298,7 @@ impl Gateway {
             authorization: operation.forward.authorization,
             tenants: &self.shared.tenants,
             auth: &self.shared.policy.auth,
+            policy: &self.shared.policy,
             read: operation.read_headers().collect(),
         }
     }

@@ -2,6 +2,7 @@ use protocol::RecordName;
 use std::net::Ipv6Addr;
 
 use super::*;
+use crate::gateway::tests::policy;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 
@@ -16,7 +17,9 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 fn caller(tenant_header: Option<&HeaderName>) -> Caller<'_> {
     static NO_AUTH: AuthSettings = AuthSettings { jwt: None, trusted_header: None };
     static NO_TENANTS: std::sync::LazyLock<Tenants> = std::sync::LazyLock::new(Tenants::default);
+    static PLAIN: std::sync::LazyLock<Policy> = std::sync::LazyLock::new(|| policy(""));
     Caller {
+        policy: &PLAIN,
         tenants: &NO_TENANTS,
         address: CLIENT,
         secure: false,
@@ -264,4 +267,21 @@ fn trusted_gateway_headers_are_not_forwarded() {
     assert_eq!(lines(&sent, "x-mine"), ["1"]);
     let received = request_headers(&client, &Caller { auth: &auth, ..caller(Some(&name)) });
     assert_eq!(lines(&received, "x-tenant"), ["acme"]);
+}
+
+#[test]
+fn journal_header_passes_only_if_it_must_be_the_applications_own() {
+    const NAME: &str = "idempotency-journal";
+    let own = headers(&[(NAME, "ledger-7")]);
+    assert_eq!(lines(&request_headers(&own, &caller(None)), NAME), ["ledger-7"]);
+    let resuming = policy("[[operation]]\nmatch = 'POST /a'\non_unknown = 'resume'");
+    let guarded = Caller { policy: &resuming, ..caller(None) };
+    assert!(!request_headers(&own, &guarded).contains_key(NAME));
+    let forged = headers(&[(NAME, "\"9f"), (NAME, "2c\"; SINCE=1")]);
+    assert!(!request_headers(&forged, &caller(None)).contains_key(NAME));
+
+    assert!(response_headers(own).contains_key(NAME));
+    for marker in ["complete", "incomplete", "blocked; step=\"a\""] {
+        assert!(response_headers(headers(&[(NAME, marker)])).is_empty());
+    }
 }
