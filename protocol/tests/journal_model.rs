@@ -19,7 +19,8 @@ use world::{Step, World};
 
 const AT_MOST_ONCE: &str = "no effect happens twice";
 const SUCCESS: &str = "a success has all its effects";
-const REJECTION: &str = "a rejection has no effect";
+const REJECTION: &str = "a rejection has no effect, or has refunded it";
+const NOTHING_FOLLOWS: &str = "no effect follows a rejection, until the client retries";
 
 impl Model for Config {
     type State = World;
@@ -45,10 +46,20 @@ impl Model for Config {
             }),
             Property::always(SUCCESS, |config: &Self, world: &World| {
                 let mut succeeded = world.requests.iter().filter(|it| it.has_succeeded);
-                succeeded.all(|it| !it.effects[..config.steps.len()].contains(&0))
+                succeeded.all(|it| {
+                    let (steps, refunds) = it.effects.split_at(config.steps.len());
+                    !steps.contains(&0) && !refunds.contains(&1)
+                })
             }),
-            Property::always(REJECTION, |_, world: &World| {
-                world.requests.iter().all(|it| !it.is_rejected || it.effects == [0; 3])
+            Property::always(REJECTION, |config: &Self, world: &World| {
+                let is_refunded =
+                    |effects: [u8; 3]| config.steps.len() == 2 && effects == [1, 0, 1];
+                let mut rejected = world.requests.iter().filter(|it| it.is_rejected);
+                rejected.all(|it| it.effects == [0; 3] || is_refunded(it.effects))
+            }),
+            Property::always(NOTHING_FOLLOWS, |_, world: &World| {
+                let mut requests = world.requests.iter();
+                requests.all(|it| it.effects_at_rejection.is_none_or(|then| then == it.effects))
             }),
             Property::sometimes("a request succeeds after every event", |config, world: &World| {
                 world.has_recovered(config)
@@ -88,6 +99,13 @@ invariants_hold! {
     resharding: RESHARDING,
     no_journal: NO_JOURNAL,
     resume_removed: RESUME_REMOVED,
+    decline: DECLINE,
+    refund: REFUND,
+    own_key: OWN_KEY,
+    concurrent_calls: CONCURRENT,
+    payout: PAYOUT,
+    late_rejection: LATE_REJECTION,
+    late_rejection_and_restore: LATE_REJECTION_AND_RESTORE,
 }
 
 macro_rules! violation_is_found {
@@ -138,4 +156,13 @@ violation_is_found! {
     quarantine_after_renaming: RenamedIsQuarantined, RENAMING, AT_MOST_ONCE;
     key_without_shard_set: KeyWithoutHome, RESHARDING, AT_MOST_ONCE;
     no_journal_guard: Guard, NO_JOURNAL, AT_MOST_ONCE;
+    only_holder_records_errors: HolderFails, DECLINE, REJECTION;
+    result_wins_over_error: ResultWins, DECLINE, REJECTION;
+    old_client_blocks_on_error: NewKindsBlock, REFUND, REJECTION;
+    old_client_blocks_on_own_key: NewKindsBlock, OWN_KEY, AT_MOST_ONCE;
+    step_keeps_its_key: StepKeepsKey, OWN_KEY, AT_MOST_ONCE;
+    rollback_is_final_only_at_first: RejectionOnlyFirst, PAYOUT, REJECTION;
+    running_step_prevents_finish: RunningStopsFinish, CONCURRENT, SUCCESS;
+    journal_kept_after_effects: KeptAfterEffects, LATE_REJECTION, AT_MOST_ONCE;
+    one_revival_per_retry: RevivedOnce, LATE_REJECTION, NOTHING_FOLLOWS;
 }

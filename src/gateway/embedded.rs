@@ -306,7 +306,7 @@ impl Finished<'_> {
             },
             Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
         };
-        journal::reported(command, self.progress.as_ref())
+        journal::reported(store, command, self.progress.as_ref())
     }
 
     fn store_policy(&self, memory: BodyMemory) -> StorePolicy {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 
-use cluster::features::ENVELOPES;
+use cluster::features::{ENVELOPES, RELEASE_0_5};
 use metrics::counter;
 use protocol::internal::Command;
 use protocol::internal::journal::{JournalClaim, Marker, Progress};
@@ -70,10 +70,10 @@ pub(crate) fn is_suspended(operation: &str) -> bool {
 
 /// Counts a handler's response, and suspends or continues resuming for its operation.
 pub(crate) fn observe(operation: &str, progress: &Progress) {
-    let marker = match progress {
-        Progress::Marked(marker) => marker.name(),
-        Progress::Unjournaled => MISSING,
-        _ => return,
+    let marker = match progress.marker() {
+        Some(marker) => marker.name(),
+        None if *progress == Progress::Unjournaled => MISSING,
+        None => return,
     };
     responses(operation, marker).increment(1);
     if is_suspended(operation) == (marker == MISSING) {
@@ -90,12 +90,14 @@ pub(crate) fn observe(operation: &str, progress: &Progress) {
 }
 
 /// Adds the handler's marker to a command that ends an attempt without storing a response.
-pub(crate) fn reported(command: Command, progress: Option<&Progress>) -> Command {
-    let Some(Progress::Marked(marker)) = progress else { return command };
+pub(crate) fn reported(store: &Store, command: Command, progress: Option<&Progress>) -> Command {
+    let Some(marker) = progress.and_then(Progress::marker) else { return command };
     match (command, marker) {
         (Command::Release { name, grant, .. }, _)
         | (Command::Unknown { name, grant, .. }, Marker::Incomplete | Marker::Blocked(_)) => {
-            Command::Report { name, grant, marker: marker.clone() }
+            let keeps_journal =
+                progress == Some(&Progress::RejectedAfterEffects) && store.supports(RELEASE_0_5);
+            Command::Report { name, grant, marker: marker.clone(), keeps_journal }
         }
         (command, _) => command,
     }

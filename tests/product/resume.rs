@@ -3,6 +3,7 @@
 mod claims;
 mod identity;
 mod protocols;
+mod rejections;
 
 use std::time::Duration;
 

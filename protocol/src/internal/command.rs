@@ -197,6 +197,8 @@ pub enum Command {
         grant: Grant,
         /// The state of the journal.
         marker: Marker,
+        /// Whether an identical retry continues the complete journal, because it has effects.
+        keeps_journal: bool,
     },
 }
 

@@ -160,7 +160,9 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
-        Command::Report { grant, marker, .. } => resume::report(context, row, grant, marker),
+        Command::Report { grant, marker, keeps_journal, .. } => {
+            resume::report(context, row, grant, marker, *keeps_journal)
+        }
         Command::Resolve { fence, verdict, by, reason, force, handover, .. } => {
             let decree = operator::OperatorDecision {
                 verdict,
@@ -305,7 +307,7 @@ impl Generation {
         });
         // Without a record, the key's next request would pass for a retry from before a restore.
         let restored = self.journal.as_ref().map_or(Timestamp::ZERO, |it| it.restored_until);
-        let keep_until = unadmitted.max(audited).max(restored);
+        let keep_until = unadmitted.max(audited).max(restored).max(self.rejections_kept_until());
         Tombstone { watermark: context.watermark(), keep_until, history }
     }
 }

@@ -39,6 +39,8 @@ envelope! { struct Journal {
     3 @ 8 => stop,
     4 @ 8 => restored_until,
     5 @ 8 => watermark,
+    6 @ 9 => rejected_at,
+    7 @ 9 => is_revived,
 }}
 
 envelope! { struct JournalClaim {
@@ -81,7 +83,7 @@ envelope! { enum Command {
     11 @ 8 => Erase { name, generation },
     12 @ 8 => Withdraw { name, token },
     13 @ 8 => NoteAnswer { name, fence, answer },
-    14 @ 8 => Report { name, grant, marker },
+    14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal },
 }}
 
 envelope! { enum Outcome {

@@ -83,6 +83,10 @@ pub struct Journal {
     pub(crate) restored_until: Timestamp,
     /// The event that made the request claimable while it is in the indeterminate queue.
     pub(crate) watermark: Option<Watermark>,
+    /// When the journal finished with a rejection that followed effects, if it did.
+    pub(crate) rejected_at: Option<Timestamp>,
+    /// Whether this request retries such a rejection, and continues its steps.
+    pub is_revived: bool,
 }
 
 /// Why a request with a journal waits for an operator.
@@ -121,7 +125,12 @@ impl fmt::Display for Journal {
         // Each is rounded to its safe side.
         let (retention, provider) = (retention.get().div_ceil(1000), self.provider.get() / 1000);
         write!(f, "\"; retention={retention}; provider={provider}")?;
-        f.write_str(if self.is_restored { "; restored" } else { "" })
+        f.write_str(match (self.is_revived, self.is_restored) {
+            // Clients of 0.4.0 know only the first flag, which keeps them from replacing a journal.
+            (true, _) => "; restored; released",
+            (false, true) => "; restored",
+            (false, false) => "",
+        })
     }
 }
 
@@ -146,6 +155,11 @@ impl Marker {
             "blocked" => Some(Self::Blocked(step(parameters).map(str::to_owned))),
             _ => None,
         }
+    }
+
+    /// Whether the header's value reports that steps took effect before a rejection.
+    pub fn reports_effects(value: &str) -> bool {
+        value.split(';').skip(1).any(|parameter| parameter.trim() == "effects")
     }
 
     /// The value without its parameters.
@@ -181,6 +195,9 @@ fn step(parameters: &str) -> Option<&str> {
 pub enum Progress {
     /// The handler reported on its journal.
     Marked(Marker),
+    /// The journal is complete and the response frees the key, but steps have taken effect. An
+    /// identical retry must find them.
+    RejectedAfterEffects,
     /// The request succeeded without a marker, so its handler keeps no journal.
     Unjournaled,
     /// The only attempt was rejected before its journal began.
@@ -207,7 +224,17 @@ impl Progress {
 
     /// Whether the operation's ordinary rules store or release the response.
     pub const fn is_outcome(&self) -> bool {
-        matches!(self, Self::Marked(Marker::Complete) | Self::Unjournaled | Self::Rejected)
+        matches!(self.marker(), Some(Marker::Complete))
+            || matches!(self, Self::Unjournaled | Self::Rejected)
+    }
+
+    /// The handler's marker, if it sent one.
+    pub const fn marker(&self) -> Option<&Marker> {
+        match self {
+            Self::Marked(marker) => Some(marker),
+            Self::RejectedAfterEffects => Some(&Marker::Complete),
+            _ => None,
+        }
     }
 
     /// Whether sending the same bytes again may finish the request.

@@ -74,7 +74,7 @@ pub enum AttemptOutcome {
     NotExecuted,
     /// It has a valid lease.
     InFlight,
-    /// Its response is stored.
+    /// Its response is stored, or has finished its journal.
     Completed,
 }
 
@@ -175,7 +175,7 @@ impl Generation {
         self.lineage.as_ref().and_then(|it| it.root).unwrap_or(self.id)
     }
 
-    /// Whether this generation or an earlier one was released with an unknown outcome.
+    /// Whether this generation or an earlier one was released although it may have had effects.
     pub fn has_released_request(&self) -> bool {
         self.lineage.as_ref().is_some_and(|it| it.root.is_some())
     }
@@ -278,7 +278,7 @@ impl Generation {
         self
     }
 
-    /// Keeps this indeterminate request's identity for its retry. A held request was never sent,
+    /// Keeps this released request's identity for its retry. A held request was never sent,
     /// so it has no identity of its own, except for the journal that the lost cluster may have
     /// used.
     pub(crate) fn handed_over(mut self, handover: Handover) -> Self {
@@ -311,6 +311,16 @@ impl Generation {
     /// Whether the retry of a released request must continue a journal.
     pub(crate) fn has_released_journal(&self) -> bool {
         self.lineage.iter().flat_map(|it| &it.released).any(|it| it.journal.is_some())
+    }
+
+    /// Until when the retry of a request that was rejected after effects continues its journal.
+    pub(crate) fn rejections_kept_until(&self) -> Timestamp {
+        let released = self.lineage.iter().flat_map(|it| &it.released);
+        let ends = released.filter_map(|it| {
+            let journal = it.journal.as_ref()?;
+            Some(journal.retention.until(journal.rejected_at?).unwrap_or(Timestamp::MAX))
+        });
+        ends.max().unwrap_or(Timestamp::ZERO)
     }
 
     /// Drops this request's identity, because the outcome of all its attempts is known.

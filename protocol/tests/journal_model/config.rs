@@ -3,6 +3,8 @@
 use Event::*;
 use Kind::*;
 
+use crate::handler::Move;
+
 /// A rule of `docs/internals/protocol.md`, or one half of one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
@@ -36,6 +38,14 @@ pub(crate) enum Rule {
     RenamedIsQuarantined,
     KeyWithoutHome,
     Guard,
+    HolderFails,
+    ResultWins,
+    NewKindsBlock,
+    StepKeepsKey,
+    RejectionOnlyFirst,
+    RunningStopsFinish,
+    KeptAfterEffects,
+    RevivedOnce,
 }
 
 /// The kind of a handler's step.
@@ -51,6 +61,10 @@ pub(crate) enum Kind {
 pub(crate) enum Event {
     /// New attempts give their first step another name.
     Deploy,
+    /// New attempts give their calls a key of the application's own.
+    ChangeKey,
+    /// New attempts use the client of 0.4.0.
+    RollBack,
     /// Until this event, the handler keeps no journal, and the gateway has noticed that.
     AddJournal,
     /// The client retries under a policy that does not resume, so a grant runs every step.
@@ -80,19 +94,33 @@ pub(crate) struct Config {
     pub(crate) events: &'static [Event],
     /// Whether calls fail and handlers reject requests.
     pub(crate) has_errors: bool,
+    /// What else handlers do.
+    pub(crate) moves: &'static [Move],
     /// Whether the second request has another fingerprint.
     pub(crate) changes_request: bool,
     pub(crate) removed: Option<Rule>,
 }
 
 impl Config {
+    const fn with(self, attempts: usize, moves: &'static [Move]) -> Self {
+        Self { attempts, moves, has_errors: false, ..self }
+    }
+
     pub(crate) fn has(&self, rule: Rule) -> bool {
         self.removed != Some(rule)
     }
 }
 
 const fn run(steps: &'static [Kind], events: &'static [Event]) -> Config {
-    Config { steps, attempts: 2, events, has_errors: true, changes_request: false, removed: None }
+    Config {
+        steps,
+        attempts: 2,
+        events,
+        has_errors: true,
+        moves: &[],
+        changes_request: false,
+        removed: None,
+    }
 }
 
 pub(crate) const PAYMENT: Config = run(&[Call, CallOnce, Transaction], &[]);
@@ -119,3 +147,13 @@ pub(crate) const RESUME_REMOVED: Config =
     Config { has_errors: false, ..run(&[Transaction], &[Release, Event::RetryWithoutResume]) };
 pub(crate) const NO_JOURNAL: Config =
     Config { has_errors: false, ..run(&[Transaction], &[AddJournal]) };
+pub(crate) const DECLINE: Config = run(&[Call], &[]).with(3, &[Move::Decline]);
+pub(crate) const REFUND: Config = run(&[Call, Transaction], &[RollBack]).with(2, &[Move::Decline]);
+pub(crate) const OWN_KEY: Config = run(&[Call], &[ChangeKey, RollBack]);
+pub(crate) const CONCURRENT: Config =
+    run(&[Call, CallOnce], &[]).with(2, &[Move::Detach, Move::ProceedDetached]);
+pub(crate) const LATE_REJECTION: Config =
+    run(&[Transaction, Transaction], &[RollBack]).with(3, &[Move::RejectLate]);
+pub(crate) const LATE_REJECTION_AND_RESTORE: Config =
+    run(&[Call, Transaction], &[Backup, Restore]).with(2, &[Move::RejectLate]);
+pub(crate) const PAYOUT: Config = run(&[Transaction, Transaction], &[]);

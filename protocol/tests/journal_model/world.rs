@@ -15,7 +15,9 @@ use protocol::{Fence, Millis, StoredResponse, Timestamp};
 
 use crate::cluster::{Cluster, RETENTION, name};
 use crate::config::{Config, Event, Rule};
-use crate::handler::{Application, Environment, Handler, Move, Phase, Row, State};
+use crate::handler::{
+    Application, Environment, Handler, Key, LATE_REJECTION, Move, Phase, Row, State,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct World {
@@ -35,6 +37,8 @@ pub(crate) struct Request {
     pub(crate) effects: [u8; 3],
     pub(crate) has_succeeded: bool,
     pub(crate) is_rejected: bool,
+    /// The effects at a rejection that followed them, until the client retries.
+    pub(crate) effects_at_rejection: Option<[u8; 3]>,
     is_finished: bool,
 }
 
@@ -72,12 +76,13 @@ impl World {
         for Handler { id, phase, .. } in self.handlers() {
             let (attempt, errors) = (*id, [Move::Reject, Move::Raise, Move::RaiseUnsent]);
             if let Phase::Responding(status, _) = phase {
-                steps.push(Step::Respond { attempt, stores: true });
+                steps.push(Step::Respond { attempt, stores: *status != LATE_REJECTION });
                 steps.extend(
                     (status / 100 == 4).then_some(Step::Respond { attempt, stores: false }),
                 );
             } else {
                 let moves = errors.into_iter().filter(|_| config.has_errors).chain([Move::Proceed]);
+                let moves = moves.chain(config.moves.iter().copied());
                 steps.extend(moves.map(|how| Step::Handle(attempt, how)));
             }
         }
@@ -96,6 +101,10 @@ impl World {
                 self.send(config, request, place, resends)
             }
             Step::Handle(attempt, how) => {
+                // A provider's final error also holds for the calls that are on their way to it.
+                let calling =
+                    self.handlers().filter(|it| matches!(it.phase, Phase::Calling(..))).count();
+                (how != Move::Decline || calling <= 1).then_some(())?;
                 let Attempt { request, handler, .. } = &mut self.attempts[attempt];
                 let (request, handler) = (&mut self.requests[*request], handler.as_mut()?);
                 let (application, effects) = (&mut self.application, &mut request.effects);
@@ -163,7 +172,14 @@ impl World {
         header.is_continued = header.may_have_begun()
             && config.has(Rule::Marker)
             && (config.has(Rule::MarkerWhenRestored) || !header.is_restored);
+        self.requests[request].effects_at_rejection = None;
+        let is_old_client = self.past.contains(&Event::RollBack);
+        let has_own_key = self.past.contains(&Event::ChangeKey) && !is_old_client;
         let handler = Handler {
+            detached: None,
+            key: if has_own_key { Key::Own } else { Key::Derived },
+            is_old_client,
+            is_refunding: false,
             id,
             header,
             phase: Phase::Sent,
@@ -177,22 +193,26 @@ impl World {
     }
 
     fn respond(&mut self, config: &Config, attempt: usize, stores: bool) -> Option<()> {
-        let Handler { phase, header, .. } = self.attempts[attempt].handler.take()?;
+        let Handler { phase, header, is_old_client, .. } = self.attempts[attempt].handler.take()?;
         let Phase::Responding(status, marker) = phase else { return None };
         let Attempt { request, place, grant, .. } = self.attempts[attempt];
         let name = name(place);
+        let keeps_journal =
+            status == LATE_REJECTION && !is_old_client && config.has(Rule::KeptAfterEffects);
         let command = match Progress::of(status, marker, header.is_continued) {
             progress if progress.is_outcome() && stores => {
                 Command::Complete { name, grant, response: response(status) }
             }
-            Progress::Marked(marker) => Command::Report { name, grant, marker },
+            Progress::Marked(marker) => Command::Report { name, grant, marker, keeps_journal },
             progress if progress.is_outcome() => {
                 Command::Release { name, grant, evidence: ReleaseEvidence::NotSent }
             }
             _ => Command::Unknown { name, grant, cause: Cause::Reported },
         };
         let outcome = self.cluster.apply(&command);
-        if matches!(outcome, Outcome::Completed | Outcome::Released) {
+        if status == LATE_REJECTION && outcome == Outcome::Released {
+            self.requests[request].effects_at_rejection = Some(self.requests[request].effects);
+        } else if matches!(outcome, Outcome::Completed | Outcome::Released) {
             let decided = &mut self.requests[request];
             decided.has_succeeded |= status == 201;
             decided.is_rejected |= status != 201;
@@ -208,7 +228,7 @@ impl World {
     fn happen(&mut self, config: &Config, event: Event) -> Option<()> {
         let (place, now) = (self.place(config), self.cluster.now);
         match event {
-            Event::Deploy | Event::AddJournal => {}
+            Event::Deploy | Event::ChangeKey | Event::RollBack | Event::AddJournal => {}
             Event::Age => self.age(place)?,
             Event::Prune => self.application.journals.retain(|_, row| {
                 (row.state == State::Open && config.has(Rule::UnfinishedKept))
@@ -260,7 +280,7 @@ impl World {
 
     fn age(&mut self, place: usize) -> Option<()> {
         // No rule can stop a call that is on its way for as long as the provider keeps keys.
-        self.handlers().all(|it| !matches!(it.phase, Phase::Calling(_))).then_some(())?;
+        self.handlers().all(|it| !matches!(it.phase, Phase::Calling(..))).then_some(())?;
         self.cluster.wait(RETENTION.times(2));
         self.application.provider.clear();
         if self.cluster.generation(place).is_none() {

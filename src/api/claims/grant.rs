@@ -157,7 +157,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     api.lease_stats.forget(&grant.token);
     let progress = target.observed(marker);
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
-    let command = reported(command, progress.as_ref());
+    let command = reported(&target.store, command, progress.as_ref());
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
@@ -192,7 +192,7 @@ async fn end_attempt(
     api.lease_stats.forget(&grant.token);
     let progress = target.observed(marker);
     let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
-    let command = reported(command, progress.as_ref());
+    let command = reported(&target.store, command, progress.as_ref());
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Unknown { takeover: true } => Ok(StateResponse { state: "claimable" }),

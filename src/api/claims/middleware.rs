@@ -221,8 +221,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     let marker = match (&finished.progress, &decided.outcome) {
         // The response becomes a replay, or a server error that no marker can finish.
         (_, Outcome::Stale { .. }) => Some(Marker::Complete),
-        (Some(Progress::Marked(marker)), _) => Some(marker.clone()),
-        _ => None,
+        (progress, _) => progress.as_ref().and_then(Progress::marker).cloned(),
     };
     let added =
         journal::relayed(added.parse().unwrap_or_default(), marker.filter(|_| relays_marker));

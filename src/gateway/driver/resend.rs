@@ -128,7 +128,7 @@ impl Driver {
         let Action::Submit { number, command } = action else { return action };
         Action::Submit {
             number,
-            command: journal::reported(command, self.resends.progress.as_ref()),
+            command: journal::reported(&self.job.backend, command, self.resends.progress.as_ref()),
         }
     }
 

@@ -70,12 +70,16 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
     }
     let first = || {
         let first = Generation::first(context, claim, key.history).succeeding(key.released);
-        match first.released_journal().and_then(|it| it.continued(claim)) {
+        let released = first.released_journal();
+        match released.filter(|it| it.rejected_at.is_none()).and_then(|it| it.continued(claim)) {
             Some(journal) => Generation { journal: Some(journal), tainted: true, ..first },
             None => {
                 let is_restored = key.released.is_some_and(Generation::has_restored_journal);
                 let is_known = key.is_known && !is_restored;
-                let journal = resume::new_journal(context, claim, key.watermark, is_known);
+                let mut journal = resume::new_journal(context, claim, key.watermark, is_known);
+                if let (Some(journal), Some(rejected)) = (&mut journal, released) {
+                    journal.revive(rejected);
+                }
                 Generation { journal, ..first }
             }
         }

@@ -3,6 +3,7 @@
 use crate::cause::Cause;
 use crate::internal::command::{Claim, Grant, Outcome};
 use crate::internal::journal::{Journal, Marker, Stop};
+use crate::internal::lineage::{AttemptOutcome, Handover};
 use crate::internal::record::{Generation, State, Watermark};
 use crate::time::Timestamp;
 
@@ -31,6 +32,8 @@ pub(super) fn new_journal(
         stop: claimed.is_suspended.then_some(Stop::Unjournaled),
         restored_until: claimed.restored_until,
         watermark: None,
+        rejected_at: None,
+        is_revived: false,
     }))
 }
 
@@ -46,6 +49,12 @@ impl Journal {
             watermark: None,
             ..*self
         }))
+    }
+
+    /// Makes this new journal continue a `rejected` one. It keeps its own `since`, so the handler
+    /// reopens the journal once for each retry, and never for an earlier retry's attempt.
+    pub(super) fn revive(&mut self, rejected: &Self) {
+        (self.key, self.digest, self.is_revived) = (rejected.key, rejected.digest, true);
     }
 
     /// Notes that a lost cluster may have made further attempts.
@@ -107,14 +116,23 @@ pub(super) fn report(
     row: Row<'_>,
     grant: &Grant,
     marker: &Marker,
+    keeps_journal: bool,
 ) -> Option<Decision> {
     let generation = hold::unfinished(row, grant)?;
     let (stop, cause) = match marker {
         // A finished journal accounts for every attempt, so even a tainted key is free.
-        Marker::Complete if generation.journal.is_some() => {
+        Marker::Complete if let Some(journal) = &generation.journal => {
             let finished = generation.clone().with_journal(|it| it.is_restored = false);
-            let freed = finished.without_identity().freed(context);
-            return Some(Decision::put(freed, Outcome::Released));
+            // A client of 0.4.0 does not report the effects that a revived journal has.
+            let finished = if keeps_journal || journal.is_revived {
+                finished
+                    .with_journal(|it| it.rejected_at = Some(context.now))
+                    .handed_over(Handover::SameKey)
+                    .with_attempt_outcome(AttemptOutcome::Completed)
+            } else {
+                finished.without_identity()
+            };
+            return Some(Decision::put(finished.freed(context), Outcome::Released));
         }
         Marker::Complete => return hold::release(context, row, grant),
         Marker::Incomplete => (None, Cause::Incomplete),

@@ -1,0 +1,42 @@
+//! A rejection that frees its key after steps have taken effect.
+
+use super::*;
+
+const EFFECTS: &str = "complete; effects";
+
+/// Sends each card for one order, and returns whether each attempt continued a journal.
+async fn continued(settings: &str, responses: &'static [(u16, &str)], cards: &[u8]) -> Vec<bool> {
+    let (cluster, upstream) = start(&format!("natural_key = ['/order']\n{settings}")).await;
+    script(&upstream, responses);
+    let token = format!("Bearer {}", api_key("a"));
+    let headers = [("authorization", &*token), ("content-type", "application/json")];
+    for (card, (status, _)) in cards.iter().zip(responses) {
+        let body = format!(r#"{{"order": 7, "card": {card}}}"#);
+        let response = send(cluster.gateway(0), Method::POST, "/orders", &headers, body).await;
+        assert_eq!(response.unwrap().status, *status);
+    }
+    let ledger = upstream.ledger();
+    let sent = Vec::from_iter(ledger.iter().map(|it| it.headers[JOURNAL].to_str().unwrap()));
+    assert!(sent.is_sorted_by(|a, b| key_and_since(a) < key_and_since(b)), "{sent:?}");
+    sent.iter().map(|it| it.ends_with("; restored; released")).collect()
+}
+
+#[test]
+fn only_an_identical_retry_continues_the_journal() {
+    run(async {
+        let responses =
+            &[(404, EFFECTS), (401, ""), (404, "complete"), (400, ""), (201, "complete")];
+        assert_eq!(
+            continued("", responses, &[1, 1, 1, 2, 1]).await,
+            [false, true, true, false, true]
+        );
+    });
+}
+
+#[test]
+fn decline_and_explicit_release_start_a_new_journal() {
+    run(async {
+        let responses = &[(402, "complete"), (409, EFFECTS), (201, "complete")];
+        assert_eq!(continued("store.409 = 'release'", responses, &[1; 3]).await, [false; 3]);
+    });
+}
