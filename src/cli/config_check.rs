@@ -12,6 +12,7 @@ use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
 use crate::config::{ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Severity};
 use crate::service::policy;
+use crate::telemetry::text::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct ConfigArgs {
@@ -86,9 +87,15 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
         diagnostics.extend(check_routes(args, &policies).unwrap_or_else(|error| vec![error]));
     }
     let refused = diagnostics.iter().any(|finding| finding.severity == Severity::Error);
+    let assumptions = Vec::from_iter(args.files.iter().flat_map(|it| assumptions(it)).flatten());
     if args.json {
-        println!("{}", json!({"fine": !refused, "findings": diagnostics}));
+        let mut report = json!({"fine": !refused, "findings": diagnostics});
+        if !assumptions.is_empty() {
+            report["assumptions"] = json!(assumptions);
+        }
+        println!("{report}");
     } else {
+        assumptions.iter().for_each(|it| eprintln!("note: {}", printable(it)));
         for finding in &diagnostics {
             println!("{finding}");
         }
@@ -97,6 +104,12 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
         }
     }
     if refused { Err(CliError::Printed) } else { Ok(()) }
+}
+
+/// What a valid policy relies on, and no check can confirm.
+fn assumptions(file: &Path) -> Option<Vec<String>> {
+    let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
+    Some(policy.assumed_provider_periods())
 }
 
 /// Compares the valid policies with the OpenAPI documents. [`check`] reports the invalid ones.
@@ -148,6 +161,17 @@ fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn resuming_operation_states_its_provider_period() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (more, period) in [("", "for 24h;"), ("downstream = [{retention = '6h'}]", "for 6h;")] {
+            let text = format!("[[operation]]\nmatch = 'POST /x'\non_unknown = 'resume'\n{more}");
+            std::fs::write(&file, text).unwrap();
+            let notes = assumptions(file.path()).unwrap();
+            assert!(notes[0].contains(period), "{notes:?}");
+        }
+    }
 
     #[test]
     fn rest_route_gets_no_warning() {

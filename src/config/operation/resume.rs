@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use protocol::Millis;
 
 use super::{DOWNSTREAM_RETENTION, downstream};
+use crate::config::syntax::duration::duration_text;
 use crate::config::syntax::section::Section;
 use crate::config::{OperationSettings, Policy};
 
@@ -16,6 +17,23 @@ pub(crate) struct Resume {
 }
 
 impl Policy {
+    /// Says for each operation that resumes how long its providers must remember their keys.
+    pub(crate) fn assumed_provider_periods(&self) -> Vec<String> {
+        let note = |operation: &OperationSettings| {
+            let period = match operation.resume?.provider {
+                DOWNSTREAM_RETENTION => "24h".to_owned(),
+                period => duration_text(period),
+            };
+            Some(format!(
+                "{:?} assumes that its providers remember idempotency keys for {period}; if one \
+                 forgets sooner, set its period, as in downstream = [{{ retention = \"6h\" }}] for \
+                 PayPal Orders",
+                operation.name
+            ))
+        };
+        self.listed().filter_map(note).collect()
+    }
+
     /// The names of the enforced operations that resume.
     pub(crate) fn resuming(&self) -> BTreeSet<String> {
         let resuming = self.listed().filter(|it| it.resume.is_some() && it.is_enforced());
