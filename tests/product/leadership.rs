@@ -186,3 +186,43 @@ fn a_node_stops_soon_though_a_request_goes_on() {
         assert_eq!(upstream.executions(&order.key), 1);
     });
 }
+
+#[test]
+fn node_that_peers_cannot_dial_gives_up_its_leaderships() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = policy(&["a"], &admin("ops", "operator"));
+        let mut cluster = Setup::new(rules, upstream.address).prepare();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (relayed, peer) = (listener.local_addr().unwrap(), cluster.nodes[0].peer);
+        let relay = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((mut from, _)) = listener.accept().await {
+                connections.spawn(async move {
+                    let mut to = tokio::net::TcpStream::connect(peer).await?;
+                    tokio::io::copy_bidirectional(&mut from, &mut to).await
+                });
+            }
+        });
+        for node in 0..3 {
+            let file = cluster.folder.path().join(format!("{}.toml", node + 1));
+            let text = std::fs::read_to_string(&file).unwrap();
+            std::fs::write(file, text.replacen(&peer.to_string(), &relayed.to_string(), 1))
+                .unwrap();
+            cluster.start(node, &[]);
+        }
+        cluster.ready().await;
+        let lead =
+            async || cluster_command(cluster.api(0), "ops", "transfer --shard 0 --to 1").await;
+        until("node 1 leads a shard", async || lead().await.0 == Some(0)).await;
+
+        relay.abort();
+        until("every shard serves the other nodes", async || {
+            let orders = Vec::from_iter((0..40).map(|n| (1 + n % 2, Order::new(&fresh_key()))));
+            let posts = orders.iter().map(|(node, order)| order.try_post(cluster.gateway(*node)));
+            let responses = futures_util::future::join_all(posts).await;
+            responses.into_iter().all(|it| it.is_ok_and(|it| it.status == 201))
+        })
+        .await;
+    });
+}

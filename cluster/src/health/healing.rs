@@ -52,6 +52,19 @@ impl Health {
         avoided
     }
 
+    /// The nodes that are connected to a peer that cannot connect to them. Such a node can keep a
+    /// leadership, but that peer's commands never reach it.
+    pub(crate) fn undialable(&self) -> BTreeSet<NodeId> {
+        let reports = self.reports();
+        let misses = |peer: &NodeId, node: &NodeId| {
+            reports.get(peer).is_some_and(|it| it.was_received() && !it.connected.contains(node))
+        };
+        let nodes = reports.iter().filter(|(node, report)| {
+            report.connected.iter().any(|peer| peer != *node && misses(peer, node))
+        });
+        nodes.map(|(node, _)| *node).collect()
+    }
+
     /// The nodes that this one, or any that it hears from, is connected to.
     pub(crate) fn reachable(&self) -> BTreeSet<NodeId> {
         let reports = self.reports();

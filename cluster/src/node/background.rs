@@ -14,6 +14,7 @@ use super::{
     membership, rename_recovery, saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
+use crate::clock;
 use crate::error::StartError;
 use crate::raft::{FollowerLog, tallies};
 use crate::router::Eligibility;
@@ -29,6 +30,9 @@ use crate::types::{NodeId, ShardId};
 
 /// The maintenance interval: short enough to catch a filling disk or a clock jump in time.
 const ROUND: Duration = Duration::from_millis(500);
+
+/// How long a leader waits for a peer to connect to it. One that has just started needs a moment.
+const UNDIALABLE_MAX: Duration = Duration::from_secs(3);
 
 /// The log that a node retains in memory and on disk, over all shards it leads, for followers that
 /// are down or behind. A follower that misses more is sent snapshots.
@@ -156,6 +160,7 @@ async fn count_elsewhere(inner: Arc<Inner>) {
 }
 
 async fn rounds(inner: Arc<Inner>) {
+    let mut dialed_at = clock::now();
     let mut round = interval(ROUND);
     round.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -179,19 +184,35 @@ async fn rounds(inner: Arc<Inner>) {
             replica.inbound().discard_abandoned_snapshot();
             replica.compact_log(budget).await;
         }
+        if !inner.client.health().undialable().contains(&inner.config.id) {
+            dialed_at = clock::now();
+        }
+        let is_undialable = clock::now().saturating_duration_since(dialed_at) > UNDIALABLE_MAX;
+        let (peers, meta) = (successors(&inner, is_undialable), &inner.meta_group);
         // Failed transfers are retried next round.
-        let _ = timeout(TRANSFER_LEADER, give_up_leaderships(&inner, &successors(&inner))).await;
+        let _ = timeout(TRANSFER_LEADER, give_up_leaderships(&inner, &peers)).await;
+        if is_undialable
+            && meta.is_leader()
+            && let Some(to) = peers.into_iter().find(|peer| meta.is_voter(*peer))
+        {
+            let _ = timeout(TRANSFER_LEADER, meta.transfer_leader(to)).await;
+        }
     }
 }
 
 /// The peers that should take over this node's shards. With stalled storage, an untrusted clock or
-/// a full disk, any fit peer will do. A node that can serve yields to peers that are less avoided.
-fn successors(inner: &Inner) -> Vec<NodeId> {
+/// a full disk, any fit peer will do. A node that can serve yields to peers that are less avoided,
+/// and that all others can dial.
+fn successors(inner: &Inner, is_undialable: bool) -> Vec<NodeId> {
     let has_storage = !inner.client.health().monitor.is_storage_stalled() && !inner.disk.is_low();
     let mut peers = inner.router.fit_peers();
     if has_storage && inner.guard.trusted() {
-        let avoided = inner.client.health().avoided();
-        peers.retain(|peer| avoided.get(peer) < avoided.get(&inner.config.id));
+        let health = inner.client.health();
+        let (avoided, undialable) = (health.avoided(), health.undialable());
+        peers.retain(|peer| {
+            !undialable.contains(peer)
+                && (is_undialable || avoided.get(peer) < avoided.get(&inner.config.id))
+        });
     }
     peers
 }

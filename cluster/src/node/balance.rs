@@ -86,7 +86,8 @@ pub(super) async fn run(inner: Arc<Inner>) {
         let shards: Vec<_> = inner.router.shard_ids().collect();
         let leaders: Vec<_> = shards.iter().map(|id| inner.router.leader(*id)).collect();
         let (mut fit, avoided) = (inner.fit_nodes(), inner.client.health().avoided());
-        fit.retain(|node| !avoided.contains_key(node));
+        let undialable = inner.client.health().undialable();
+        fit.retain(|node| !avoided.contains_key(node) && !undialable.contains(node));
         let metadata = inner.router.meta_state();
         let is_stable =
             metadata.version > 0 && metadata.shards.iter().all(|shard| shard.next.is_none());
