@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: "The handler of {{ $labels.operation }} keeps no journal, so resuming has stopped"
 
+      - alert: OncegateStoredServerErrors
+        expr: sum by (namespace, job, operation) (increase(oncegate_stored_server_errors_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'Retries of {{ or $labels.operation "unlisted routes" }} replay a stored server error'
+
       - alert: OncegateProcessDown
         expr: up == 0 and on (job, instance) last_over_time(oncegate_build_info[1d])
         for: 2m

@@ -480,6 +480,18 @@ tests:
           - exp_labels: { severity: critical, job: j, operation: pay }
             exp_annotations: { summary: "The handler of pay keeps no journal, so resuming has stopped" }
 
+  - interval: 1m
+    input_series:
+      - series: oncegate_stored_server_errors_total{job="j",operation="pay"}
+        values: 0x20 490x20
+    alert_rule_test:
+      - { alertname: OncegateStoredServerErrors, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateStoredServerErrors
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, operation: pay }
+            exp_annotations: { summary: "Retries of pay replay a stored server error" }
+
   # Targets of other software are ignored.
   - interval: 1m
     input_series:

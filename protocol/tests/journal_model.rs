@@ -104,6 +104,7 @@ invariants_hold! {
     own_key: OWN_KEY,
     concurrent_calls: CONCURRENT,
     payout: PAYOUT,
+    correction: CORRECTION,
     late_rejection: LATE_REJECTION,
     late_rejection_and_restore: LATE_REJECTION_AND_RESTORE,
 }
@@ -164,5 +165,6 @@ violation_is_found! {
     rollback_is_final_only_at_first: RejectionOnlyFirst, PAYOUT, REJECTION;
     running_step_prevents_finish: RunningStopsFinish, CONCURRENT, SUCCESS;
     journal_kept_after_effects: KeptAfterEffects, LATE_REJECTION, AT_MOST_ONCE;
+    new_fence_for_correction: CorrectionTakesFence, CORRECTION, AT_MOST_ONCE;
     one_revival_per_retry: RevivedOnce, LATE_REJECTION, NOTHING_FOLLOWS;
 }

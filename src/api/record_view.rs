@@ -33,7 +33,7 @@ pub(crate) struct RecordView<'a> {
 /// Fields of every generation.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct GenerationView {
-    generation: u64,
+    pub(crate) generation: u64,
     pub(crate) fence: u64,
     pub(crate) attempts: u32,
     first_granted_at: String,

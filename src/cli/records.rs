@@ -38,7 +38,7 @@ enum RecordsCommand {
         ONCEGATE_TOKEN=... oncegate records list --api 127.0.0.1:7201\n  \
         oncegate records list --reference 4711")]
     List(list::ListArgs),
-    /// Write all indeterminate records that match the filters to standard output
+    /// Write all matching indeterminate records, or those with a stored --status
     #[command(after_help = "Example:\n  \
         oncegate records export --cause lease_expired --format csv > incident.csv")]
     Export(export::ExportArgs),
@@ -130,7 +130,8 @@ struct ResolveArgs {
     #[arg(long, requires = "released", conflicts_with = "completed")]
     new_key: bool,
     /// Resolve the records in FILE: an export (NDJSON or CSV) with "verdict", "response" and
-    /// "reason" filled in; - reads standard input. --released and --reason set defaults
+    /// "reason" filled in; - reads standard input. --released and --reason set defaults. The
+    /// verdicts are completed and released, and for stored responses corrected and forgotten
     #[arg(long, value_name = "FILE", conflicts_with_all = ["RecordSelector", "fence", "completed"])]
     file: Option<PathBuf>,
     /// Report what would happen without changing any record

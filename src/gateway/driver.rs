@@ -451,6 +451,9 @@ impl Driver {
             ExchangeEvent::Answered(upstream_reply) => {
                 let status = self.job.store_policy.status(&upstream_reply);
                 let disposition = self.job.store_policy.disposition(&upstream_reply);
+                if let Disposition::Store(stored) = &disposition {
+                    self.job.terms.traffic.count_stored(stored.status);
+                }
                 self.cause = Cause::UpstreamStatus(status);
                 self.read_marker(&upstream_reply);
                 self.upstream_reply = Some(upstream_reply);

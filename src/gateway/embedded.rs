@@ -352,7 +352,10 @@ impl Finished<'_> {
         };
         let Some((head, _)) = self.response else { return unknown(UnknownCause::Reset) };
         let (reply, effect) = match decided.outcome {
-            Outcome::Completed => (ClientResponse::Own, Effect::Store),
+            Outcome::Completed => {
+                options.traffic.count_stored(head.status.as_u16());
+                (ClientResponse::Own, Effect::Store)
+            }
             Outcome::Released => (ClientResponse::PassThrough, Effect::Release),
             Outcome::Unknown { .. } => return unknown(UnknownCause::Ambiguous),
             _ => return unknown(UnknownCause::GrantLost),

@@ -163,6 +163,7 @@ impl Encryption {
             Command::Import(import) => (&mut import.name, Some(&mut import.response)),
             Command::Complete { name, response, .. }
             | Command::Revise { name, response, .. }
+            | Command::Correct { name, response, .. }
             | Command::Resolve { name, verdict: Verdict::Completed(response), .. } => {
                 (name, Some(response))
             }

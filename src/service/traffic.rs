@@ -8,7 +8,9 @@ use metrics::{Counter, counter};
 
 use crate::config::Policy;
 use crate::problem::{Code, Problem};
-use crate::telemetry::metrics::api::{OPERATION_PROBLEMS, OPERATION_REQUESTS, UNPROTECTED_KEYS};
+use crate::telemetry::metrics::api::{
+    OPERATION_PROBLEMS, OPERATION_REQUESTS, STORED_ERRORS, UNPROTECTED_KEYS,
+};
 
 /// How many of the policy's operations get a label of their own.
 const LABELS_MAX: usize = 100;
@@ -32,6 +34,7 @@ pub(crate) struct OperationTraffic {
     pub(crate) replayed: Counter,
     pub(crate) released: Counter,
     pub(crate) passed: Counter,
+    stored_errors: Counter,
     ignored_keys: Counter,
     unreadable_keys: Counter,
 }
@@ -79,6 +82,7 @@ impl OperationTraffic {
             replayed: requests("replayed"),
             released: requests("released"),
             passed: requests("passed"),
+            stored_errors: counter!(STORED_ERRORS, "operation" => label.to_owned()),
             ignored_keys: keys("ignored"),
             unreadable_keys: keys("unreadable"),
         };
@@ -93,6 +97,13 @@ impl OperationTraffic {
             self.ignored_keys.increment(1);
         } else if is_key_unreadable {
             self.unreadable_keys.increment(1);
+        }
+    }
+
+    /// Counts a response that is stored, if it is a server error.
+    pub(crate) fn count_stored(&self, status: u16) {
+        if status >= 500 {
+            self.stored_errors.increment(1);
         }
     }
 

@@ -88,6 +88,7 @@ mod sso;
 mod standalone_gateways;
 mod startup;
 mod storage_logs;
+mod stored_errors;
 mod streams;
 mod support;
 mod tenant_admins;

@@ -200,6 +200,19 @@ pub enum Command {
         /// Whether an identical retry continues the complete journal, because it has effects.
         keeps_journal: bool,
     },
+    /// Replaces a stored outcome under a new fence. The key is never free meanwhile.
+    Correct {
+        /// The record.
+        name: RecordName,
+        /// The fence that the operator has seen.
+        fence: Fence,
+        /// The response that retries get from now on.
+        response: StoredResponse,
+        /// The operator.
+        by: String,
+        /// Why the outcome was wrong.
+        reason: String,
+    },
 }
 
 impl Command {
@@ -216,6 +229,7 @@ impl Command {
             | Self::Report { name, .. }
             | Self::Resolve { name, .. }
             | Self::Forget { name, .. }
+            | Self::Correct { name, .. }
             | Self::NoteAnswer { name, .. }
             | Self::Revise { name, .. }
             | Self::Restore { name, .. }
@@ -234,6 +248,7 @@ impl Command {
                     + claim.operation.as_ref().map_or(0, String::len)
             }
             Self::Complete { response, .. }
+            | Self::Correct { response, .. }
             | Self::Resolve { verdict: Verdict::Completed(response), .. } => response.bytes(),
             Self::Revise { operation, response, .. } => {
                 response.bytes() + operation.as_ref().map_or(0, String::len)

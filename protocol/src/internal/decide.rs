@@ -174,6 +174,9 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
             operator::resolve(context, row, *fence, &decree)
         }
         Command::Forget { fence, .. } => operator::forget(context, row, *fence),
+        Command::Correct { fence, response, by, reason, .. } => {
+            operator::correct(context, row, *fence, response, by, reason)
+        }
         Command::Revise { generation, operation, response, .. } => {
             Some(operator::revise(context, row, *generation, operation.as_deref(), response))
         }

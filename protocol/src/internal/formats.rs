@@ -84,6 +84,7 @@ envelope! { enum Command {
     12 @ 8 => Withdraw { name, token },
     13 @ 8 => NoteAnswer { name, fence, answer },
     14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal },
+    15 @ 9 => Correct { name, fence, response, by, reason },
 }}
 
 envelope! { enum Outcome {

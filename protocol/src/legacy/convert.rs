@@ -295,7 +295,7 @@ impl TryFrom<new::Command> for old::Command {
                 Cause::Reported => Self::Unknown { name, grant },
                 _ => Self::unknown_because(name, grant, cause),
             },
-            new::Command::Report { .. } => return Err(NoLegacyForm),
+            new::Command::Report { .. } | new::Command::Correct { .. } => return Err(NoLegacyForm),
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
             new::Command::NoteAnswer { .. } => return Err(NoLegacyForm),

@@ -46,6 +46,7 @@ pub(crate) enum Rule {
     RunningStopsFinish,
     KeptAfterEffects,
     RevivedOnce,
+    CorrectionTakesFence,
 }
 
 /// The kind of a handler's step.
@@ -73,6 +74,8 @@ pub(crate) enum Event {
     Age,
     Prune,
     Forget,
+    /// An operator corrects the outcome, while another's forget of the former one is on its way.
+    Correct,
     /// An operator releases an unfinished request, without waiting for it to drain.
     Release,
     /// An operator finds no step in the journal, and stores a rejection.
@@ -157,3 +160,4 @@ pub(crate) const LATE_REJECTION: Config =
 pub(crate) const LATE_REJECTION_AND_RESTORE: Config =
     run(&[Call, Transaction], &[Backup, Restore]).with(2, &[Move::RejectLate]);
 pub(crate) const PAYOUT: Config = run(&[Transaction, Transaction], &[]);
+pub(crate) const CORRECTION: Config = run(&[Transaction], &[Correct]).with(3, &[]);

@@ -255,6 +255,7 @@ impl World {
                     request.effects.iter_mut().for_each(|count| *count += 1);
                 }
             }
+            Event::Correct => self.correct(config, place)?,
             Event::Cancel => self.cancel(config, place)?,
             Event::Backup => self.backup = Some(self.cluster.records.clone()),
             Event::Restore => self.cluster.restore(self.backup.take()?),
@@ -291,6 +292,17 @@ impl World {
             }
             self.current += usize::from(is_finished);
         }
+        Some(())
+    }
+
+    fn correct(&mut self, config: &Config, place: usize) -> Option<()> {
+        let (fence, response) = (self.cluster.generation(place)?.fence, response(201));
+        let (by, reason) = (String::new(), String::new());
+        let correct = Command::Correct { name: name(place), fence, response, by, reason };
+        let Outcome::Resolved { fence: next } = self.cluster.apply(&correct) else { return None };
+        let fence = if config.has(Rule::CorrectionTakesFence) { fence } else { next };
+        self.cluster.apply(&Command::Forget { name: name(place), fence });
+        self.cluster.wait(FORGET_WAIT);
         Some(())
     }
 

@@ -66,7 +66,9 @@ impl Naive {
             }
             Command::Release { grant, .. } => self.release(&mut key, grant),
             Command::Unknown { grant, .. } => self.unknown(&mut key, grant),
-            Command::Import(_) | Command::Restore { .. } => unreachable!("it is not generated"),
+            Command::Import(_) | Command::Restore { .. } | Command::Correct { .. } => {
+                unreachable!("it is not generated")
+            }
         };
         self.keys.insert(command.name().clone(), key);
         outcome

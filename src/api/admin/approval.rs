@@ -1,4 +1,5 @@
-//! Requires a second operator for the two actions that let a request execute again.
+//! Requires a second operator for the actions that let a request execute again or change its
+//! outcome.
 //!
 //! The first operator's request is imported as a record of its own, so it is durable, readable from
 //! every process, and expires by retention. Its name derives from the target's name, fence and
@@ -43,6 +44,8 @@ const VALIDITY: Millis = Millis::from_secs(24 * 3600);
 pub(super) enum ApprovalAction {
     Release = 1,
     Forget = 2,
+    /// Its request has the name of a forget's, so a record awaits only one of the two.
+    Correct = 3,
 }
 
 /// The first operator's request.
@@ -66,6 +69,9 @@ struct StoredRequest {
     /// The requester, unless they used a static token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<ProviderUser>,
+    /// The digest of a correction's response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    response: Option<[u8; 32]>,
 }
 
 /// The state of a request for approval. The record itself is unchanged.
@@ -85,6 +91,8 @@ pub(super) struct Proposal<'a> {
     pub(super) reason: &'a str,
     pub(super) force: bool,
     pub(super) new_key: bool,
+    /// The response of a correction.
+    pub(super) response: Option<&'a StoredResponse>,
     pub(super) dry_run: bool,
 }
 
@@ -118,20 +126,28 @@ impl Proposal<'_> {
             return Ok(Review::Approved(self.reason.to_owned(), None));
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
-        let Some(slot) = slot.filter(|slot| slot.action == self.action) else {
+        let releases = |action| action == ApprovalAction::Release;
+        let Some(slot) = slot.filter(|it| releases(it.action) == releases(self.action)) else {
             return Err(conflict(match self.action {
                 ApprovalAction::Release => "only an indeterminate record can be resolved",
                 ApprovalAction::Forget => "only a completed record can be forgotten",
+                ApprovalAction::Correct => "only a completed record can be corrected",
             }));
         };
         if slot.fence != self.fence {
             let detail = "the record has changed: read it again for its current fence";
             return Err(Problem::new(Code::StaleFence, detail));
         }
-        let StoredRequest { request, user } = match slot.load(backend, call.deadline).await? {
-            Some((_, stored)) => stored,
-            None => self.store(backend, call, target, &slot).await?,
-        };
+        let StoredRequest { request, user, response } =
+            match slot.load(backend, call.deadline).await? {
+                Some((_, stored)) => stored,
+                None => self.store(backend, call, target, &slot).await?,
+            };
+        if (request.action, response) != (self.action, self.response_digest()) {
+            return Err(conflict(
+                "another decision or response awaits approval; repeat exactly that, or reject it",
+            ));
+        }
         if self.force && !request.force {
             return Err(conflict(
                 "the pending release is not forced: omit \"force\", or reject it and request a \
@@ -159,6 +175,11 @@ impl Proposal<'_> {
         Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason), Some(by)))
     }
 
+    fn response_digest(&self) -> Option<[u8; 32]> {
+        let json = serde_json::to_vec(self.response?).expect("a response serializes");
+        Some(Sha256::digest(json).into())
+    }
+
     async fn store(
         &self,
         backend: &Store,
@@ -176,12 +197,16 @@ impl Proposal<'_> {
             at: time(now),
             expires_at: time(now.plus(VALIDITY)),
         };
-        let request = StoredRequest { request, user: call.admin.user.clone() };
+        let request = StoredRequest {
+            request,
+            user: call.admin.user.clone(),
+            response: self.response_digest(),
+        };
         if self.dry_run {
             return Ok(request);
         }
         let entry = call.record_entry(backend, target, "approval.request", self.reason).await?;
-        call.audit(slot.describe(entry).detail("force", self.force)).await?;
+        call.audit(slot.describe(entry, self.action).detail("force", self.force)).await?;
         let body = StoredBody::Whole(serde_json::to_vec(&request).expect("strings serialize"));
         let import = Import {
             name: slot.name.clone(),
@@ -233,8 +258,8 @@ impl Slot {
         Some(Self { name, action, fence })
     }
 
-    fn describe(&self, entry: Entry) -> Entry {
-        entry.detail("request", json!(self.action)).detail("fence", self.fence)
+    fn describe(&self, entry: Entry, action: ApprovalAction) -> Entry {
+        entry.detail("request", json!(action)).detail("fence", self.fence)
     }
 
     async fn read(
@@ -310,7 +335,8 @@ pub(in crate::api) async fn reject(
     let (fence, stored) = slot.load(&api.backend, call.deadline).await?.ok_or_else(none)?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let entry = call.record_entry(&api.backend, &target, "approval.reject", reason).await?;
-    call.audit(slot.describe(entry).detail("requested_by", stored.request.by.as_str())).await?;
+    let entry = slot.describe(entry, stored.request.action);
+    call.audit(entry.detail("requested_by", stored.request.by.as_str())).await?;
     let command = Command::Forget { name: slot.name, fence };
     let output = submit::command(&api.backend, command, call.deadline).await?;
     if !matches!(output.outcome, Outcome::Forgotten { .. }) {

@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::from_id;
+use super::record_filter::instant;
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::auth::admin::Principal;
-use crate::config::{Role, parse_duration, parse_time};
+use crate::config::Role;
 use crate::problem::Problem;
 use crate::service::audit::{self, Entry};
 use crate::service::backend::Store;
@@ -105,12 +106,7 @@ impl<'a> Scan<'a> {
         if !(1..=LIMIT_MAX).contains(&limit) {
             return Err(Problem::invalid(format!("\"limit\" must be 1 to {LIMIT_MAX}")));
         }
-        let instant = |name: &str, text: &Option<String>| {
-            let Some(text) = text else { return Ok(None) };
-            let ago = parse_duration(text).map(|it| backend.time().minus(it).unwrap_or_default());
-            let at = ago.map_or_else(|| parse_time(text), Ok);
-            at.map(Some).map_err(|cause| Problem::invalid(format!("\"{name}\" {cause}")))
-        };
+        let instant = |name, text: &Option<String>| instant(name, text.as_deref(), backend.time());
         let until = instant("until", &query.until)?.map(|at| AuditId::new(at, 0));
         let after = query.after.as_deref().map(parse_id).transpose()?;
         let record = query.record.as_deref().map(from_id).transpose()?;

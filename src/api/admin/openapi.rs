@@ -28,7 +28,7 @@
     super::shard_sets::reshard,
     super::records::get,
     super::records::list,
-    super::resolve::forget,
+    super::forget::forget,
     super::resolve::resolve,
     super::replicas::replicas,
     super::safe_to_stop::safe_to_stop,

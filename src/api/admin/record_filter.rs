@@ -1,11 +1,14 @@
 //! The query of `GET /v1/admin/records`.
 
+use std::ops::RangeInclusive;
+
 use protocol::Timestamp;
 use protocol::cause::Cause;
+use protocol::internal::record::{Record, State};
 use serde::Deserialize;
 
 use crate::api::record_view::STATES;
-use crate::config::parse_duration;
+use crate::config::{parse_duration, parse_time};
 use crate::problem::Problem;
 
 /// The default page size.
@@ -44,17 +47,37 @@ pub(super) struct ListQuery {
     #[serde(default)]
     pub(super) recent: bool,
     pub(super) log_id: Option<String>,
+    /// Only completed records with this stored status or class, such as `500` or `5xx`. Times and
+    /// ages then refer to their completion.
+    pub(super) status: Option<String>,
+    /// Indeterminate since this time or later: RFC 3339, or an age such as `2h`.
+    since: Option<String>,
+    /// Indeterminate since this time or earlier.
+    until: Option<String>,
     /// Indeterminate for at least this long, such as `10m`.
     older_than: Option<String>,
     /// Indeterminate for at most this long.
     newer_than: Option<String>,
 }
 
-/// The validated page size and range of `indeterminate_since`.
+/// The validated page size and range of `indeterminate_since`, or of `completed_at` with a status.
+#[derive(Clone)]
 pub(super) struct Bounds {
     pub(super) limit: usize,
     pub(super) earliest: Option<Timestamp>,
     pub(super) latest: Timestamp,
+    statuses: Option<RangeInclusive<u16>>,
+}
+
+impl Bounds {
+    /// Whether the record has stored a wanted status in the period, if the query names any.
+    pub(super) fn admits(&self, record: &Record) -> bool {
+        let Some(statuses) = &self.statuses else { return true };
+        let state = record.generation().map(|it| &it.state);
+        let Some(State::Done { completed_at, revisions, .. }) = state else { return false };
+        (self.earliest.unwrap_or_default()..=self.latest).contains(completed_at)
+            && revisions.first().is_some_and(|it| statuses.contains(&it.response.status))
+    }
 }
 
 impl ListQuery {
@@ -65,10 +88,12 @@ impl ListQuery {
 
     /// Whether only indeterminate records can match.
     pub(super) fn is_limited_to_queue(&self) -> bool {
-        [&self.older_than, &self.newer_than, &self.cause, &self.log_id]
-            .iter()
-            .any(|it| it.is_some())
-            || self.state.as_deref() == Some("indeterminate")
+        let is_filtered = self.has_period() || self.cause.is_some() || self.log_id.is_some();
+        self.status.is_none() && (is_filtered || self.state.as_deref() == Some("indeterminate"))
+    }
+
+    fn has_period(&self) -> bool {
+        [&self.older_than, &self.newer_than, &self.since, &self.until].iter().any(|it| it.is_some())
     }
 
     fn validate_search(&self) -> Result<(), Problem> {
@@ -77,8 +102,7 @@ impl ListQuery {
         if values.iter().any(|value| value.len() > VALUE_BYTES_MAX) {
             return Err(Problem::invalid(format!("a value has at most {VALUE_BYTES_MAX} bytes")));
         }
-        let ranges = [&self.after, &self.older_than, &self.newer_than];
-        if self.recent && (!values.is_empty() || ranges.iter().any(|it| it.is_some())) {
+        if self.recent && (!values.is_empty() || self.after.is_some() || self.has_period()) {
             return Err(Problem::invalid("\"recent\" takes no value to search for, age or cursor"));
         }
         match self.state.as_deref() {
@@ -86,7 +110,7 @@ impl ListQuery {
             Some(state) if !STATES.contains(&state) => {
                 Err(Problem::invalid(format!("\"state\" must be one of {}", STATES.join(", "))))
             }
-            Some(_) if self.recent => Ok(()),
+            Some(_) if self.recent || self.status.is_some() => Ok(()),
             Some(_) if values.is_empty() || self.is_limited_to_queue() => Err(Problem::invalid(
                 "this \"state\" needs a value to search for, such as \"reference\", and no filter \
                  of the indeterminate queue",
@@ -113,7 +137,35 @@ impl ListQuery {
             }
         };
         let earliest = ago("newer_than", self.newer_than.as_deref())?;
-        let latest = ago("older_than", self.older_than.as_deref())?.unwrap_or(Timestamp::MAX);
-        Ok(Bounds { limit, earliest, latest })
+        let earliest = earliest.max(instant("since", self.since.as_deref(), now)?);
+        let ends = [
+            ago("older_than", self.older_than.as_deref())?,
+            instant("until", self.until.as_deref(), now)?,
+        ];
+        let latest = ends.into_iter().flatten().min().unwrap_or(Timestamp::MAX);
+        let statuses = self.status.as_deref().map(statuses).transpose()?;
+        Ok(Bounds { limit, earliest, latest, statuses })
+    }
+}
+
+/// Reads a time, or an age as of `now`.
+pub(super) fn instant(
+    name: &str,
+    text: Option<&str>,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, Problem> {
+    let read = |text| match parse_duration(text) {
+        Some(age) => Ok(now.minus(age).unwrap_or_default()),
+        None => parse_time(text).map_err(|cause| Problem::invalid(format!("\"{name}\" {cause}"))),
+    };
+    text.map(read).transpose()
+}
+
+fn statuses(text: &str) -> Result<RangeInclusive<u16>, Problem> {
+    let bound = |digit| text.replace(['x', 'X'], digit).parse().ok();
+    let is_plain = text.trim_end_matches(['x', 'X']).bytes().all(|it| it.is_ascii_digit());
+    match (bound("0"), bound("9")) {
+        (Some(first @ 200..), Some(last @ ..600)) if is_plain => Ok(first..=last),
+        _ => Err(Problem::invalid("\"status\" must be a status or a class, such as 500 or 5xx")),
     }
 }

@@ -1,4 +1,4 @@
-//! Finds records in any state by reference, key, request ID or trace ID.
+//! Finds records in any state by reference, key, request ID, trace ID or stored status.
 //!
 //! A search has three stages, and each record belongs to one of them. The index has the records of
 //! operations that list references. The indeterminate queue is read next, because it is short and
@@ -60,8 +60,12 @@ impl<'a> Search<'a> {
     /// `None` if the query only lists the indeterminate queue.
     pub(super) fn of(backend: &'a Store, query: &'a ListQuery) -> Option<Self> {
         let needles = needles(query);
-        (!needles.is_empty() && !query.is_limited_to_queue() && backend.stores_annex())
-            .then_some(Self { backend, query, needles })
+        let is_search = !needles.is_empty() || (query.status.is_some() && !query.recent);
+        (is_search && !query.is_limited_to_queue() && backend.stores_annex()).then_some(Self {
+            backend,
+            query,
+            needles,
+        })
     }
 
     /// Returns up to `limit` matching records that `accepts` also accepts, and the next cursor.
@@ -70,7 +74,8 @@ impl<'a> Search<'a> {
         limit: usize,
         accepts: impl Fn(&RecordName, &Record) -> bool,
     ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
-        let first = Cursor { stage: Stage::Index, after: None };
+        let stage = if self.needles.is_empty() { Stage::Scan } else { Stage::Index };
+        let first = Cursor { stage, after: None };
         let mut cursor = self.query.after.as_deref().map_or(Ok(first), |it| self.open(it))?;
         let (started, mut found) = (Instant::now(), Vec::new());
         loop {
@@ -102,7 +107,7 @@ impl<'a> Search<'a> {
         let deadline = Instant::now() + SUBMIT_TIMEOUT;
         let name = cursor.after.as_ref().map(|(_, name)| name.clone());
         let step = |page: SearchPage| (page.records, page.next.map(|it| (Timestamp::ZERO, it)));
-        let (kinds, value) = self.needles[0];
+        let (kinds, value) = self.needles.first().copied().unwrap_or_default();
         Ok(match cursor.stage {
             Stage::Index => {
                 let terms = Vec::from_iter(kinds.iter().map(|kind| term(&kind.stored(value))));
@@ -127,7 +132,8 @@ impl<'a> Search<'a> {
 
     /// The stage that returns a record; `None` if it does not match.
     fn stage_of(&self, name: &RecordName, record: &Record) -> Option<Stage> {
-        let is_indexed = first_match(self.backend, &self.needles, name, record)?;
+        let is_indexed =
+            !self.needles.is_empty() && first_match(self.backend, &self.needles, name, record)?;
         Some(match record.indeterminate_since() {
             _ if is_indexed => Stage::Index,
             Some(_) => Stage::Queue,

@@ -173,7 +173,7 @@ async fn show(api: &Api, target: &Target<'_>) -> Result<Option<Response>, Proble
 }
 
 /// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first, or
-/// those in any state that are recent or have a reference, key, request ID or trace ID.
+/// those in any state that are recent or have a reference, key, request ID, trace ID or status.
 #[utoipa::path(
     get,
     path = "/v1/admin/records",
@@ -192,17 +192,19 @@ pub(in crate::api) async fn list(
     // The record's own time applies while this process's clock is behind it.
     let time_of = |record: &Record| record.indeterminate_since().unwrap_or(now);
     let accepts = |name: &RecordName, record: &Record| {
-        named(&api.policy, name.clone()).is_ok_and(|target| {
-            admin.may_access(&target.scope.tenant)
-                && item(&api, &target, time_of(record), record).is_some_and(|it| it.matches(&query))
-        })
+        bounds.admits(record)
+            && named(&api.policy, name.clone()).is_ok_and(|target| {
+                admin.may_access(&target.scope.tenant)
+                    && item(&api, &target, time_of(record), record)
+                        .is_some_and(|it| it.matches(&query))
+            })
     };
     let (found, next) = match Search::of(&api.backend, &query) {
         Some(search) => search.run(bounds.limit, accepts).await?,
         None if query.recent => {
             (recent_records::list(&api.backend, &admin, &query, bounds.limit, accepts).await?, None)
         }
-        None => list_queue(&api.backend, &admin, &query, bounds, accepts).await?,
+        None => list_queue(&api.backend, &admin, &query, bounds.clone(), accepts).await?,
     };
     let targets = found.iter().map(|(name, _)| named(&api.policy, name.clone()));
     let targets: Vec<_> = targets.collect::<Result<_, _>>()?;
@@ -219,7 +221,7 @@ async fn list_queue(
     backend: &Store,
     admin: &Principal,
     query: &ListQuery,
-    Bounds { limit, earliest, latest }: Bounds,
+    Bounds { limit, earliest, latest, .. }: Bounds,
     accepts: impl Fn(&RecordName, &Record) -> bool,
 ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
     let start = earliest.map(|since| (since, RecordName::from_bytes(Vec::new())));
@@ -288,7 +290,11 @@ impl Item<'_> {
 
 fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> DetailsView<'a> {
     let Record::Live(generation) = record else { return DetailsView::default() };
-    let was_unknown = matches!(generation.state, RecordState::Done { by_operator: true, .. })
+    // A correction is later than the completion.
+    let is_resolved = matches!(&generation.state,
+        RecordState::Done { by_operator: true, completed_at, revisions, .. }
+            if revisions.first().is_some_and(|it| it.at <= *completed_at));
+    let was_unknown = is_resolved
         || generation.trail().is_some_and(|trail| trail.indeterminate_since.is_some())
         || matches!(
             standing(now, Some(record)),

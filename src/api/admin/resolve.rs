@@ -1,4 +1,4 @@
-//! Resolves indeterminate records and forgets completed ones.
+//! Resolves indeterminate records and corrects completed ones.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use cluster::features::RELEASE_0_5;
 use cluster::{Certainty, SubmitError};
 use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::Verdict;
@@ -30,7 +31,6 @@ use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::Entry;
 use crate::service::backend::Store;
-use crate::service::submit;
 
 /// The body of `resolve`.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -43,7 +43,7 @@ struct ResolveBody<'a> {
     key: Option<String>,
     sub_account: Option<String>,
     fence: u64,
-    /// `completed`, which needs `response`, or `released`.
+    /// `completed` or `corrected`, which need `response`, or `released`.
     #[serde(borrow)]
     verdict: Cow<'a, str>,
     #[serde(borrow)]
@@ -60,21 +60,6 @@ struct ResolveBody<'a> {
     dry_run: bool,
 }
 
-/// The body of `forget`.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct ForgetBody<'a> {
-    record: Option<String>,
-    tenant: Option<String>,
-    credential: Option<String>,
-    operation: Option<String>,
-    key: Option<String>,
-    sub_account: Option<String>,
-    fence: u64,
-    #[serde(borrow)]
-    reason: Cow<'a, str>,
-}
-
 /// The result of `resolve`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct ResolveResponse<'a> {
@@ -85,14 +70,8 @@ pub(crate) struct ResolveResponse<'a> {
     dry_run: bool,
 }
 
-/// The result of `forget`.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct ForgetResponse<'a> {
-    state: &'a str,
-    pub(crate) free_in_ms: u64,
-}
-
-/// `POST /v1/admin/records/resolve`: records the outcome of an indeterminate key.
+/// `POST /v1/admin/records/resolve`: records the outcome of an indeterminate key, or corrects a
+/// stored one.
 #[utoipa::path(
     post,
     path = "/v1/admin/records/resolve",
@@ -115,34 +94,32 @@ pub(in crate::api) async fn resolve(
         .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
-    let verdict = match (&*verdict, response) {
-        ("released", None) => Verdict::Released(ReleaseEvidence::Operator),
-        ("completed", _) if new_key => return Err(Problem::invalid("\"new_key\" needs a release")),
-        ("completed", Some(response)) => {
-            Verdict::Completed(response::stored(&target.matched, &response)?)
-        }
-        ("released", Some(_)) => return Err(Problem::invalid("omit \"response\" to release")),
-        ("completed", None) => {
-            return Err(Problem::invalid("\"completed\" needs the \"response\" to store"));
-        }
-        _ => return Err(Problem::invalid("\"verdict\" must be \"completed\" or \"released\"")),
-    };
+    let corrects = verdict == "corrected";
+    if corrects && !api.backend.supports(RELEASE_0_5) {
+        return Err(Problem::unavailable("corrections need every member to run 0.5.0 or later"));
+    }
+    let verdict = read_verdict(&verdict, response, new_key, &target)?;
     let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
-    if matches!(verdict, Verdict::Released(_)) {
-        if !force {
+    let (action, response) = match &verdict {
+        Verdict::Released(_) => (Some(ApprovalAction::Release), None),
+        Verdict::Completed(it) => (corrects.then_some(ApprovalAction::Correct), Some(it)),
+    };
+    if let Some(action) = action {
+        if !force && !corrects {
             refuse_pending(&api.backend, &call, &target).await?;
         }
-        let action = ApprovalAction::Release;
-        let proposal = Proposal { action, fence, reason: &reason, force, new_key, dry_run };
+        let proposal =
+            Proposal { action, fence, reason: &reason, force, new_key, response, dry_run };
         match proposal.review(&api, &call, &target).await? {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
             Review::Pending(response) => return Ok(response),
         }
     }
     let handover = api.backend.handover(new_key);
-    let decision = AdminDecision { verdict, reason: &reason, force, handover };
+    let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
     if dry_run {
-        decision.check(&api.backend, &call, &target, Fence::from_number(fence)).await?;
+        let command = decision.command(&call, &target, Fence::from_number(fence));
+        rehearse(&api.backend, &call, &command).await?;
         return Ok(rendered(&ResolveResponse { state: decision.word(), fence, dry_run }));
     }
     let entry = call.record_entry(&api.backend, &target, "record.resolve", &reason).await?;
@@ -163,57 +140,23 @@ pub(in crate::api) async fn resolve(
     Ok(rendered(&ResolveResponse { state: decision.word(), fence: resolved.as_number(), dry_run }))
 }
 
-/// `POST /v1/admin/records/forget`: removes a completed record; the key is free a few seconds
-/// later.
-#[utoipa::path(
-    post,
-    path = "/v1/admin/records/forget",
-    operation_id = "forget_record",
-    request_body = ForgetBody,
-    responses(
-        (status = 200, description = "The record is removed", body = ForgetResponse),
-        (status = 202, description = "A second operator must approve", body = ApprovalState)
-    )
-)]
-pub(in crate::api) async fn forget(
-    State(api): State<Arc<Api>>,
-    request: Request,
-) -> Result<Response, Problem> {
-    let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
-    let body: ForgetBody<'_> = extract::body(&call.body)?;
-    let ForgetBody { record, tenant, credential, operation, key, sub_account, fence, reason } =
-        body;
-    let reason = reason_of(&reason)?;
-    let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
-        .find(&api, &call.admin)
-        .await?;
-    target.learn_operation(call.policy, &api.backend, call.deadline).await?;
-    let action = ApprovalAction::Forget;
-    let proposal = Proposal { action, fence, reason, force: false, new_key: false, dry_run: false };
-    let (reason, requested_by) = match proposal.review(&api, &call, &target).await? {
-        Review::Approved(reason, by) => (reason, by),
-        Review::Pending(response) => return Ok(response),
+fn read_verdict(
+    word: &str,
+    response: Option<ResponseBody<'_>>,
+    new_key: bool,
+    target: &Target<'_>,
+) -> Result<Verdict, Problem> {
+    let error = match (word, response) {
+        ("released", None) => return Ok(Verdict::Released(ReleaseEvidence::Operator)),
+        ("released", Some(_)) => "omit \"response\" to release".to_owned(),
+        ("completed" | "corrected", _) if new_key => "\"new_key\" needs a release".to_owned(),
+        ("completed" | "corrected", Some(response)) => {
+            return Ok(Verdict::Completed(response::stored(&target.matched, &response)?));
+        }
+        ("completed" | "corrected", None) => format!("{word:?} needs the \"response\" to store"),
+        _ => "\"verdict\" must be \"completed\", \"released\" or \"corrected\"".to_owned(),
     };
-    let entry = call.record_entry(&api.backend, &target, "record.forget", &reason).await?;
-    call.audit(entry.detail("fence", fence).detail("requested_by", requested_by)).await?;
-    let (name, seen) = (target.name.clone(), Fence::from_number(fence));
-    // The command is idempotent, so it is retried if the response is lost.
-    let command = Command::Forget { name, fence: seen };
-    let decided = submit::command(&api.backend, command, call.deadline).await?;
-    let Outcome::Forgotten { until } = decided.outcome else {
-        return Err(refused(&api.backend, &target, &decided, None).await);
-    };
-    tracing::info!(
-        by = call.admin.name,
-        log_id = api.backend.log_id(&target.name),
-        tenant = target.scope.tenant,
-        operation = %target.matched.name,
-        fence,
-        reason,
-        "record forgotten"
-    );
-    let free_in_ms = until.since(decided.basis.time).get();
-    Ok(rendered(&ForgetResponse { state: "forgotten", free_in_ms }))
+    Err(Problem::invalid(error))
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.
@@ -240,6 +183,8 @@ async fn refuse_pending(
 /// An admin's resolution of a record.
 struct AdminDecision<'a> {
     verdict: Verdict,
+    /// Whether the response replaces a stored one.
+    corrects: bool,
     reason: &'a str,
     force: bool,
     handover: Handover,
@@ -248,6 +193,7 @@ struct AdminDecision<'a> {
 impl AdminDecision<'_> {
     fn word(&self) -> &'static str {
         match self.verdict {
+            Verdict::Completed(_) if self.corrects => "corrected",
             Verdict::Completed(_) => "completed",
             Verdict::Released(_) => "released",
         }
@@ -262,33 +208,13 @@ impl AdminDecision<'_> {
     }
 
     fn command(&self, call: &Call<'_>, target: &Target<'_>, fence: Fence) -> Command {
-        Command::Resolve {
-            name: target.name.clone(),
-            fence,
-            verdict: self.verdict.clone(),
-            by: call.admin.name.clone(),
-            reason: self.reason.to_owned(),
-            force: self.force,
-            handover: self.handover,
-        }
-    }
-
-    /// Decides the resolution on a copy of the record, and fails as committing it would.
-    async fn check(
-        &self,
-        backend: &Store,
-        call: &Call<'_>,
-        target: &Target<'_>,
-        fence: Fence,
-    ) -> Result<(), Problem> {
-        let found = backend.read(&target.name, call.deadline).await?;
-        let (now, record) = (found.basis.time, found.record.as_ref());
-        let (epoch, index) = (found.basis.epoch, found.basis.index);
-        let context =
-            Context { now, index, epoch, next_fence: fence, quarantine: None, claimable_from: 0 };
-        match decide(&context, record, &self.command(call, target, fence)).outcome {
-            Outcome::Resolved { .. } => Ok(()),
-            outcome => Err(rejection(&outcome, now, record, Some(self))),
+        let Self { force, handover, .. } = *self;
+        let (name, by, reason) = (target.name.clone(), call.admin.name.clone(), self.reason.into());
+        match self.verdict.clone() {
+            Verdict::Completed(response) if self.corrects => {
+                Command::Correct { name, fence, response, by, reason }
+            }
+            verdict => Command::Resolve { name, fence, verdict, by, reason, force, handover },
         }
     }
 
@@ -300,9 +226,10 @@ impl AdminDecision<'_> {
         target: &Target<'_>,
         fence: Fence,
     ) -> Result<Fence, Problem> {
-        match backend.submit(self.command(call, target, fence), call.deadline).await {
+        let command = self.command(call, target, fence);
+        match backend.submit(command.clone(), call.deadline).await {
             Ok(CommandOutput { outcome: Outcome::Resolved { fence }, .. }) => Ok(fence),
-            Ok(decided) => Err(refused(backend, target, &decided, Some(self)).await),
+            Ok(decided) => Err(refused(backend, &command, &decided).await),
             Err(error) if error.certainty() == Certainty::Definite => Err(error.into()),
             Err(error) => self.look_for_it(backend, call, target, fence, error).await,
         }
@@ -335,19 +262,35 @@ impl AdminDecision<'_> {
     }
 }
 
-/// Explains a rejected command using the record's current state.
-async fn refused(
+/// Decides a command on a copy of its record, and fails as committing it would.
+pub(super) async fn rehearse(
     backend: &Store,
-    target: &Target<'_>,
+    call: &Call<'_>,
+    command: &Command,
+) -> Result<(), Problem> {
+    let found = backend.read(command.name(), call.deadline).await?;
+    let (now, record) = (found.basis.time, found.record.as_ref());
+    let (epoch, index) = (found.basis.epoch, found.basis.index);
+    let next_fence = Fence::from_number(0);
+    let context = Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
+    match decide(&context, record, command).outcome {
+        Outcome::Resolved { .. } | Outcome::Forgotten { .. } => Ok(()),
+        outcome => Err(rejection(&outcome, now, record, command)),
+    }
+}
+
+/// Explains a rejected command using the record's current state.
+pub(super) async fn refused(
+    backend: &Store,
+    command: &Command,
     decided: &CommandOutput,
-    decision: Option<&AdminDecision<'_>>,
 ) -> Problem {
     if let Outcome::Stale { record } = &decided.outcome {
-        return rejection(&decided.outcome, decided.basis.time, record.as_deref(), decision);
+        return rejection(&decided.outcome, decided.basis.time, record.as_deref(), command);
     }
-    match backend.read(&target.name, Instant::now() + SUBMIT_TIMEOUT).await {
+    match backend.read(command.name(), Instant::now() + SUBMIT_TIMEOUT).await {
         Ok(found) => {
-            rejection(&decided.outcome, decided.basis.time, found.record.as_ref(), decision)
+            rejection(&decided.outcome, decided.basis.time, found.record.as_ref(), command)
         }
         // The rejection is definite. Only its explanation is unavailable.
         Err(error) => Problem::new(
@@ -364,7 +307,7 @@ fn rejection(
     outcome: &Outcome,
     now: Timestamp,
     record: Option<&Record>,
-    decision: Option<&AdminDecision<'_>>,
+    command: &Command,
 ) -> Problem {
     let Some(record) = record.filter(|record| view(now, record).is_some()) else {
         return Problem::new(Code::NotFound, "there is no record of this key");
@@ -374,11 +317,11 @@ fn rejection(
             Code::StaleFence,
             "the record has changed: read it again for its current fence; nothing was changed",
         ),
-        _ => conflict(now, record, decision),
+        _ => conflict(now, record, command),
     }
 }
 
-fn conflict(now: Timestamp, record: &Record, decision: Option<&AdminDecision<'_>>) -> Problem {
+fn conflict(now: Timestamp, record: &Record, command: &Command) -> Problem {
     let drained = match (record, record.indeterminate_since()) {
         (Record::Live(generation), Some(_)) => Some(generation.drained_at()),
         (Record::Live(it), None)
@@ -389,14 +332,15 @@ fn conflict(now: Timestamp, record: &Record, decision: Option<&AdminDecision<'_>
         _ => None,
     };
     let early = drained.filter(|at| *at > now);
-    let detail = match (early, decision) {
-        (Some(at), Some(_)) => format!(
+    let detail = match (early, command) {
+        (Some(at), Command::Resolve { .. }) => format!(
             "the last holder's request may still be executing until {}; release the key after that \
              or set \"force\" (--force)",
             time(at)
         ),
-        (_, Some(_)) => "only an indeterminate record can be resolved".to_owned(),
-        (_, None) => "only a completed record can be forgotten".to_owned(),
+        (_, Command::Resolve { .. }) => "only an indeterminate record can be resolved".to_owned(),
+        (_, Command::Correct { .. }) => "only a completed record can be corrected".to_owned(),
+        _ => "only a completed record can be forgotten".to_owned(),
     };
     Problem::new(Code::StateConflict, detail)
 }

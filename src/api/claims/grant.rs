@@ -93,10 +93,12 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
             return Err(journal::not_stored());
         }
     }
+    let status = response.status;
     let command = Command::Complete { name: target.name, grant, response };
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Completed => {
+            api.traffic.of(&target.matched.settings.name).count_stored(status);
             api.lease_stats.completed(&grant.token);
             Ok(StateResponse { state: "completed" })
         }

@@ -15,7 +15,7 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   timeline?: Array<AttemptView>;
 };
 
-type ApprovalAction = "release" | "forget";
+type ApprovalAction = "release" | "forget" | "correct";
 
 type AttemptView = {
   at: string;

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::json;
 
-use super::decisions::{self, Decision, Defaults};
+use super::decisions::{self, Decision, Defaults, FORGOTTEN};
 use super::session::{Session, block_on};
 use super::{ResolveArgs, read_input};
-use crate::api::responses::{AdminRecord, ResolveResponse};
+use crate::api::responses::{AdminRecord, StateResponse};
 use crate::cli::CliError;
 use crate::cli::response::{Refusal, decode, decode_record};
 use crate::telemetry::text::printable;
@@ -25,6 +25,8 @@ struct Summary {
     dry_run: bool,
     completed: usize,
     released: usize,
+    corrected: usize,
+    forgotten: usize,
     pending_approval: usize,
     already_resolved: usize,
     /// Rows without a verdict.
@@ -35,6 +37,8 @@ struct Summary {
 enum RowOutcome {
     Completed,
     Released,
+    Corrected,
+    Forgotten,
     PendingApproval,
     AlreadyResolved,
     Rejected(String),
@@ -78,6 +82,8 @@ async fn send_all(
         match outcome {
             RowOutcome::Completed => summary.completed += 1,
             RowOutcome::Released => summary.released += 1,
+            RowOutcome::Corrected => summary.corrected += 1,
+            RowOutcome::Forgotten => summary.forgotten += 1,
             RowOutcome::PendingApproval => summary.pending_approval += 1,
             RowOutcome::AlreadyResolved => summary.already_resolved += 1,
             RowOutcome::Rejected(why) => {
@@ -90,14 +96,18 @@ async fn send_all(
 
 /// Fails only for errors that are not specific to the row.
 async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, String> {
-    let body = serde_json::to_string(row).map_err(|error| error.to_string())?;
-    let (status, response) = session.post("/v1/admin/records/resolve", &body).await?;
+    let (route, body) = row.request().map_err(|error| error.to_string())?;
+    let (status, response) = session.post(route, &body).await?;
     let Refusal { code, detail, other_tenant } = Refusal::of(&response);
     let problem = format!("refused ({}, {code}): {detail}", status.as_u16());
-    let state = decode::<ResolveResponse<'_>>(&response).map(|it| it.state).unwrap_or_default();
+    let state = decode::<StateResponse<'_>>(&response).map(|it| it.state).unwrap_or_default();
     Ok(match status.as_u16() {
         200 if state == "completed" => RowOutcome::Completed,
         200 if state == "released" => RowOutcome::Released,
+        200 if state == "corrected" => RowOutcome::Corrected,
+        200 if state == FORGOTTEN => RowOutcome::Forgotten,
+        // A forgotten record leaves no history.
+        404 if row.verdict.as_deref() == Some(FORGOTTEN) => RowOutcome::AlreadyResolved,
         202 => RowOutcome::PendingApproval,
         409 if is_applied(session, row).await? => RowOutcome::AlreadyResolved,
         401 | 403 | 429 | 500.. if !other_tenant => return Err(problem),
@@ -109,12 +119,18 @@ async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, S
 async fn is_applied(session: &mut Session<'_>, row: &Decision) -> Result<bool, String> {
     let (_, mut document) = session.get("/v1/admin/record", &row.selector()).await?;
     let Ok(AdminRecord { record, .. }) = decode_record(&mut document) else { return Ok(false) };
+    let verdict = match row.verdict.as_deref() {
+        // The key has been used again since.
+        Some(FORGOTTEN) => return Ok(record.generation.map(|it| it.generation) > row.fence),
+        Some("corrected") => Some("completed"),
+        verdict => verdict,
+    };
     let reason = row.reason.as_deref().unwrap_or_default().trim();
     // A second approval appends the first operator's request to the reason.
     let approved = format!("{reason} (requested by ");
     Ok(record.history.iter().any(|entry| {
         row.fence.is_some_and(|fence| (entry.generation..entry.fence).contains(&fence))
-            && row.verdict.as_deref() == Some(entry.verdict)
+            && verdict == Some(entry.verdict)
             && (entry.reason == reason || entry.reason.starts_with(&approved))
     }))
 }
@@ -127,6 +143,8 @@ impl Summary {
         let (prefix, verb) = if self.dry_run { ("dry run: ", "would be ") } else { ("", "") };
         print!("{prefix}{} {verb}completed, {} {verb}released", self.completed, self.released);
         for (count, label) in [
+            (self.corrected, &*format!("{verb}corrected")),
+            (self.forgotten, &*format!("{verb}forgotten")),
             (self.pending_approval, "awaiting a second approval"),
             (self.already_resolved, "already resolved"),
             (self.skipped, "without a verdict"),

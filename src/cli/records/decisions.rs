@@ -3,10 +3,13 @@
 use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use crate::net::json;
+
+/// The verdict of a row that deletes a completed record.
+pub(super) const FORGOTTEN: &str = "forgotten";
 
 /// One row. Other fields, such as those of an export, are ignored.
 #[derive(Debug, Deserialize, Serialize)]
@@ -148,16 +151,32 @@ impl Decision {
         self.new_key = defaults.new_key && self.response.is_none();
         let error = match (self.verdict.as_deref(), self.response.is_some()) {
             (None, false) => return Ok(self),
-            (None | Some("released"), true) => "a \"response\" needs the verdict \"completed\"",
+            (None | Some("released" | FORGOTTEN), true) => {
+                "a \"response\" needs the verdict \"completed\" or \"corrected\""
+            }
+            (Some("corrected"), false) => "\"corrected\" needs the \"response\" to store",
             (Some("completed"), false) => "\"completed\" needs the \"response\" to store",
-            (Some("completed" | "released"), _) => match (self.fence, &self.reason) {
-                (None, _) => "\"fence\" is missing",
-                (_, None) => "\"reason\" is missing; add it or pass --reason",
-                _ => return Ok(self),
-            },
-            _ => "\"verdict\" must be \"completed\" or \"released\"",
+            (Some("completed" | "released" | "corrected" | FORGOTTEN), _) => {
+                match (self.fence, &self.reason) {
+                    (None, _) => "\"fence\" is missing",
+                    (_, None) => "\"reason\" is missing; add it or pass --reason",
+                    _ => return Ok(self),
+                }
+            }
+            _ => "\"verdict\" must be \"completed\", \"released\", \"corrected\" or \"forgotten\"",
         };
         Err(error.to_owned())
+    }
+
+    /// The route and the body of the call that applies this row.
+    pub(super) fn request(&self) -> serde_json::Result<(&'static str, String)> {
+        if self.verdict.as_deref() != Some(FORGOTTEN) {
+            return Ok(("/v1/admin/records/resolve", serde_json::to_string(self)?));
+        }
+        let Self { fence, reason, dry_run, .. } = self;
+        let mut body = json!({ "fence": fence, "reason": reason, "dry_run": dry_run });
+        self.selector().into_iter().for_each(|(name, value)| body[name] = value.into());
+        Ok(("/v1/admin/records/forget", body.to_string()))
     }
 
     /// The query that reads this row's record.

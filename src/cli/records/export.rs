@@ -1,4 +1,4 @@
-//! `oncegate records export`: writes the indeterminate queue in a form that `resolve --file` reads.
+//! `oncegate records export`: writes records in a form that `resolve --file` reads.
 
 use clap::{Args, ValueEnum};
 
@@ -53,15 +53,24 @@ enum Format {
 
 pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     let mut needs_header = args.format == Format::Csv;
-    let queue_only = [("state", args.filters.is_search().then_some("indeterminate"))];
+    let is_queue = args.filters.status.is_none();
+    let queue_only = [("state", (is_queue && args.filters.is_search()).then_some("indeterminate"))];
+    let columns = COLUMNS.map(|column| match column {
+        "indeterminate_since" if !is_queue => "completed_at",
+        "upstream_status" if !is_queue => "status",
+        column => column,
+    });
     args.filters.fetch(&args.api, &queue_only, None, usize::MAX, |records| {
         if std::mem::take(&mut needs_header) {
-            println!("{}", COLUMNS.join(","));
+            println!("{}", columns.join(","));
         }
-        for record in records {
+        for mut record in records {
+            if let Some(status) = record.pointer("/revisions/0/response/status").cloned() {
+                record["status"] = status;
+            }
             match args.format {
                 Format::Ndjson => println!("{record}"),
-                Format::Csv => println!("{}", COLUMNS.map(|it| csv_field(&record[it])).join(",")),
+                Format::Csv => println!("{}", columns.map(|it| csv_field(&record[it])).join(",")),
             }
         }
         Ok(())

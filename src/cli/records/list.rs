@@ -52,6 +52,15 @@ pub(super) struct Filters {
     /// Only records with this cause
     #[arg(long, value_parser = PossibleValuesParser::new(Cause::NAMES))]
     cause: Option<String>,
+    /// Only completed records with this stored status or class, such as 500 or 5xx
+    #[arg(long)]
+    pub(super) status: Option<String>,
+    /// Only records that became indeterminate, or got their --status, at or after this time or age
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Like --since, for the end of the period
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
     /// Only records that have been indeterminate for at least this long, such as 10m
     #[arg(long, value_name = "DURATION")]
     older_than: Option<String>,
@@ -78,7 +87,9 @@ pub(super) struct Filters {
 impl Filters {
     /// Whether a filter makes the server search records in any state.
     pub(super) fn is_search(&self) -> bool {
-        [&self.key, &self.request_id, &self.reference, &self.trace_id].iter().any(|it| it.is_some())
+        [&self.key, &self.request_id, &self.reference, &self.trace_id, &self.status]
+            .iter()
+            .any(|it| it.is_some())
     }
 
     /// Passes up to `limit` records that match these filters and `more` to `page`, and returns the
@@ -116,6 +127,9 @@ impl Filters {
             ("tenant", &self.tenant),
             ("operation", &self.operation),
             ("cause", &self.cause),
+            ("status", &self.status),
+            ("since", &self.since),
+            ("until", &self.until),
             ("older_than", &self.older_than),
             ("newer_than", &self.newer_than),
             ("key", &self.key),

@@ -44,6 +44,9 @@ pub const HELD_P99: &str = "oncegate_claims_held_p99_seconds";
 /// The latest lease of a caller that did not renew. It should be at least twice the p99.
 pub const LEASE: &str = "oncegate_claims_lease_seconds";
 
+/// Server errors that became a key's outcome, by `operation`.
+pub(crate) const STORED_ERRORS: &str = "oncegate_stored_server_errors_total";
+
 /// Records that could not be decrypted.
 pub(crate) const DECRYPTION_FAILURES: &str = "oncegate_decryption_failures_total";
 
@@ -58,6 +61,7 @@ pub fn describe() {
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");
     describe_counter!(RESENDS, "Attempts that the gateway began by itself, by operation");
+    describe_counter!(STORED_ERRORS, "5xx responses that retries will replay, by operation");
     describe_counter!(PANICS, "Handlers that panicked");
     describe_counter!(TLS_FAILED, "Failed TLS handshakes");
     describe_counter!(DECRYPTION_FAILURES, "Reads of records that could not be decrypted");

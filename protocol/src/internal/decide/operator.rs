@@ -1,5 +1,5 @@
-//! Operator and upstream service commands: resolve, forget, revise and erase. `None` means the
-//! command is stale.
+//! Operator and upstream service commands: resolve, correct, forget, revise and erase. `None` means
+//! the command is stale.
 
 use crate::internal::command::{Outcome, Verdict};
 use crate::internal::lineage::Handover;
@@ -72,6 +72,38 @@ pub(super) fn resolve(
         }
     };
     Some(decision.with_fence())
+}
+
+/// Replaces an outcome. Its new fence defeats a forget that was decided for the former one.
+pub(super) fn correct(
+    context: &Context,
+    row: Row<'_>,
+    seen: Fence,
+    response: &StoredResponse,
+    by: &str,
+    reason: &str,
+) -> Option<Decision> {
+    let Row::Done(generation, done) = row else { return Some(Decision::keep(Outcome::Conflict)) };
+    if generation.fence != seen {
+        return None;
+    }
+    let (at, fence) = (context.now, context.next_fence);
+    let (by, reason) = (by.to_owned(), reason.to_owned());
+    let resolution = Resolution {
+        at,
+        generation: generation.id,
+        fence,
+        released: false,
+        forced: false,
+        by,
+        reason,
+    };
+    let Completion { completed_at, retain_until, .. } = done;
+    let revisions = vec![Revision { at, response: response.clone() }];
+    let state = State::Done { completed_at, retain_until, revisions, by_operator: true };
+    let history = remembering(generation, resolution);
+    let corrected = Generation { fence, history, ..generation.in_state(state) };
+    Some(Decision::put(corrected, Outcome::Resolved { fence }).with_fence())
 }
 
 /// Keeps the answer to a lookup, unless the record has changed since.

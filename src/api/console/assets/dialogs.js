@@ -209,7 +209,11 @@ function approve(records) {
             "resolve",
             { fence, verdict: "released", force: request?.force, new_key: request?.new_key },
           ],
-    verify: refuseIfNewlyPending,
+    verify: async (record) => {
+      if (record.pending_approval?.action === "correct")
+        throw new Error("To approve a correction, apply its file with `oncegate records resolve`.");
+      await refuseIfNewlyPending(record);
+    },
   };
 }
 
