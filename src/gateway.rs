@@ -41,6 +41,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Extension, Request, State};
 use axum::response::IntoResponse;
+use axum::routing::{MethodFilter, any_service};
 use http::HeaderMap;
 use tokio::sync::Semaphore;
 
@@ -183,6 +184,14 @@ impl<B> Gateway<B> {
             Some(cors) => cors::rendered(router, cors, &self.shared.policy),
             None => router,
         }
+    }
+
+    /// Like [`Self::router`], for a policy that may be stale. Any other method than these may have
+    /// become protected since.
+    pub(crate) fn router_for_reads(&self) -> Router {
+        let reads = MethodFilter::GET.or(MethodFilter::HEAD).or(MethodFilter::OPTIONS);
+        Router::new()
+            .fallback_service(any_service(without_policy()).on_service(reads, self.router()))
     }
 
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this

@@ -130,6 +130,7 @@ fn context(
         limits,
         options: options().into(),
         encryption: Default::default(),
+        last_policy: None,
         gateway_serves: Some(Default::default()),
     }
 }

@@ -18,6 +18,7 @@ use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gatew
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{BoundPort, HostedGateway, ProcessContext, http_runtime, serve_api};
 use crate::service::encryption::Encryption;
+use crate::service::policy::LastPolicy;
 use crate::telemetry::{self, LogFormat};
 
 #[derive(Debug, Args)]
@@ -55,13 +56,12 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
         tls: peer_tls(process.peer_tls, &options)?,
     };
     let memory = BodyMemory::new(process.body_memory);
-    let folder = folder(&args.config);
     let is_replaced = http_runtime(options.resources.http_threads(0))?.block_on(serve(
         config,
         api,
         gateway,
         settings,
-        folder,
+        args.config,
         memory,
         options.into(),
     ))?;
@@ -75,7 +75,7 @@ async fn serve(
     api: BoundPort,
     gateway: TcpListener,
     settings: GatewaySettings,
-    folder: PathBuf,
+    file: PathBuf,
     memory: BodyMemory,
     options: Arc<ProcessOptions>,
 ) -> Result<bool, CliError> {
@@ -87,6 +87,7 @@ async fn serve(
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let signals = handle_signals(&stop, settings.finish_within)?;
+    let (folder, last_policy) = (folder(&file), Some(LastPolicy::of(&file, &config.cluster)));
     let remote =
         Remote::start_with_addresses(config, options.network.peers.clone(), Arc::new(SystemClock));
     let shared = ProcessContext {
@@ -97,6 +98,7 @@ async fn serve(
         limits,
         options,
         encryption,
+        last_policy,
         gateway_serves: Some(Default::default()),
     };
     let api = serve_api(api, remote.client().clone(), &shared)?;

@@ -139,6 +139,7 @@ async fn serve(
         limits,
         options,
         encryption,
+        last_policy: None,
         gateway_serves: gateway.is_some().then(Default::default),
     };
     let nodes = start_nodes(vec![plan], &shared)?;

@@ -27,7 +27,7 @@ use crate::net::shutdown::{self, Stop, Stopper};
 use crate::net::tls::ServerFiles;
 use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
-use crate::service::policy::{ReloadableRouter, drain, watch_policy};
+use crate::service::policy::{LastPolicy, ReloadableRouter, drain, watch_policy};
 use crate::service::request_log::{self, Listener};
 use crate::service::{audit, details, quarantine, reconciler};
 use crate::{api, telemetry};
@@ -92,6 +92,8 @@ pub(crate) struct ProcessContext {
     pub(crate) encryption: Encryption,
     /// Whether the process's gateway has loaded a policy; `None` if it runs no gateway.
     pub(crate) gateway_serves: Option<watch::Sender<bool>>,
+    /// `None` in a node, whose data directory has the policy.
+    pub(crate) last_policy: Option<LastPolicy>,
 }
 
 impl ProcessContext {
@@ -246,7 +248,18 @@ impl HostedGateway {
             limits.websockets(),
             clock,
         ));
-        let finish_within = settings.finish_within;
+        let (finish_within, store) = (settings.finish_within, backend.clone());
+        let first = move |policy: Arc<Policy>| -> Gateway {
+            let (tenants, upstreams) = (Tenants::new(&policy), Arc::clone(&upstreams));
+            let (settings, memory) = (settings.clone(), memory.clone());
+            Gateway::with_upstreams(store.clone(), policy, tenants, settings, memory, upstreams)
+        };
+        if let Some(last) = context.last_policy.clone() {
+            if let Some(policy) = last.load(&folder) {
+                reloadable.put(first(Arc::new(policy)).router_for_reads(), 0);
+            }
+            tokio::spawn(last.keep(backend.meta()));
+        }
         let router = request_log::wrap(
             reloadable.routes(backend.meta()),
             Listener::Gateway,
@@ -256,14 +269,11 @@ impl HostedGateway {
         let served = tokio::spawn(served);
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
-            let tenants = Tenants::new(&policy);
             let next = match &*sender.borrow() {
-                Some(present) => Gateway::under(present, policy, tenants),
-                None => {
-                    let (settings, memory) = (settings.clone(), memory.clone());
-                    let (backend, upstreams) = (backend.clone(), Arc::clone(&upstreams));
-                    Gateway::with_upstreams(backend, policy, tenants, settings, memory, upstreams)
+                Some(present) => {
+                    Gateway::under(present, Arc::clone(&policy), Tenants::new(&policy))
                 }
+                None => first(policy),
             };
             reloadable.put(next.router(), version);
             sender.send_replace(Some(next));

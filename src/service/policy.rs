@@ -8,6 +8,7 @@ mod census;
 mod diff;
 mod document;
 pub(crate) mod drain;
+mod last;
 mod plan;
 mod progress;
 mod reload;
@@ -25,6 +26,7 @@ pub(crate) use audit::Purpose;
 pub(crate) use diff::difference;
 use document::read;
 pub(crate) use document::{document, place, refuse_empty};
+pub(crate) use last::LastPolicy;
 pub(crate) use progress::{DrainingNaming, NamingProgress};
 pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{

@@ -19,7 +19,7 @@ use crate::websockets;
 mod failover;
 
 /// The trusted proxy settings that match the documented configurations.
-const AUTH: &str = r#"
+pub(crate) const AUTH: &str = r#"
 [auth.trusted_header]
 name = "X-Tenant"
 secret_header = "X-Gateway-Secret"

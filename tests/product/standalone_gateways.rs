@@ -246,3 +246,41 @@ fn gateway_that_outlives_its_cluster_is_unready_until_the_new_one_is_restored() 
         }
     });
 }
+
+#[test]
+fn gateways_that_restart_without_a_majority_serve_reads() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let auth = format!("{}caller_header = 'X-User'\n", crate::load_balancers::AUTH);
+        let mut cluster = Setup::new(policy(&["a"], &auth), upstream.address).start().await;
+        let mut gateway = Gateway::start(&cluster, &upstream, "edge").await;
+        let (config, edge) = (cluster.folder.path().join("edge.toml"), gateway.listen);
+        until("it is saved", async || config.with_extension("last-policy.json").exists()).await;
+        let headers = [("x-tenant", "a"), ("x-gateway-secret", "hello"), ("x-user", "ann")];
+        let status = async |address, method| {
+            send(address, method, "/orders", &headers, "").await.map_or(0, |it| it.status.as_u16())
+        };
+        let names_caller = async || {
+            send(edge, Method::GET, "/", &headers, "").await.unwrap().header("x-user").is_some()
+        };
+
+        (0..3).for_each(|node| cluster.kill(node));
+        gateway.process.kill().unwrap();
+        gateway.process.wait().unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        command.args(["gateway", "--config"]).arg(config).stderr(Stdio::null());
+        gateway.process = command.spawn().unwrap();
+        until("reads flow", async || status(edge, Method::GET).await == 200).await;
+        assert!(!names_caller().await);
+        for method in [Method::POST, Method::PUT, Method::DELETE] {
+            assert_eq!(status(edge, method).await, 503);
+        }
+
+        cluster.start(0, &[]);
+        until("the node serves", async || status(cluster.gateway(0), Method::GET).await == 200)
+            .await;
+        (1..3).for_each(|node| cluster.start(node, &[]));
+        until("writes flow", async || status(edge, Method::PUT).await / 100 == 2).await;
+        assert!(names_caller().await);
+    });
+}

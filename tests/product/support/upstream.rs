@@ -119,7 +119,11 @@ impl Upstream {
         let (head, body) = request.into_parts();
         if [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method) {
             self.reads.fetch_add(1, Ordering::SeqCst);
-            return Ok(Response::new(whole("seen")));
+            let mut response = Response::new(whole("seen"));
+            if let Some(user) = head.headers.get("x-user") {
+                response.headers_mut().insert("x-user", user.clone());
+            }
+            return Ok(response);
         }
         let how: HashMap<String, String> =
             form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes())

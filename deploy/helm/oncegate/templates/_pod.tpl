@@ -45,6 +45,9 @@ spec:
         - name: POD_NAME
           valueFrom:
             fieldRef: { fieldPath: metadata.name }
+        {{- if not $isNode }}
+        - { name: STATE_DIRECTORY, value: /var/lib/oncegate }
+        {{- end }}
         {{- range $all.extraEnv }}
         - {{ toJson . }}
         {{- end }}
@@ -81,9 +84,14 @@ spec:
         {{- include "oncegate.volumeMounts" $all | nindent 8 }}
         {{- if $isNode }}
         - { name: data, mountPath: /var/lib/oncegate }
+        {{- else }}
+        - { name: last-policy, mountPath: /var/lib/oncegate }
         {{- end }}
   volumes:
     {{- include "oncegate.volumes" (list .root "config") | nindent 4 }}
+    {{- if not $isNode }}
+    - { name: last-policy, emptyDir: {} }
+    {{- end }}
 {{- end }}
 
 {{/* Takes root and a component's values, as does the next. */}}
