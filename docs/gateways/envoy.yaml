@@ -77,6 +77,21 @@ static_resources:
                                 typed_config:
                                   "@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                                   update_frequency: 2
+                        - name: reads
+                          match:
+                            prefix: /
+                            headers:
+                              - { name: ":method", string_match: { safe_regex: { regex: GET|HEAD|OPTIONS } } }
+                          route:
+                            cluster: ready_or_alive
+                            timeout: 0s
+                            retry_policy:
+                              retry_on: connect-failure
+                              num_retries: 5
+                              # The attempts span a health check, so the last can reach another region.
+                              retry_back_off: { base_interval: 0.25s }
+                              retry_host_predicate: *other_gateway
+                              host_selection_retry_max_attempts: 3
                         # Sent to another gateway only if no connection was established.
                         - name: other
                           match: { prefix: / }
@@ -94,9 +109,9 @@ static_resources:
     - name: oncegate
       connect_timeout: 1s
       # By default, only three requests may be retried at a time.
-      circuit_breakers:
+      circuit_breakers: &retries
         thresholds: [{ max_retries: 1024 }]
-      typed_extension_protocol_options:
+      typed_extension_protocol_options: &http
         envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
           "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
           common_http_protocol_options:
@@ -111,7 +126,7 @@ static_resources:
           timeout: 2s
           unhealthy_threshold: 2
           healthy_threshold: 2
-      load_assignment:
+      load_assignment: &gateways
         cluster_name: oncegate
         # Prefer this region; fail over when no local gateway is ready. Health checks use the API port.
         policy: { overprovisioning_factor: 10000 }
@@ -129,3 +144,23 @@ static_resources:
               - endpoint:
                   address: { socket_address: { address: 10.0.2.11, port_value: 8080 } }
                   health_check_config: { port_value: 7201 }
+    # While no gateway is ready, those that are alive still serve reads.
+    - name: ready_or_alive
+      lb_policy: CLUSTER_PROVIDED
+      circuit_breakers: *retries
+      cluster_type:
+        name: envoy.clusters.aggregate
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.clusters.aggregate.v3.ClusterConfig
+          clusters: [oncegate, alive]
+    - name: alive
+      connect_timeout: 1s
+      typed_extension_protocol_options: *http
+      health_checks:
+        - http_health_check: { path: /healthz }
+          interval: 0.5s
+          no_traffic_interval: 0.5s
+          timeout: 2s
+          unhealthy_threshold: 2
+          healthy_threshold: 2
+      load_assignment: *gateways

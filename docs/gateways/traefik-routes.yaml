@@ -51,9 +51,12 @@ http:
       retry: { attempts: 5, initialInterval: 500ms }
 
   services:
-    # Prefer this region; fail over when no local gateway is ready.
+    # While no gateway is ready, those that are alive still serve reads.
     oncegate:
-      failover: { service: here, fallback: there }
+      failover: { service: ready, fallback: alive }
+    # Prefer this region; fail over when no local gateway is ready.
+    ready:
+      failover: { service: here, fallback: there, healthCheck: {} }
     here:
       loadBalancer:
         servers:
@@ -68,6 +71,14 @@ http:
           - url: http://10.0.2.11:8080
         serversTransport: oncegate
         healthCheck: *ready
+    alive:
+      loadBalancer:
+        servers:
+          - url: http://10.0.1.11:8080
+          - url: http://10.0.1.12:8080
+          - url: http://10.0.2.11:8080
+        serversTransport: oncegate
+        healthCheck: { path: /healthz, port: 7201, interval: 500ms, timeout: 2s }
 
   serversTransports:
     oncegate:

@@ -7,10 +7,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use http::Method;
+use nix::sys::signal::{Signal, kill};
 
 use super::{AUTH, post, start_all};
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::HttpResponse;
+use crate::support::http::{HttpResponse, send};
 use crate::support::policy::policy;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
@@ -182,5 +184,31 @@ fn losing_a_region_under_load_executes_nothing_twice() {
         for execution in upstream.ledger() {
             assert!(executed.insert(execution.headers[ID].clone()), "twice: {execution:?}");
         }
+    });
+}
+
+#[test]
+#[ignore = "needs five load balancers"]
+fn reads_flow_while_most_nodes_are_silent() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start_cluster(&upstream).await;
+        let gateways = [LOCAL_NODE, LOCAL_GATEWAY, REMOTE_NODE].map(|it| cluster.gateway(it));
+        let proxies = start_all(gateways, API_PORT).await;
+        (1..3).for_each(|node| kill(cluster.nodes[node].pid(), Signal::SIGSTOP).unwrap());
+        for process in [LOCAL_NODE, LOCAL_GATEWAY] {
+            let check = || send(cluster.api(process), Method::GET, "/readyz/traffic", &[], "");
+            until("it is unready", async || check().await.unwrap().status == 503).await;
+        }
+        // The reads span several health checks.
+        for _ in 0..15 {
+            for proxy in &proxies {
+                let headers = [("authorization", "Bearer key-of-a")];
+                let read = send(proxy.address, Method::GET, "/orders", &headers, "").await.unwrap();
+                assert!(read.status.is_success(), "{:?}: {read:?}", proxy.kind);
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        assert_eq!(upstream.reads(), 15 * proxies.len());
     });
 }
