@@ -1,6 +1,7 @@
 //! After a restore, keys that the backup lacks are listed, reconciled, and freed by scope.
 
 mod ending;
+mod in_flight;
 
 use std::net::SocketAddr;
 

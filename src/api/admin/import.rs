@@ -1,10 +1,10 @@
 //! Imports a key's outcome from another store.
 
 mod spellings;
+mod unfinished;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -126,7 +126,7 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
     let (by, user_id) = (call.admin.name.clone(), call.admin.user_id().map(str::to_owned));
     let batch = api.imports.join(call.audit_log, ImportKey { by, user_id, tenant, reason }).await?;
     // A conflict under one spelling must not leave another one unprotected.
-    let commits = imports.into_iter().map(|it| commit(it, now, call.deadline));
+    let commits = imports.into_iter().map(|it| commit(api, call, it, now));
     let problems = join_all(commits).await.into_iter().filter_map(Result::err);
     let result = match problems.min_by_key(|it| it.code() == Code::StateConflict) {
         Some(problem) => Err(problem),
@@ -140,12 +140,15 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
 }
 
 async fn commit(
+    api: &Api,
+    call: &Call<'_>,
     (import, store): (Import, Store),
     now: Timestamp,
-    deadline: Instant,
 ) -> Result<(), Problem> {
-    match submit::command(&store, Command::Import(Box::new(import)), deadline).await?.outcome {
+    let command = Command::Import(Box::new(import.clone()));
+    match submit::command(&store, command, call.deadline).await?.outcome {
         Outcome::Kept => Ok(()),
+        Outcome::Conflict if unfinished::resolve(&api.backend, call, import).await? => Ok(()),
         Outcome::Conflict => {
             let detail = "this key already has a record with a different or pending outcome; it \
                           was not changed";
