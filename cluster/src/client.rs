@@ -6,6 +6,7 @@ mod extension;
 pub(crate) mod gauges;
 mod healing;
 mod hold;
+mod journals;
 mod metadata;
 mod naming;
 mod queue;

@@ -31,6 +31,9 @@ pub enum Cause {
     Incomplete,
     /// The handler reported that its journal is blocked.
     Blocked,
+    /// The request crashed its handler repeatedly, and is no longer resumed.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<9, _>")]
+    Crashing,
 }
 
 impl Cause {
@@ -46,6 +49,7 @@ impl Cause {
         "handler_error",
         "incomplete",
         "blocked",
+        "crashing",
         "unrecorded",
     ];
 
@@ -63,7 +67,13 @@ impl Cause {
             Self::HandlerError => "handler_error",
             Self::Incomplete => "incomplete",
             Self::Blocked => "blocked",
+            Self::Crashing => "crashing",
         }
+    }
+
+    /// Whether the handler's process may have died. A proxy reports that with 502.
+    pub(crate) const fn is_crash(self) -> bool {
+        matches!(self, Self::Reset | Self::UpstreamStatus(502))
     }
 
     /// The upstream's status code, if it is the cause.

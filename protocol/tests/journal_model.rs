@@ -90,6 +90,7 @@ invariants_hold! {
     expiry: EXPIRY,
     forget: FORGET,
     operator: OPERATOR,
+    crashing: CRASHING,
     late_retry: LATE_RETRY,
     restore: RESTORE,
     restore_and_reuse: RESTORE_AND_REUSE,

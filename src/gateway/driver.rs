@@ -1,4 +1,4 @@
-//! Performs the I/O for one [`Execution`] state machine.
+//! Performs the I/O for one [`Resender`] state machine.
 //!
 //! The driver connects the state machine to the clock, shard, upstream and client. It runs in its
 //! own task, so a client disconnect does not cancel it.
@@ -11,21 +11,22 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use cluster::SubmitError;
+use cluster::features::RELEASE_0_5;
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use http::header::RETRY_AFTER;
 use protocol::Millis;
-use protocol::cause::Cause;
 use protocol::internal::command::{Claim, Command, Grant, Replay};
+use protocol::internal::execution::resend::{Input, OperationState, Output, Resender, Schedule};
 use protocol::internal::execution::{
-    Action, ClientResponse, Disposition, Event, Execution, Upstream as UpstreamEvent,
+    Action, ClientResponse, Disposition, Event, Upstream as UpstreamEvent,
 };
 use protocol::internal::{Outcome, RequestDigest};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tracing::Instrument;
 
-use self::resend::{NO_TIMEOUT, Resends};
-use self::submission::{SUBMIT_WAIT, failure, in_time};
+use self::submission::{SUBMIT_WAIT, failure};
 use super::body_digest;
 use super::exchange::{
     self, ClientPresence, ExchangeEvent, UpstreamBody, UpstreamRequest, UpstreamResponse,
@@ -38,14 +39,13 @@ use super::response::{self, ResponseOptions};
 use super::store_policy::StorePolicy;
 use super::upstream::{Connection, Upstream};
 use super::waiting::{self, Reply};
-use crate::config::{ReplayMode, ResponseTiming};
+use crate::config::ResponseTiming;
 use crate::net::body::budget::Reservation;
 use crate::net::offload;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::{journal, submit};
-use crate::telemetry::trace;
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
 /// response only lacks the expiry header.
@@ -84,7 +84,8 @@ pub(crate) struct Job {
 /// A running job.
 struct Driver {
     job: Job,
-    execution: Execution,
+    resender: Resender,
+    operation: Option<Arc<journal::ResumingOperation>>,
     /// `None` once the response is dispatched.
     client: Option<oneshot::Sender<Reply>>,
     /// In-flight submissions and reads. Each has a deadline, and there are only a few at a time.
@@ -98,9 +99,8 @@ struct Driver {
     attempt: Option<Attempt>,
     /// The upstream response, until it is passed to the client.
     upstream_reply: Option<Box<UpstreamResponse>>,
-    /// How the exchange ended. It is stored if the outcome is unknown.
-    cause: Cause,
-    resends: Resends,
+    /// Resolves if the replica of an attempt with a journal stops responding.
+    frozen: Option<BoxFuture<()>>,
     /// Shared with any task that finishes the response.
     in_flight: Arc<InFlight>,
 }
@@ -122,17 +122,25 @@ impl Job {
     /// Runs the job to completion while holding `in_flight`. Sends one response to `client`.
     ///
     /// The future is boxed, because spawning would copy its kilobytes of state several times.
-    pub(crate) fn run(self, client: oneshot::Sender<Reply>, in_flight: InFlight) -> BoxFuture<()> {
-        let begun = now(&self.backend);
-        let claim = self.claim.clone();
-        let within = if self.resumes.is_some() { NO_TIMEOUT } else { self.answer_within };
-        let (mut execution, actions) = Execution::begin(claim, within, begun);
-        if self.timing.early {
-            execution.allow_early_response();
+    pub(crate) fn run(
+        mut self,
+        client: oneshot::Sender<Reply>,
+        in_flight: InFlight,
+    ) -> BoxFuture<()> {
+        if let Some(journal) = &mut self.claim.journal {
+            journal.limits_crashes = self.backend.supports(RELEASE_0_5);
         }
+        let schedule = Schedule {
+            answer_within: self.answer_within,
+            resend_for: self.claim.terms.max_execution,
+            responds_early: self.timing.early,
+            seed: rand::random(),
+        };
+        let (resender, outputs) = Resender::begin(self.claim.clone(), schedule, now(&self.backend));
         let mut driver = Box::new(Driver {
+            operation: self.resumes.as_deref().map(journal::ResumingOperation::named),
             job: self,
-            execution,
+            resender,
             client: Some(client),
             replies: FuturesUnordered::new(),
             refusal: None,
@@ -140,43 +148,51 @@ impl Job {
             exchange: Exchange::Idle,
             attempt: None,
             upstream_reply: None,
-            cause: Cause::Timeout,
-            resends: Resends::default(),
+            frozen: None,
             in_flight: Arc::new(in_flight),
         });
-        match driver.job.resumes {
-            Some(_) => Box::pin(async move { driver.drive_with_resends(actions).await }),
-            None => Box::pin(async move { driver.drive(actions).await }),
-        }
+        Box::pin(async move { driver.drive(outputs).await })
     }
 }
 
 impl Driver {
-    async fn drive(&mut self, mut actions: Vec<Action>) {
+    async fn drive(&mut self, mut outputs: Vec<Output>) {
         loop {
-            for action in actions {
+            let mut prepared = None;
+            for output in outputs {
+                let Output::Attempt(action) = output else {
+                    prepared = Some(self.prepare_resend());
+                    continue;
+                };
                 if self.execute(action).is_break() {
                     return;
                 }
             }
-            if self.resends.is_due() {
-                return;
+            let mut input = match prepared {
+                Some(input) => input,
+                None => self.next_input().await,
+            };
+            if let Input::Attempt(event) = input {
+                let event = self.compared(event).await;
+                self.is_retry |= shows_earlier_attempt(&event);
+                self.commit_stream(&event);
+                input = Input::Attempt(event);
             }
-            let event = self.next_event().await;
-            let event = self.compared(event).await;
-            self.is_retry |= shows_earlier_attempt(&event);
-            self.commit_stream(&event);
-            self.track_journal(&event);
-            actions = self.execution.handle(now(&self.job.backend), event);
+            let store = &self.job.backend;
+            let handle = |state: &mut _| self.resender.handle(now(store), input, state);
+            outputs = match &self.operation {
+                Some(operation) => operation.with_state(store, handle),
+                None => handle(&mut OperationState::default()),
+            };
         }
     }
 
     fn execute(&mut self, action: Action) -> ControlFlow<()> {
-        match self.with_marker(action) {
+        match action {
             Action::Submit { number, command: Command::Unknown { name, grant, .. } }
                 if self.job.backend.stores_details() =>
             {
-                self.submit(number, Command::Unknown { name, grant, cause: self.cause });
+                self.submit(number, Command::Unknown { name, grant, cause: self.resender.cause() });
             }
             Action::Submit { number, command } => self.submit(number, command),
             Action::Read { number, name } => self.read(number, name),
@@ -187,10 +203,12 @@ impl Driver {
                 self.exchange = Exchange::Step(Box::pin(step));
             }
             Action::Send => self.send(),
-            Action::CloseUpstream => self.exchange = Exchange::Idle,
+            Action::CloseUpstream => {
+                (self.exchange, self.frozen, self.upstream_reply) = (Exchange::Idle, None, None);
+            }
             Action::Answer(_) if self.stream().is_some() => {}
-            Action::Answer(response) => self.respond_or_withhold(response),
-            Action::Finish if self.execution.has_lost_early_response() => {
+            Action::Answer(response) => self.respond(response),
+            Action::Finish if self.resender.execution().has_lost_early_response() => {
                 let record = self.job.backend.log_id(&self.job.claim.name);
                 tracing::warn!(%record, "early response not stored: key resolved or restored");
                 return ControlFlow::Break(());
@@ -200,48 +218,17 @@ impl Driver {
         ControlFlow::Continue(())
     }
 
-    fn submit(&mut self, number: u32, command: Command) {
-        let backend = self.job.backend.clone();
-        let started = Instant::now();
-        let claims = matches!(command, Command::Claim(_));
-        // Other replay modes need the latest revision, which a lagging replica may lack.
-        let may_repeat = self.job.terms.replay == ReplayMode::Snapshot;
-        let wait = if claims { self.claim_wait() } else { SUBMIT_WAIT };
-        let span = trace::command(&command);
-        let submission = async move {
-            if let Command::Claim(claim) = &command
-                && may_repeat
-                && let Some(decided) = backend.replay_local(claim).await
-            {
-                super::metrics::responded_locally();
-                return (Event::Reply { number, reply: Ok(decided) }, None);
-            }
-            let until = started + wait;
-            let reply = match command {
-                Command::Claim(claim) if may_repeat => {
-                    in_time(Box::pin(backend.submit_or_repeat(claim, until))).await
-                }
-                command => in_time(Box::pin(backend.submit(command, until))).await,
-            };
-            if claims {
-                super::metrics::claimed(started.elapsed(), reply.is_ok());
-            }
-            let lasting = reply.as_ref().err().filter(|error| claims && error.is_lasting());
-            let lasting = lasting.cloned();
-            (Event::Reply { number, reply: reply.map_err(|error| failure(&error)) }, lasting)
-        };
-        self.replies.push(Box::pin(submission.instrument(span)));
-    }
-
     /// Sends the request. Queueing and scheduling can delay the first byte, so the send deadline is
     /// checked again at the socket.
     fn send(&mut self) {
         let exchange = std::mem::replace(&mut self.exchange, Exchange::Idle);
         // The state machine permits a send only after a connection is ready.
         let (Exchange::Ready(connection), Some(attempt)) = (exchange, self.attempt) else { return };
-        let limit = self.execution.send_before().to_std();
+        let limit = self.resender.execution().send_before().to_std();
         if self.job.resumes.is_some() {
             self.job.upstream.avoid(&connection);
+            self.frozen = Some(Box::pin(self.job.upstream.frozen(&connection)));
+            self.attach_journal();
         }
         let job = &self.job;
         self.exchange = Exchange::Step(Box::pin(exchange::send(
@@ -337,7 +324,11 @@ impl Driver {
                 response::render(reply, upstream_reply, &self.job.terms, self.job.backend.time())
             }
         };
-        let response = held(response, reservation);
+        let mut response = held(response, reservation);
+        let pause = self.resender.retry_after(now(&self.job.backend)).get();
+        if pause > 0 && response.extensions().get::<Code>().is_some() {
+            response.headers_mut().insert(RETRY_AFTER, pause.div_ceil(1000).into());
+        }
         tracing::debug!(status = response.status().as_u16(), "answered");
         if took_over && !client.is_closed() {
             return self.report_expiry(client, response);
@@ -417,9 +408,9 @@ impl Driver {
     }
 
     /// Waits for the next upstream, shard or timer event.
-    async fn next_event(&mut self) -> Event {
+    async fn next_input(&mut self) -> Input {
         let now = now(&self.job.backend);
-        let wait = self.execution.wake_at().map(|at| at.minus(now).to_std());
+        let wait = self.resender.wake_at().map(|at| at.minus(now).to_std());
         let wake = async {
             match wait {
                 Some(wait) => tokio::time::sleep(wait).await,
@@ -430,36 +421,31 @@ impl Driver {
             progress = self.exchange.next_exchange_event() => self.on_exchange_event(progress),
             Some((event, lasting)) = self.replies.next() => {
                 self.refusal = lasting.or(self.refusal.take());
-                event
+                Input::Attempt(event)
             }
-            () = wake => Event::Wake,
+            Some(()) = OptionFuture::from(self.frozen.as_mut()) => {
+                self.frozen = None;
+                Input::Frozen
+            }
+            () = wake => Input::Attempt(Event::Wake),
         }
     }
 
-    fn on_exchange_event(&mut self, progress: ExchangeEvent) -> Event {
-        self.exchange = Exchange::Idle;
-        Event::Upstream(match progress {
+    fn on_exchange_event(&mut self, progress: ExchangeEvent) -> Input {
+        (self.exchange, self.frozen) = (Exchange::Idle, None);
+        Input::Attempt(Event::Upstream(match progress {
             ExchangeEvent::Ready(connection) => {
                 self.exchange = Exchange::Ready(connection);
                 UpstreamEvent::Ready
             }
             ExchangeEvent::Unsent { pooled } => UpstreamEvent::Unsent { pooled },
-            ExchangeEvent::Broken => {
-                self.cause = Cause::Reset;
-                UpstreamEvent::Broken
-            }
+            ExchangeEvent::Broken => UpstreamEvent::Broken,
             ExchangeEvent::Answered(upstream_reply) => {
-                let status = self.job.store_policy.status(&upstream_reply);
-                let disposition = self.job.store_policy.disposition(&upstream_reply);
-                if let Disposition::Store(stored) = &disposition {
-                    self.job.terms.traffic.count_stored(stored.status);
-                }
-                self.cause = Cause::UpstreamStatus(status);
-                self.read_marker(&upstream_reply);
+                let input = self.read_response(&upstream_reply);
                 self.upstream_reply = Some(upstream_reply);
-                UpstreamEvent::Answered { status, disposition }
+                return input;
             }
-        })
+        }))
     }
 }
 

@@ -274,13 +274,18 @@ pub(crate) enum Delivery {
 
 impl Finished<'_> {
     /// Reads the response's marker. `reported` is the marker of a handler that did not respond.
-    pub(crate) fn read_marker(&mut self, reported: Option<Marker>, memory: BodyMemory) {
+    pub(crate) fn read_marker(
+        &mut self,
+        store: &Store,
+        reported: Option<Marker>,
+        memory: BodyMemory,
+    ) {
         self.progress = match &self.response {
             Some((head, body)) => self.store_policy(memory).progress(head, body.as_deref()),
             None => self.continues_journal.and(reported).map(Progress::Marked),
         };
         if let (Some(_), Some(progress)) = (self.route.settings.resume, &self.progress) {
-            journal::observe(&self.route.settings.name, progress);
+            journal::observe(store, &self.route.settings.name, progress);
         }
     }
 

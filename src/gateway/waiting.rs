@@ -1,5 +1,5 @@
-//! Lets a duplicate wait for the request in progress (`wait`), and a new key wait for its lookup
-//! in a quarantine.
+//! Lets a duplicate wait for the request in progress (`wait`), a new key for its lookup in a
+//! quarantine, and a retry for the lease of a dead gateway to end.
 //!
 //! A waiter holds no claim and no execution slot. When the key is no longer in progress, its
 //! request is served again like any retry, so waiting adds nothing to the claim protocol.
@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::response::Response;
 use futures_util::future::Either;
 use protocol::internal::Record;
+use protocol::internal::execution::HEARTBEAT;
 use protocol::internal::reconcile::Reconciliation;
 use protocol::internal::record::{Generation, State};
 use protocol::{Millis, RecordName, ShardPosition};
@@ -31,6 +32,15 @@ const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(400);
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A holder that has not renewed its lease for this long may be dead. If it is only late, its next
+/// renewal ends the wait.
+const SILENCE: Millis = HEARTBEAT.plus(Millis::new(150));
+
+/// How long after the end of a lease a retry waits for the first lookup, and, if the holder has
+/// died, for those that follow while its request may still be running.
+const FIRST_LOOKUP_WAIT: Millis = Millis::from_secs(3);
+const LOOKUPS_WAIT: Millis = Millis::from_secs(10);
 
 /// The least time that a request has after waiting: enough to commit a claim and an outcome.
 const RESPONSE_TIMEOUT_MIN: Millis = Millis::from_secs(1);
@@ -54,6 +64,7 @@ pub(crate) struct Conflict {
     name: RecordName,
     /// Whether the key may be held for a lookup that is about to be sent.
     awaits_lookup: bool,
+    outlives_holder: bool,
 }
 
 /// A request whose key is in progress.
@@ -67,11 +78,13 @@ pub(super) struct Duplicate {
 pub(super) fn conflict(job: &Job, lease_left: Millis) -> Reply {
     let problem = latency::in_progress(job.store_policy.latency.as_deref(), lease_left);
     let awaits_lookup = quarantine::awaits_lookup(&job.claim, lease_left);
-    if job.timing.wait == Millis::ZERO && !awaits_lookup {
+    let outlives_holder = job.claim.outlives_holder();
+    let may_recover = outlives_holder && lease_left.plus(SILENCE) <= job.claim.lease;
+    if job.timing.wait == Millis::ZERO && !awaits_lookup && !may_recover {
         return job.terms.render_problem(problem).into();
     }
     let (backend, name) = (job.backend.clone(), job.claim.name.clone());
-    Reply::Wait(Box::new(Conflict { problem, backend, name, awaits_lookup }))
+    Reply::Wait(Box::new(Conflict { problem, backend, name, awaits_lookup, outlives_holder }))
 }
 
 impl Gateway {
@@ -88,36 +101,40 @@ impl Gateway {
         let deadline = started + wait.max(for_lookup.unwrap_or_default());
         loop {
             let Duplicate { conflict, request, identity } = *duplicate;
-            let Conflict { problem, backend, name, .. } = conflict;
+            let Conflict { problem, backend, name, outlives_holder, .. } = conflict;
             let lookup = settings.reconcile.as_ref().filter(|_| backend.stores_lineage());
+            let (max_age, last) =
+                (lookup.map(|it| it.max_age), started + settings.answer_within.to_std());
+            let recovered = until_recovered(backend.clone(), name.clone(), max_age, last);
             let finished = match wait.is_zero() {
                 true => Either::Left(quarantine::until_looked_up(
                     backend,
                     name.clone(),
                     deadline.into_std(),
                 )),
-                false => Either::Right(until_finished(
-                    backend,
-                    name.clone(),
-                    lookup.map(|it| it.max_age),
-                )),
+                false => Either::Right(until_finished(backend, name.clone(), max_age)),
             };
             let Some(waiter) = self.shared.resources.waiters.join(&identity.tenant, name, finished)
             else {
                 metrics::waited("refused");
                 return Err(problem);
             };
-            if timeout_at(deadline, waiter.finished()).await.is_err() {
+            let has_finished =
+                started < deadline && timeout_at(deadline, waiter.finished()).await.is_ok();
+            if !(has_finished || (outlives_holder && recovered.await)) {
                 metrics::waited("timeout");
                 return Err(problem);
             }
+            drop(waiter);
             metrics::waited("finished");
             let waited = Millis::new(started.elapsed().as_millis() as u64);
             let answer_within = settings.answer_within.minus(waited).max(RESPONSE_TIMEOUT_MIN);
             let (head, body) = request.into_parts();
             // A failure must not report that nothing was executed: the first request may have been.
             match self.protect(head, body, route, identity, answer_within).await {
-                Ok(Step::Wait(again)) if wait.is_zero() => return Err(again.conflict.problem),
+                Ok(Step::Wait(again)) if wait.is_zero() || !has_finished => {
+                    return Err(again.conflict.problem);
+                }
                 Ok(Step::Wait(again)) => duplicate = again,
                 Ok(Step::Done(Next::Respond(response)))
                     if response.extensions().get() == Some(&Code::ShardUnavailable) =>
@@ -141,11 +158,53 @@ async fn until_finished(backend: Store, name: RecordName, lookup_max_age: Option
         let Some(Record::Live(generation)) = found.record else { return };
         match generation.state {
             State::InFlight { lease_until } if found.basis.time < lease_until => {}
+            State::Over { .. } | State::Indeterminate { .. }
+                if generation.paused_until(found.basis.time).is_some() => {}
             State::Indeterminate { .. } if is_awaited(&generation, found.basis, lookup_max_age) => {
             }
             _ => return,
         }
     }
+}
+
+/// Reads a record for as long as its holder seems dead and the request will soon be decided without
+/// it. Returns whether to serve the request again. Many clients ignore `Retry-After`, and would use
+/// up their retries before the lease ends.
+async fn until_recovered(
+    backend: Store,
+    name: RecordName,
+    max_age: Option<Millis>,
+    deadline: Instant,
+) -> bool {
+    let (started, mut is_dead) = (Instant::now(), false);
+    while let Some(left) = deadline.checked_duration_since(Instant::now()) {
+        if let Ok(found) = backend.read(&name, (Instant::now() + READ_TIMEOUT).into_std()).await {
+            let (Some(Record::Live(it)), now) = (found.record, found.basis.time) else {
+                return true;
+            };
+            let waits = match it.state {
+                State::InFlight { lease_until } if now < lease_until || max_age.is_some() => {
+                    let lease_left = lease_until.since(now);
+                    is_dead = lease_left.plus(SILENCE) <= it.lease;
+                    is_dead && lease_left.to_std() < left
+                }
+                State::Indeterminate { since } if is_awaited(&it, found.basis, max_age) => {
+                    let is_first = it.trail().is_none_or(|trail| trail.lookup.is_none());
+                    let longest = if is_dead { LOOKUPS_WAIT } else { FIRST_LOOKUP_WAIT };
+                    (is_dead || is_first) && now.since(since) < longest
+                }
+                State::Over { .. } | State::Indeterminate { .. } => {
+                    return it.paused_until(now).is_none();
+                }
+                _ => return true,
+            };
+            if !waits {
+                break;
+            }
+        }
+        sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
+    }
+    false
 }
 
 /// Whether the reconciler may still decide an indeterminate generation.

@@ -136,6 +136,18 @@ impl Store {
         Ok(Some(records))
     }
 
+    /// Whether any process last saw the handler of `operation` keep a journal.
+    pub(crate) fn has_journal(&self, operation: &str) -> Option<bool> {
+        RecordClient(self.client()?).has_journal(operation)
+    }
+
+    /// Sets [`Self::has_journal`], and returns whether that is known to have succeeded.
+    pub(crate) async fn note_journal(&self, operation: &str, has: bool, deadline: Instant) -> bool {
+        let client = self.client().filter(|_| self.supports(cluster::features::RELEASE_0_5));
+        let Some(client) = client.map(RecordClient) else { return false };
+        matches!(client.note_journal(operation, has, deadline).await, Ok(Ok(_)))
+    }
+
     /// The monotonic clock, for code that needs nothing else of the backend.
     pub(crate) fn boot_clock(&self) -> BootClock {
         let store = self.clone();

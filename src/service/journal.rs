@@ -1,7 +1,6 @@
 //! What every entry point does for an operation with `on_unknown = "resume"`.
 
-use std::collections::BTreeSet;
-use std::sync::{PoisonError, RwLock};
+mod operation;
 
 use cluster::features::{ENVELOPES, RELEASE_0_5};
 use metrics::counter;
@@ -9,6 +8,7 @@ use protocol::internal::Command;
 use protocol::internal::journal::{JournalClaim, Marker, Progress};
 use protocol::{Millis, RecordName, Timestamp};
 
+pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
@@ -19,10 +19,6 @@ const BLOCKED_RETRY: Millis = Millis::from_secs(60);
 
 /// The `marker` label of a success without one.
 const MISSING: &str = "missing";
-
-/// The listed operations whose latest success had no marker. It outlives policy changes, and the
-/// gateway shares it with the API.
-static SUSPENDED: RwLock<BTreeSet<String>> = RwLock::new(BTreeSet::new());
 
 /// What a claim of `name` says about its journal; `None` unless the operation resumes.
 ///
@@ -46,7 +42,9 @@ pub(super) fn claim(
     }
     // The hash of a plain name would let whoever reads a record guess a hidden key.
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
-    claim.is_suspended = is_suspended(&operation.name);
+    let has_journal =
+        ResumingOperation::named(&operation.name).with_state(store, |it| it.has_journal);
+    claim.is_suspended = has_journal == Some(false);
     claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
     if let Some(restored_at) = store.with_quarantine(|it, _| it.since) {
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
@@ -63,30 +61,9 @@ pub(crate) fn may_be_lost(store: &Store, operation: &OperationSettings) -> bool 
     operation.resume.is_some() && store.with_quarantine(|it, _| it.since).is_some_and(is_retained)
 }
 
-/// Whether the operation's handler seems to keep no journal, so that a resend would run it again.
-pub(crate) fn is_suspended(operation: &str) -> bool {
-    SUSPENDED.read().unwrap_or_else(PoisonError::into_inner).contains(operation)
-}
-
-/// Counts a handler's response, and suspends or continues resuming for its operation.
-pub(crate) fn observe(operation: &str, progress: &Progress) {
-    let marker = match progress.marker() {
-        Some(marker) => marker.name(),
-        None if *progress == Progress::Unjournaled => MISSING,
-        None => return,
-    };
-    responses(operation, marker).increment(1);
-    if is_suspended(operation) == (marker == MISSING) {
-        return;
-    }
-    let mut suspended = SUSPENDED.write().unwrap_or_else(PoisonError::into_inner);
-    if marker == MISSING {
-        suspended.insert(operation.to_owned());
-        tracing::error!(operation, "a success had no Idempotency-Journal header; resuming stops");
-    } else {
-        suspended.remove(operation);
-        tracing::info!(operation, "the handler keeps a journal again; resuming continues");
-    }
+/// See [`ResumingOperation::observe`].
+pub(crate) fn observe(store: &Store, operation: &str, progress: &Progress) {
+    ResumingOperation::named(operation).observe(store, progress);
 }
 
 /// Adds the handler's marker to a command that ends an attempt without storing a response.

@@ -1,6 +1,7 @@
 //! `on_unknown = "resume"`, against an upstream that responds from a script.
 
 mod claims;
+mod faults;
 mod identity;
 mod protocols;
 mod rejections;
@@ -41,6 +42,12 @@ fn script(upstream: &Upstream, responses: &'static [(u16, &'static str)]) {
     });
 }
 
+/// Completes one request, after which the gateway trusts the handler to keep a journal.
+async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
+    script(upstream, &[(201, "complete")]);
+    assert_eq!(Order::new("marked").post(cluster.gateway(0)).await.status, 201);
+}
+
 /// The request header of each attempt with this key.
 fn journals(upstream: &Upstream, key: &str) -> Vec<String> {
     let attempts = upstream.ledger().into_iter().filter(|it| it.key == key);
@@ -66,7 +73,7 @@ async fn metrics(cluster: &Cluster) -> String {
 fn gateway_resends_until_the_journal_is_complete() {
     run(async {
         let (cluster, upstream) = start("money = true").await;
-        script(&upstream, &[(500, ""), (200, "incomplete"), (503, "complete"), (409, "complete")]);
+        script(&upstream, &[(200, "incomplete"), (500, ""), (503, "complete"), (409, "complete")]);
         let response = Order::new("k").post(cluster.gateway(0)).await;
         assert_eq!((response.status.as_u16(), response.header(JOURNAL)), (409, None));
         assert!(Order::new("k").post(cluster.gateway(0)).await.is_replay());
@@ -95,7 +102,7 @@ fn gateway_resends_until_the_journal_is_complete() {
 fn completed_request_with_several_attempts_is_found_by_its_derived_key() {
     run(async {
         let (cluster, upstream) = start("references = ['/id']\nforward.key = 'derived'").await;
-        script(&upstream, &[(500, ""), (201, "complete")]);
+        script(&upstream, &[(502, ""), (201, "complete")]);
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 201);
         let received = upstream.ledger().pop().unwrap().headers;
         let key = received["idempotency-key"].to_str().unwrap().trim_matches('"');
@@ -109,7 +116,7 @@ fn completed_request_with_several_attempts_is_found_by_its_derived_key() {
 fn resend_prefers_another_replica() {
     run(async {
         let (failing, working) = (Upstream::start().await, Upstream::start().await);
-        script(&failing, &[(500, "")]);
+        script(&failing, &[(500, "incomplete")]);
         script(&working, &[(201, "complete")]);
         let mut cluster = Setup::single(rules(""), failing.address).prepare();
         let urls = [&failing, &working].map(|it| format!("http://{}", it.address));
@@ -143,6 +150,7 @@ fn resends_outlast_the_client() {
 fn resends_after_resets_and_timeouts_end_with_a_retryable_error() {
     run(async {
         let (cluster, upstream) = start("lease = '3s'\nmax_execution = '3s'").await;
+        show_marker(&cluster, &upstream).await;
         let fails = async |key, path| {
             let response = Order::new(key).path(path).post(cluster.gateway(0)).await;
             assert_eq!(response.code(), "outcome-unknown");
@@ -159,7 +167,7 @@ fn unmarked_rejection_counts_only_on_the_first_attempt() {
     run(async {
         let (cluster, upstream) = start("").await;
         let post = async |key| Order::new(key).post(cluster.gateway(0)).await;
-        script(&upstream, &[(403, ""), (500, ""), (403, ""), (401, ""), (201, "complete")]);
+        script(&upstream, &[(403, ""), (502, ""), (403, ""), (401, ""), (201, "complete")]);
         assert_eq!(post("first").await.status, 403);
         assert!(post("first").await.is_replay());
         for _ in 0..2 {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::history::{ClientResult, Event, Execution, Name, Seen, Verdict, What};
+use super::resends::{self, is_resumed};
 use super::run::Outcome;
 use super::workload::{MARGIN, SHORT_RETENTION, is_short, is_takeover};
 use super::world::{NODES, REPLICAS};
@@ -43,6 +44,7 @@ pub(crate) fn check(outcome: &Outcome) -> Vec<Violation> {
     consensus(&outcome.events, &mut found);
     replicas(&outcome.events, &mut found);
     health(outcome, &mut found);
+    found.0.extend(resends::violations(&outcome.events));
     found.0
 }
 
@@ -174,6 +176,8 @@ fn check_responses(facts: &Facts<'_>, found: &mut Findings) {
                     let what = format!("{name} {payload} at {at:?} was told {nonce}");
                     found.add("answers fit requests", what);
                 }
+                // The upstream knows a released request by its first generation.
+                Some(_) if is_resumed(&name.key) => {}
                 Some((_, execution)) if execution.generation != *generation => {
                     found.add("answers fit generations", format!("{name} at {at:?}: {nonce}"));
                 }

@@ -1,4 +1,4 @@
-//! A simulated gateway. It drives the protocol's execution state machine as the real driver does,
+//! A simulated gateway. It drives the protocol's state machines as the real driver does,
 //! but calls the simulated upstream instead of using HTTP.
 
 use std::collections::BTreeMap;
@@ -11,12 +11,14 @@ use cluster::{Certainty, Client, SubmitError};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use protocol::internal::command::Claim;
+use protocol::internal::execution::resend::{Input, OperationState, Output, Resender, Schedule};
 use protocol::internal::execution::{
-    Action, ClientResponse, Disposition, Event, Execution, Failure, RecordAt, Upstream as News,
+    Action, ClientResponse, Disposition, Event, Failure, RecordAt, Upstream as News,
 };
+use protocol::internal::journal::{Marker, Progress};
 use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::response::StoredBody;
-use protocol::{Fence, Millis, RecordName, StoredResponse};
+use protocol::{Fence, HolderId, Millis, RecordName, StoredResponse, Token};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -28,6 +30,7 @@ use super::upstream::{Job, Reply, Upstream};
 const READ_WAIT: Duration = Duration::from_secs(2);
 /// The client timeout, which exceeds the longest execution plus a lease expiry.
 const RESPONSE_TIMEOUT: Millis = Millis::from_secs(8);
+const RESEND_FOR: Millis = Millis::from_secs(4);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -57,7 +60,7 @@ enum Word {
 /// Driver state outside the state machine.
 struct Run {
     driver: Driver,
-    execution: Execution,
+    resender: Resender,
     replies: FuturesUnordered<Boxed<Word>>,
     /// The creation times of the claim copies that may have been granted since the last confirmed
     /// release.
@@ -78,11 +81,17 @@ impl Driver {
     /// Runs to completion, even if the client disconnects.
     pub(crate) async fn run(self) {
         let begun = boot(&self.node);
-        let (execution, mut actions) =
-            Execution::begin(self.claim.clone(), RESPONSE_TIMEOUT, begun);
+        let seed = u128::from_le_bytes(*self.claim.token.as_bytes()) as u64;
+        let schedule = Schedule {
+            answer_within: RESPONSE_TIMEOUT,
+            resend_for: RESEND_FOR,
+            responds_early: false,
+            seed,
+        };
+        let (resender, mut outputs) = Resender::begin(self.claim.clone(), schedule, begun);
         let mut run = Run {
             driver: self,
-            execution,
+            resender,
             replies: FuturesUnordered::new(),
             copies: BTreeMap::new(),
             exchange: None,
@@ -90,18 +99,25 @@ impl Driver {
             nonce: None,
             connecting: None,
         };
+        let mut operation = OperationState::default();
+        operation.has_journal = Some(true);
         loop {
-            for action in actions {
+            let mut prepared = None;
+            for output in outputs {
+                let Output::Attempt(action) = output else {
+                    prepared = Some(run.prepare_resend());
+                    continue;
+                };
                 if matches!(action, Action::Finish) || run.driver.leaves(&action).await {
                     return run.driver.line.leave();
                 }
                 run.carry_out(action);
             }
-            let event = run.next_event().await;
-            if let Some(nap) = run.driver.line.nap(&event) {
-                sleep(nap).await;
-            }
-            actions = run.execution.handle(run.clock(), event);
+            let input = match prepared {
+                Some(input) => input,
+                None => run.next_input().await,
+            };
+            outputs = run.resender.handle(run.clock(), input, &mut operation);
         }
     }
 
@@ -143,7 +159,11 @@ impl Run {
         }
     }
 
-    fn submit(&mut self, number: u32, command: Command) {
+    fn submit(&mut self, number: u32, mut command: Command) {
+        injected_bugs::forget_grant(&mut command);
+        if let (Command::Unknown { cause, .. }, Some(_)) = (&mut command, self.resender.journal()) {
+            *cause = self.resender.cause();
+        }
         if let Command::Release { grant, .. } = &command {
             let (name, fence) = (self.driver.name.clone(), grant.fence.as_number());
             self.driver.history.add(What::Released { name, fence });
@@ -219,7 +239,7 @@ impl Run {
         let Some((fence, generation)) = self.attempt else { return };
         let now = self.clock();
         self.connecting = None;
-        if now >= self.execution.send_before() {
+        if now >= self.resender.execution().send_before() {
             self.exchange =
                 Some(Box::pin(std::future::ready((News::Unsent { pooled: false }, None))));
             return;
@@ -276,10 +296,39 @@ impl Run {
         }
     }
 
+    fn prepare_resend(&mut self) -> Input {
+        let Driver { node, claim, history, .. } = &mut self.driver;
+        let attempt = u128::from_le_bytes(*claim.token.as_bytes()).wrapping_add(1).to_le_bytes();
+        (claim.holder, claim.token) = (HolderId::of(b"resend", &attempt), Token::new(attempt));
+        self.copies.clear();
+        history.add(What::Installed("resent"));
+        Input::Prepared(node.seen(&claim.name).ok().map(|seen| (seen, claim.holder, claim.token)))
+    }
+
+    async fn next_input(&mut self) -> Input {
+        let event = self.next_event().await;
+        if let Some(nap) = self.driver.line.nap(&event) {
+            sleep(nap).await;
+        }
+        match event {
+            Event::Upstream(News::Answered { status, disposition })
+                if self.resender.journal().is_some() =>
+            {
+                let progress =
+                    Progress::of(status, (status == 201).then_some(Marker::Complete), true);
+                let disposition =
+                    if progress.is_outcome() { disposition } else { Disposition::Unknown };
+                let response = News::Answered { status, disposition };
+                Input::Response { response, progress, retry_after: Millis::from_secs(1) }
+            }
+            event => Input::Attempt(event),
+        }
+    }
+
     async fn next_event(&mut self) -> Event {
         let now = self.clock();
         let late = self.connecting.is_some() && injected_bugs::sends_late();
-        let wake_at = self.execution.wake_at().filter(|_| !late);
+        let wake_at = self.resender.wake_at().filter(|_| !late);
         let wait = wake_at.map(|at| at.minus(now).to_std());
         let wake = async {
             match wait {

@@ -19,7 +19,7 @@ use super::{checks, run, text};
 const RUNS_MAX: u64 = 50;
 
 /// Bugs that nearly every run detects. The others are left to the extended suite.
-const CHEAP: [Bug; 10] = [
+const CHEAP: [Bug; 11] = [
     Bug::LocalClock,
     Bug::AnswersOutOfOrder,
     Bug::TenantLeftOut,
@@ -30,6 +30,7 @@ const CHEAP: [Bug; 10] = [
     Bug::FencePerRecord,
     Bug::ReleasedEarly,
     Bug::RenewRevives,
+    Bug::ResendNamesNoGrant,
 ];
 
 thread_local! {
@@ -196,4 +197,11 @@ pub(crate) fn release_instead(command: &Command, failed: bool) -> Option<(Comman
         Command::Release { name: name.clone(), grant: *grant, evidence: ReleaseEvidence::NotSent };
     let is_injected = failed && is_planted(Bug::ReleasesOnFailedRenewal);
     is_injected.then(|| (release, grant.fence.as_number()))
+}
+
+/// Makes a buggy gateway's resend look like a client's retry.
+pub(crate) fn forget_grant(command: &mut Command) {
+    if let Command::Claim(Claim { journal: Some(journal), .. }) = command {
+        journal.resends.take_if(|_| is_planted(Bug::ResendNamesNoGrant));
+    }
 }

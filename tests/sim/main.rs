@@ -20,6 +20,7 @@ mod nearby;
 mod nemesis;
 mod post;
 mod renaming;
+mod resends;
 mod run;
 mod scenes;
 mod upstream;
@@ -85,7 +86,7 @@ impl Coverage {
 
     fn missing(&self) -> Vec<&'static str> {
         let kinds = ["executed", "replayed", "in progress", "reused", "indeterminate", "operator"];
-        let kinds = kinds.into_iter().chain([movers::MOVED]);
+        let kinds = kinds.into_iter().chain([movers::MOVED, "resent"]);
         let needed = Fault::ALL.into_iter().map(Fault::name).chain(kinds);
         needed.filter(|kind| !self.counts.contains_key(kind)).collect()
     }

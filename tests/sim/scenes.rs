@@ -19,7 +19,7 @@ use super::workload::{SHORT_RETENTION, Users, lease_of, name_of, submit};
 use super::world::{NODES, generator};
 
 /// The scenarios that run concurrently.
-const PLAYED: [Scene; 10] = [
+const PLAYED: [Scene; 11] = [
     Scene::LeaseEnds,
     Scene::RetentionEnds,
     Scene::RetentionEnds,
@@ -30,6 +30,7 @@ const PLAYED: [Scene; 10] = [
     Scene::NoResponse,
     Scene::DecidedTwice,
     Scene::StillAtWork,
+    Scene::Resumed,
 ];
 
 /// How long before a key becomes claimable the competing claims are sent, in milliseconds.
@@ -74,6 +75,8 @@ enum Scene {
     DecidedTwice,
     /// A takeover occurs while the upstream is still executing the first attempt.
     StillAtWork,
+    /// A retry or an operator comes between two attempts of a request with a journal.
+    Resumed,
 }
 
 impl Users {
@@ -99,11 +102,12 @@ impl Users {
                 Scene::NoResponse => self.lose_replies(&mut random).await,
                 Scene::DecidedTwice => self.decided_twice(&mut random).await,
                 Scene::StillAtWork => self.still_at_work(&mut random).await,
+                Scene::Resumed => self.resumed(&mut random).await,
             }
         }
     }
 
-    fn new_name(&self, kind: &str, by: &str) -> Name {
+    pub(super) fn new_name(&self, kind: &str, by: &str) -> Name {
         Name { tenant: "acme", key: format!("{kind}-scene-{}{by}", self.next_request()) }
     }
 

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::history::{Execution, History, Name, What};
+use super::resends::is_resumed;
 use super::workload::{is_far, is_late, is_takeover};
 
 /// The connect time for a far key, in milliseconds: close to the most that a short lease allows.
@@ -112,6 +113,8 @@ impl Upstream {
         let (mood, transit, takes) = {
             let mut state = self.state.lock().unwrap();
             let mood = if state.is_reliable { Mood::Well } else { mood(&mut state.random) };
+            let fails = is_resumed(&job.name.key) && state.random.random();
+            let mood = if fails { Mood::Ambiguous } else { mood };
             let transit = state.random.random_range(1..6);
             let takes = match mood {
                 Mood::Slow => state.random.random_range(1500..7000),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::Client;
 use cluster::internal::RecordClient;
 use protocol::internal::command::{Claim, ReleaseEvidence, Verdict as Decision};
+use protocol::internal::journal::JournalClaim;
 use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
 use protocol::internal::{Command, Outcome, Record};
@@ -20,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::gateway::{self, Driver};
 use super::history::{ClientResult, Name, Seen, Verdict, What};
 use super::post::{Line, Post};
+use super::resends::is_resumed;
 use super::upstream::Upstream;
 use super::world::{NODES, World};
 
@@ -341,7 +343,7 @@ impl Users {
         }
     }
 
-    async fn read(&self, random: &mut StdRng, name: &Name) -> Seen {
+    pub(super) async fn read(&self, random: &mut StdRng, name: &Name) -> Seen {
         let requested_at = self.world.history.now();
         let node = random.random_range(0..NODES);
         match self.look(node, name, Duration::from_secs(2)).await {
@@ -431,6 +433,8 @@ pub(super) fn claim(
         OnUnknown::Takeover { downstream_retention: DOWNSTREAM_RETENTION, by_client_key: true };
     let retention =
         if is_short(&name.key) { SHORT_RETENTION.as_millis() as u64 } else { 86_400_000 };
+    let journal =
+        JournalClaim { limits_crashes: true, ..JournalClaim::new(&record, DOWNSTREAM_RETENTION) };
     Ok(Claim {
         naming: 0,
         seen: node.seen(&record).map_err(|error| error.to_string())?,
@@ -440,8 +444,8 @@ pub(super) fn claim(
         search_terms: Vec::new(),
         provisional: false,
         quarantine: None,
-        keeps_attempts: false,
-        journal: None,
+        keeps_attempts: is_resumed(&name.key),
+        journal: is_resumed(&name.key).then(|| Box::new(journal)),
         lookup_max_age: None,
         operation: None,
         lease: lease_of(attempt),

@@ -1,6 +1,6 @@
 //! The meta group's replicated state: the metadata, the feature version and the policy chunks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
@@ -21,6 +21,9 @@ use crate::types::ShardId;
 /// Chunks of abandoned uploads are dropped when all chunks exceed this size. Replicas must agree on
 /// it, so changing it needs a feature version.
 const STORED_BYTES_MAX: usize = 128 << 20;
+
+/// The most operations in [`Summary::journals`]. Replicas must agree on it too.
+const JOURNALS_MAX: usize = 2000;
 
 /// A command of the meta group. The order of the variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +48,11 @@ pub(crate) enum MetaCommand {
     Annex(AnnexChange),
     /// Stops or allows all grants.
     Hold(HoldChange),
+    /// Notes whether the handler of an operation keeps a journal.
+    Journal(
+        String,
+        #[serde(serialize_with = "protocol::internal::envelope::since::<9, _, _>")] bool,
+    ),
 }
 
 /// A log entry of the meta group.
@@ -73,6 +81,8 @@ pub(crate) struct Summary {
     pub(crate) layout: Layout,
     pub(crate) annex: Annex,
     pub(crate) hold: Option<Hold>,
+    /// Whether the handler of each operation was last seen to keep a journal.
+    pub(crate) journals: BTreeMap<String, bool>,
 }
 
 protocol::envelope! { struct Summary {
@@ -84,6 +94,7 @@ protocol::envelope! { struct Summary {
     5 @ 8 => layout,
     6 @ 8 => annex,
     7 @ 8 => hold,
+    8 @ 9 => journals,
 }}
 
 impl From<Meta> for Summary {
@@ -98,6 +109,7 @@ impl From<Meta> for Summary {
             layout: Layout::default(),
             annex: Annex::default(),
             hold: None,
+            journals: BTreeMap::new(),
         }
     }
 }
@@ -229,13 +241,26 @@ impl MetaState {
                 summary.apply_hold(change)?;
                 self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
             }
-            MetaCommand::Annex(_) if self.version == 0 => Err(Refusal::State),
+            _ if self.version == 0 => Err(Refusal::State),
+            MetaCommand::Journal(operation, has_journal) => {
+                self.with_journal(operation, has_journal)
+            }
             MetaCommand::Annex(change) => {
                 let mut summary = Summary::clone(&self.summary);
                 summary.apply_annex(base, change)?;
                 self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
             }
         }
+    }
+
+    fn with_journal(&self, operation: String, has_journal: bool) -> Result<Self, Refusal> {
+        let mut summary = Summary::clone(&self.summary);
+        if summary.journals.len() >= JOURNALS_MAX && !summary.journals.contains_key(&operation) {
+            summary.journals.pop_first();
+        }
+        let is_news = summary.journals.insert(operation, has_journal) != Some(has_journal);
+        summary.meta.version += u64::from(is_news);
+        self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
     }
 
     fn with_layout(&self, at: Timestamp, base: u64, new: LayoutProposal) -> Result<Self, Refusal> {

@@ -30,6 +30,7 @@ mod claiming;
 mod deciding;
 mod early;
 mod event;
+pub mod resend;
 mod retry;
 mod running;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use action::{Action, ClientResponse, UnknownCause};
 pub use claiming::{CLAIM_TIMEOUT, COPIES_MAX, COPY_PAUSE_MAX, ROUNDS_MAX};
 pub use event::{Disposition, Event, Failure, RecordAt, Upstream};
 pub use retry::{BACKOFF_FIRST, BACKOFF_MAX};
+pub use running::HEARTBEAT;
 
 use crate::internal::command::{Claim, Grant, ShardPosition};
 use crate::lease::Fence;
@@ -69,6 +71,8 @@ pub struct Execution {
     /// Whether the client has been sent a response.
     responded: bool,
     early: Early,
+    /// Whether to renew the lease at least every [`HEARTBEAT`].
+    has_heartbeat: bool,
     /// The number of the next submission or read.
     next_number: u32,
     /// Copies of the claim made so far, over all rounds.
@@ -132,14 +136,19 @@ impl Execution {
     /// execution must come from one clock that advances during suspend (the boot-time clock), read
     /// after the event and before the actions are performed.
     pub fn begin(claim: Claim, answer_within: Millis, now: Millis) -> (Self, Vec<Action>) {
+        Self::begin_at(0, claim, answer_within, now)
+    }
+
+    fn begin_at(number: u32, claim: Claim, within: Millis, now: Millis) -> (Self, Vec<Action>) {
         let mut execution = Self {
             begun: now,
             begun_leader: claim.seen.time,
             seen_position: claim.seen,
-            deadline: now.plus(answer_within),
+            deadline: now.plus(within),
             responded: false,
             early: Early::Off,
-            next_number: 0,
+            has_heartbeat: false,
+            next_number: number,
             copies: 0,
             rounds: 0,
             first_send: now,

@@ -41,6 +41,7 @@ envelope! { struct Journal {
     5 @ 8 => watermark,
     6 @ 9 => rejected_at,
     7 @ 9 => is_revived,
+    8 @ 9 => crashes,
 }}
 
 envelope! { struct JournalClaim {
@@ -49,6 +50,7 @@ envelope! { struct JournalClaim {
     2 @ 8 => spans_restore,
     3 @ 8 => restored_until,
     4 @ 8 => resends,
+    5 @ 9 => limits_crashes,
 }}
 
 envelope! { struct Claim {

@@ -18,6 +18,14 @@ use crate::time::{Millis, Timestamp};
 /// still be resumed from there.
 pub const QUEUED_AFTER: Millis = Millis::from_secs(120);
 
+/// The number of crashes after which a request that is at fault waits for an operator.
+pub const CRASHES_MAX: u32 = 5;
+
+/// The longest pause before the next attempt of a request with this many crashes, if it slows down.
+pub(crate) fn crash_pause(crashes: u32) -> Option<Millis> {
+    crashes.checked_sub(2).map(|doublings| Millis::from_secs(5 << doublings.min(2)))
+}
+
 /// The retention that stands for "forever" in the header: 100 years.
 const FOREVER: Millis = Millis::from_secs(3_153_600_000);
 
@@ -39,6 +47,8 @@ pub struct JournalClaim {
     pub restored_until: Timestamp,
     /// Set if the gateway resends by itself. The claim may then only succeed this grant.
     pub resends: Option<Fence>,
+    /// Whether the request slows down if it keeps crashing its handler.
+    pub limits_crashes: bool,
 }
 
 impl JournalClaim {
@@ -56,6 +66,7 @@ impl JournalClaim {
             spans_restore: false,
             restored_until: Timestamp::ZERO,
             resends: None,
+            limits_crashes: false,
         }
     }
 }
@@ -79,6 +90,8 @@ pub struct Journal {
     pub is_continued: bool,
     /// Why no further attempt is granted, if none is.
     pub stop: Option<Stop>,
+    /// How many earlier attempts have ended in a crash. A release starts the count again.
+    pub(crate) crashes: u32,
     /// See [`JournalClaim::restored_until`].
     pub(crate) restored_until: Timestamp,
     /// The event that made the request claimable while it is in the indeterminate queue.

@@ -86,6 +86,8 @@ pub(crate) enum Event {
     Lose,
     /// The gateway cannot reach the handler, and releases its latest grant.
     NotSent,
+    /// The gateway blames the request for a crash, although its attempt may still run.
+    Crashing,
     Rename,
     Reshard,
 }
@@ -132,6 +134,7 @@ pub(crate) const DEPLOY: Config = run(&[Call, Transaction], &[Deploy]);
 pub(crate) const EXPIRY: Config = run(&[Call], &[Age, Prune]);
 pub(crate) const FORGET: Config = Config { attempts: 3, ..run(&[Transaction], &[Forget]) };
 pub(crate) const OPERATOR: Config = run(&[CallOnce], &[Release, Cancel]);
+pub(crate) const CRASHING: Config = run(&[Call], &[Crashing, Release]);
 pub(crate) const LATE_RETRY: Config =
     Config { has_errors: false, ..run(&[Call], &[Release, Age, Prune]) };
 pub(crate) const RESTORE: Config =

@@ -154,7 +154,7 @@ impl World {
             !config.events.contains(&Event::AddJournal) || self.past.contains(&Event::AddJournal);
         let is_same_name = self.past.contains(&Event::Reshard) && config.has(Rule::KeyWithoutHome);
         let mut claim = JournalClaim::new(&name(if is_same_name { 0 } else { place }), RETENTION);
-        claim.resends = resends;
+        (claim.resends, claim.limits_crashes) = (resends, true);
         claim.is_suspended = !keeps_journal && config.has(Rule::Guard);
         claim.spans_restore =
             !(self.is_renamed_since_backup && config.has(Rule::RenamedIsQuarantined));
@@ -272,6 +272,10 @@ impl World {
                     grant,
                     evidence: ReleaseEvidence::NotSent,
                 });
+            }
+            Event::Crashing => {
+                let (name, grant) = (name(place), self.attempts.last()?.grant);
+                self.cluster.apply(&Command::Unknown { name, grant, cause: Cause::Crashing });
             }
             Event::Rename => self.is_renamed_since_backup = self.past.contains(&Event::Backup),
             Event::Reshard => self.cluster.wait(Millis::new(2)),

@@ -87,7 +87,7 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
                 journal::unmarked(&target.store, &target.name, grant, status, call.deadline).await?
             }
         };
-        progress.iter().for_each(|it| observe(&target.matched.settings.name, it));
+        progress.iter().for_each(|it| observe(&target.store, &target.matched.settings.name, it));
         if progress.is_some_and(|it| !it.is_outcome()) {
             end_attempt(api, &call, target, grant, None).await?;
             return Err(journal::not_stored());
@@ -255,7 +255,7 @@ impl<'a> Target<'a> {
     /// Counts a marker, which has no effect unless the operation resumes.
     fn observed(&self, marker: Option<Marker>) -> Option<Progress> {
         let progress = self.matched.settings.resume.and(marker).map(Progress::Marked);
-        progress.inspect(|it| observe(&self.matched.settings.name, it))
+        progress.inspect(|it| observe(&self.store, &self.matched.settings.name, it))
     }
 
     async fn find(

@@ -214,7 +214,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         continues_journal,
         progress: None,
     };
-    finished.read_marker(journal::marker(marker.as_deref())?, api.memory.clone());
+    finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);

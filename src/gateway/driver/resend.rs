@@ -1,168 +1,92 @@
-//! Sends a request again until its handler has finished the journal.
-//!
-//! Each resend is a new [`Execution`] with its own holder and token, like a client's retry. Unlike
-//! a retry, its claim names the grant that it succeeds. It therefore never starts a new request,
-//! and it yields to whoever else has resumed this one.
+//! The driver's part in resending: it reads markers and `Retry-After`, and names each attempt.
 
-use protocol::internal::Outcome;
-use protocol::internal::execution::{
-    Action, BACKOFF_FIRST, BACKOFF_MAX, ClientResponse, Event, Execution, UnknownCause,
-};
-use protocol::internal::journal::{Marker, Progress};
-use protocol::{Fence, HolderId, Millis, Timestamp, Token};
-use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use chrono::DateTime;
+use http::HeaderMap;
+use http::header::{DATE, RETRY_AFTER};
+use protocol::internal::execution::resend::Input;
+use protocol::internal::execution::{Disposition, Event, Upstream};
+use protocol::{HolderId, Millis, Timestamp, Token};
 
-use super::{Driver, Exchange, now};
+use super::Driver;
 use crate::gateway::exchange::UpstreamResponse;
-use crate::gateway::{grant_proof, headers, response};
+use crate::gateway::{grant_proof, headers};
 use crate::service::journal;
 
-/// The client timeout of each execution. [`Driver::drive_with_resends`] keeps the real one.
-pub(super) const NO_TIMEOUT: Millis = Millis::new(u64::MAX / 2);
-
-/// The attempts of a request that has a journal.
-#[derive(Default)]
-pub(super) struct Resends {
-    /// The latest grant.
-    fence: Option<Fence>,
-    /// What the current attempt's response showed.
-    progress: Option<Progress>,
-    /// The response that the client gets if no further attempt is made.
-    withheld: Option<ClientResponse>,
-    /// Whether the shard has recorded that the current attempt's outcome is unknown.
-    is_recorded: bool,
-    is_resend: bool,
-}
-
-impl Resends {
-    /// Whether the execution only waits for a late response, which a resend makes unnecessary.
-    pub(super) fn is_due(&self) -> bool {
-        self.is_recorded && self.withheld.is_some()
-    }
-}
-
 impl Driver {
-    /// Runs the attempts, and tells the client if they outlast its timeout.
-    pub(super) async fn drive_with_resends(&mut self, actions: Vec<Action>) {
-        let (sender, response) = oneshot::channel();
-        let Some(client) = self.client.replace(sender) else { return };
-        let (within, terms) = (self.job.answer_within.to_std(), self.job.terms.clone());
-        let deliver = async move {
-            let pending = ClientResponse::OutcomePending;
-            let response = timeout(within, response).await.ok().and_then(Result::ok);
-            let pending = || response::render(pending, None, &terms, Timestamp::ZERO).into();
-            let _ = client.send(response.unwrap_or_else(pending));
+    /// Gives the next attempt its own holder and token.
+    pub(super) fn prepare_resend(&mut self) -> Input {
+        let job = &mut self.job;
+        let (Ok(seen), Some(operation)) = (job.backend.seen(&job.claim.name), &job.resumes) else {
+            return Input::Prepared(None);
         };
-        tokio::join!(self.attempts(actions), deliver);
-    }
-
-    /// Resends for up to `max_execution` after the first attempt has failed.
-    async fn attempts(&mut self, actions: Vec<Action>) {
-        self.drive(actions).await;
-        let until = now(&self.job.backend).plus(self.job.claim.terms.max_execution);
-        let mut backoff = BACKOFF_FIRST;
-        while let Some(withheld) = self.resends.withheld.take() {
-            (self.exchange, self.upstream_reply) = (Exchange::Idle, None);
-            self.replies.clear();
-            // The requests of a crashed replica must not all return at once.
-            let pause = Millis::new(rand::random_range(backoff.get() / 2..=backoff.get()));
-            if now(&self.job.backend).plus(pause) >= until {
-                return self.respond(withheld);
-            }
-            sleep(pause.to_std()).await;
-            backoff = backoff.times(2).min(BACKOFF_MAX);
-            match self.begin_resend() {
-                Some(actions) => self.drive(actions).await,
-                None => self.respond(withheld),
-            }
-        }
-    }
-
-    /// Replaces the execution, unless this process must not resend.
-    fn begin_resend(&mut self) -> Option<Vec<Action>> {
-        let (job, fence) = (&mut self.job, self.resends.fence);
-        let operation = job.resumes.as_deref().filter(|it| !journal::is_suspended(it))?;
-        let claimed = job.claim.journal.as_mut()?;
-        (claimed.resends, claimed.is_suspended) = (fence, false);
-        job.claim.seen = job.backend.seen(&job.claim.name).ok()?;
         job.claim.holder = HolderId::of(b"resend", &rand::random::<[u8; 16]>());
         job.claim.token = Token::new(rand::random());
         job.outgoing.headers.insert(grant_proof::GRANT, grant_proof::of(&job.claim.token));
         journal::resends(operation).increment(1);
-        let (execution, actions) =
-            Execution::begin(job.claim.clone(), NO_TIMEOUT, now(&job.backend));
-        (self.execution, self.is_retry) = (execution, true);
-        self.cause = super::Cause::Timeout;
-        self.resends = Resends { fence, is_resend: true, ..Resends::default() };
-        Some(actions)
+        self.is_retry = true;
+        Input::Prepared(Some((seen, job.claim.holder, job.claim.token)))
     }
 
-    /// Takes the journal from a grant, and notes when an attempt's end is recorded.
-    pub(super) fn track_journal(&mut self, event: &Event) {
-        let (Event::Reply { reply: Ok(decided), .. }, Some(_)) = (event, &self.job.resumes) else {
-            return;
+    /// Adds the grant's journal, if it has one, to the request.
+    pub(super) fn attach_journal(&mut self) {
+        let Some(journal) = self.resender.journal() else { return };
+        self.job.store_policy.continues_journal = Some(journal.may_have_begun());
+        headers::set_journal(&mut self.job.outgoing.headers, Some(journal));
+    }
+
+    /// Converts a response to an event, with what it shows about the journal.
+    pub(super) fn read_response(&self, reply: &UpstreamResponse) -> Input {
+        let (policy, store) = (&self.job.store_policy, &self.job.backend);
+        let (status, disposition) = (policy.status(reply), policy.disposition(reply));
+        if let Disposition::Store(stored) = &disposition {
+            self.job.terms.traffic.count_stored(stored.status);
+        }
+        let response = Upstream::Answered { status, disposition };
+        let progress = policy.progress(&reply.head, reply.body.whole());
+        let (Some(operation), Some(progress)) = (&self.operation, progress) else {
+            return Input::Attempt(Event::Upstream(response));
         };
-        match &decided.outcome {
-            Outcome::Granted { grant, journal, .. } if Some(grant.fence) > self.resends.fence => {
-                self.resends.fence = Some(grant.fence);
-                self.job.store_policy.continues_journal =
-                    journal.as_ref().map(|it| it.may_have_begun());
-                headers::set_journal(&mut self.job.outgoing.headers, journal.as_deref());
-            }
-            Outcome::Unknown { takeover } => self.resends.is_recorded = *takeover,
-            _ => {}
-        }
+        operation.observe(store, &progress);
+        let asked =
+            progress.invites_resend().then(|| retry_after(&reply.head.headers, store.wall()));
+        Input::Response { response, progress, retry_after: asked.flatten().unwrap_or_default() }
     }
+}
 
-    /// Notes what the upstream's response shows about the journal.
-    pub(super) fn read_marker(&mut self, UpstreamResponse { head, body, .. }: &UpstreamResponse) {
-        self.resends.progress = self.job.store_policy.progress(head, body.whole());
-        if let (Some(operation), Some(progress)) = (&self.job.resumes, &self.resends.progress) {
-            journal::observe(operation, progress);
-        }
-    }
+/// The pause that a response asks for. A date counts from the response's own, if it has one.
+fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Millis> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let date = |name| {
+        let millis = DateTime::parse_from_rfc2822(text(name)?).ok()?.timestamp_millis();
+        millis.try_into().ok().map(Timestamp::from_millis)
+    };
+    // Connect sends trailers as headers, with a prefix.
+    let pushback = headers.iter().find(|it| it.0.as_str().ends_with("grpc-retry-pushback-ms"));
+    let pushback = pushback.and_then(|it| it.1.to_str().ok()?.parse().ok()).map(Millis::new);
+    let seconds = text(RETRY_AFTER).and_then(|it| it.parse().ok()).map(Millis::from_secs);
+    pushback.or(seconds).or_else(|| Some(date(RETRY_AFTER)?.since(date(DATE).unwrap_or(now))))
+}
 
-    /// Adds the handler's marker to the command that ends its attempt.
-    pub(super) fn with_marker(&self, action: Action) -> Action {
-        let Action::Submit { number, command } = action else { return action };
-        Action::Submit {
-            number,
-            command: journal::reported(&self.job.backend, command, self.resends.progress.as_ref()),
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Responds with an execution's result, unless another attempt may improve on it.
-    pub(super) fn respond_or_withhold(&mut self, reply: ClientResponse) {
-        use ClientResponse::{Indeterminate, OutcomeUnknown, ShardUnavailable, Unreachable};
-        let Some(is_continued) = self.job.store_policy.continues_journal else {
-            return self.respond(reply);
-        };
-        let Resends { progress, withheld, is_resend, .. } = &mut self.resends;
-        match (reply, progress) {
-            (OutcomeUnknown(_), Some(Progress::Marked(Marker::Blocked(_)))) => {
-                self.respond(Indeterminate);
-            }
-            (reply @ OutcomeUnknown(_), progress)
-                if progress.as_ref().is_none_or(Progress::invites_resend) =>
-            {
-                *withheld = Some(reply);
-            }
-            (Unreachable { .. }, _) if is_continued => {
-                *withheld = Some(Unreachable { earlier_may_have_run: true });
-            }
-            (ShardUnavailable, _) if *is_resend && self.refusal.is_none() => {
-                *withheld = Some(ShardUnavailable);
-            }
-            // These rejections describe whatever has replaced the grant, not this request.
-            (
-                Indeterminate
-                | ClientResponse::Reused { .. }
-                | ClientResponse::OtherOperation
-                | ClientResponse::Forgetting { .. },
-                _,
-            ) if *is_resend => self.respond(OutcomeUnknown(UnknownCause::GrantLost)),
-            (reply, _) => self.respond(reply),
+    #[test]
+    fn retry_after_is_read_in_each_form() {
+        for (lines, expected) in [
+            ("retry-after=120", Some(120_000)),
+            ("retry-after=Thu, 01 Jan 1970 00:01:00 GMT", Some(59_000)),
+            ("retry-after=Thu, 01 Jan 1970 00:00:00 GMT", Some(0)),
+            ("retry-after=1 Jan 2030 00:01 GMT;date=1 Jan 2030 00:00 GMT", Some(60_000)),
+            ("grpc-retry-pushback-ms=250", Some(250)),
+            ("retry-after=18446744073709551615", Some(u64::MAX)),
+            ("retry-after=-1", None),
+            ("retry-after=soon", None),
+        ] {
+            let pairs = lines.split(';').filter_map(|it| it.split_once('='));
+            let headers = pairs.map(|it| (it.0.parse().unwrap(), it.1.parse().unwrap())).collect();
+            let found = retry_after(&headers, Timestamp::from_millis(1000));
+            assert_eq!(found.map(Millis::get), expected, "{lines}");
         }
     }
 }

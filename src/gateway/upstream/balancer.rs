@@ -76,7 +76,6 @@ impl Upstream {
 
     /// Resolves once the replica of `connection` has stopped responding to health checks, and
     /// another is healthy. That shows nothing about a request on the connection.
-    #[allow(dead_code)]
     pub(crate) fn frozen(
         &self,
         connection: &Connection,

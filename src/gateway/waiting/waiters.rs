@@ -69,7 +69,7 @@ impl Waiters {
 
 impl Waiter {
     /// Waits until the key is no longer in progress.
-    pub(super) async fn finished(self) {
+    pub(super) async fn finished(&self) {
         self.finished.clone().await;
     }
 }

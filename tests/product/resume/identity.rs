@@ -50,7 +50,7 @@ fn blocked_request_keeps_its_journal_across_release_renaming_and_resharding() {
 fn released_rejection_frees_the_key_for_a_new_request() {
     run(async {
         let (cluster, upstream) = start("store = { '402' = 'release' }").await;
-        script(&upstream, &[(500, ""), (402, "complete"), (201, "complete")]);
+        script(&upstream, &[(502, ""), (402, "complete"), (201, "complete")]);
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 402);
         assert_eq!(Order::new("k").body("{}").post(cluster.gateway(0)).await.status, 201);
         let sent = journals(&upstream, "k");
@@ -63,7 +63,7 @@ fn released_rejection_frees_the_key_for_a_new_request() {
 fn request_is_not_resumed_once_its_operation_fails_closed() {
     run(async {
         let (cluster, upstream) = start("").await;
-        script(&upstream, &[(500, ""), (403, "")]);
+        script(&upstream, &[(502, ""), (403, "")]);
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.code(), "outcome-unknown");
         let closed = rules("").replace("'resume'", "'fail_closed'");
         assert_eq!(cluster.apply(0, &closed, false).await.status, 200);
@@ -83,7 +83,7 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
         let (mut cluster, upstream) = start(&others("", "")).await;
         let gateway = cluster.gateway(0);
         let post = async |key| Order::new(key).deliver(gateway).await;
-        script(&upstream, &[(500, ""), (403, ""), (201, "complete")]);
+        script(&upstream, &[(502, ""), (403, ""), (201, "complete")]);
         assert_eq!(post("open").await.code(), "outcome-unknown");
         cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
         for key in ["lost", "late"] {

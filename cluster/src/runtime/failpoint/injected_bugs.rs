@@ -96,11 +96,13 @@ pub enum Bug {
     GivesUpByFirstCopy,
     /// A replica that lags behind what the claim has seen reports the key as in progress.
     InProgressFromBehind,
+    /// A simulated gateway resends with a claim that does not name its previous grant.
+    ResendNamesNoGrant,
 }
 
 impl Bug {
     /// Every injectable bug.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::VoteNotSynced,
         Self::AppendNotSynced,
         Self::LeaderRestored,
@@ -142,6 +144,7 @@ impl Bug {
         Self::ClaimsAgainUnconfirmed,
         Self::GivesUpByFirstCopy,
         Self::InProgressFromBehind,
+        Self::ResendNamesNoGrant,
     ];
 
     /// Looks up a bug by its variant name.

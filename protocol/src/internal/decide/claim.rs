@@ -164,6 +164,12 @@ fn over(
     if generation.journal.is_some() && !resume::resumes(context, generation, claim) {
         return Decision::keep(Outcome::Indeterminate);
     }
+    // The gateway that saw the crash times its own resend.
+    if claim.journal.as_ref().is_some_and(|it| it.limits_crashes && it.resends.is_none())
+        && let Some(lease_until) = generation.paused_until(context.now)
+    {
+        return Decision::keep(Outcome::InProgress { lease_until });
+    }
     if quarantine::forbids_takeover(context, generation, claim) {
         let queued = generation.in_state(State::Indeterminate { since: context.now });
         return Decision::put(queued, Outcome::Indeterminate);
@@ -199,7 +205,8 @@ fn over(
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)
     };
-    grant(taken_over.with_attempt(claim))
+    let crashes = if claim.limits_crashes() { generation.crashes() } else { 0 };
+    grant(taken_over.with_journal(|it| it.crashes = crashes).with_attempt(claim))
 }
 
 /// Decides a claim on an indeterminate key, and persists that state if it is not stored yet.

@@ -2,6 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::command::{Grant, Outcome};
+use crate::internal::journal::Stop;
 use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::{Generation, OnUnknown, State};
 use crate::lease::Token;
@@ -105,6 +106,11 @@ pub(super) fn unknown(
 ) -> Option<Decision> {
     let generation = unfinished(row, grant)?;
     Some(match row {
+        _ if cause == Cause::Crashing && generation.is_resumable() => {
+            let queued = generation.in_state(State::Indeterminate { since: context.now });
+            let stopped = queued.with_journal(|it| it.stop = Some(Stop::Blocked(None)));
+            Decision::put(stopped.caused_by(cause), Outcome::Unknown { takeover: false })
+        }
         Row::Leased(..) if generation.terms.on_unknown == OnUnknown::Forget => {
             Decision::put(generation.to_tombstone(context), Outcome::Unknown { takeover: true })
         }

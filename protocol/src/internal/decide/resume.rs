@@ -2,7 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::command::{Claim, Grant, Outcome};
-use crate::internal::journal::{Journal, Marker, Stop};
+use crate::internal::journal::{Journal, Marker, Stop, crash_pause};
 use crate::internal::lineage::{AttemptOutcome, Handover};
 use crate::internal::record::{Generation, State, Watermark};
 use crate::time::Timestamp;
@@ -29,6 +29,7 @@ pub(super) fn new_journal(
         provider: claimed.provider,
         is_restored: !is_known && context.now < claimed.restored_until,
         is_continued: false,
+        crashes: 0,
         stop: claimed.is_suspended.then_some(Stop::Unjournaled),
         restored_until: claimed.restored_until,
         watermark: None,
@@ -44,6 +45,7 @@ impl Journal {
         Some(Box::new(Self {
             provider: self.provider.min(claimed.provider),
             is_continued: true,
+            crashes: 0,
             stop: claimed.is_suspended.then_some(Stop::Unjournaled),
             restored_until: claimed.restored_until,
             watermark: None,
@@ -63,7 +65,32 @@ impl Journal {
     }
 }
 
+impl Claim {
+    /// Whether a retry or a lookup can finish the request if its holder dies.
+    pub fn outlives_holder(&self) -> bool {
+        self.journal.is_some() || self.lookup_max_age.is_some()
+    }
+
+    pub(crate) fn limits_crashes(&self) -> bool {
+        self.journal.as_ref().is_some_and(|it| it.limits_crashes)
+    }
+}
+
 impl Generation {
+    /// The end of the pause, if a request that keeps crashing its handler is in one at `now`.
+    pub fn paused_until(&self, now: Timestamp) -> Option<Timestamp> {
+        let pause = crash_pause(self.crashes()).filter(|_| self.cause().is_crash())?;
+        Some(self.granted_at.plus(pause)).filter(|until| now < *until && self.is_resumable())
+    }
+
+    /// The request's crashes, including that of the latest attempt.
+    pub(super) fn crashes(&self) -> u32 {
+        let latest = self.recorded_attempts().last().map(|it| it.outcome);
+        let latest = latest.unwrap_or(AttemptOutcome::Unknown(self.cause()));
+        let has_crashed = matches!(latest, AttemptOutcome::Unknown(cause) if cause.is_crash());
+        self.journal.as_ref().map_or(0, |it| it.crashes.saturating_add(has_crashed.into()))
+    }
+
     /// Whether a retry resumes this request while it has neither an outcome nor a lease.
     pub fn is_resumable(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.stop.is_none())

@@ -17,6 +17,11 @@ const TOO_EARLY: u16 = 425;
 /// Renewals per lease duration. Renewing early leaves time to retry after a failure.
 const RENEWALS_PER_LEASE: u64 = 3;
 
+/// How often a gateway renews a claim that [outlives](crate::internal::Claim::outlives_holder) it,
+/// so that a duplicate can tell a dead gateway from a slow API. Stripe's libraries may make their
+/// last retry one second after a failure.
+pub const HEARTBEAT: Millis = Millis::new(750);
+
 /// An execution whose request may have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Running {
@@ -153,7 +158,8 @@ impl Execution {
     }
 
     fn renewal_interval(&self) -> Millis {
-        Millis::new(self.claim.lease.get() / RENEWALS_PER_LEASE)
+        let interval = Millis::new(self.claim.lease.get() / RENEWALS_PER_LEASE);
+        if self.has_heartbeat { interval.min(HEARTBEAT) } else { interval }
     }
 
     fn send(&mut self, now: Millis, held: ActiveGrant, actions: &mut Vec<Action>) {

@@ -20,6 +20,7 @@ export const CAUSES = {
   timeout: "Upstream timeout",
   upstream_status: "Upstream status",
   reported: "Reported by worker",
+  crashing: "Keeps crashing its handler",
   handler_error: "Handler raised an error",
   incomplete: "Journal unfinished",
   blocked: "Blocked on a step",

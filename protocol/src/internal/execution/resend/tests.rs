@@ -1,0 +1,251 @@
+//! Runs many requests of one operation against the real shard rules, in simulated time.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::internal::decide::{Context, Next};
+use crate::internal::execution::Disposition;
+use crate::internal::journal::JournalClaim;
+use crate::internal::record::{OnUnknown, Retention};
+use crate::internal::{CommandOutput, Record, RecordPolicy, decide};
+use crate::response::{StoredBody, StoredResponse};
+use crate::{Fingerprint, RecordName, Timestamp};
+
+const MINUTE: u64 = 60_000;
+
+/// What the API does with an attempt.
+#[derive(Clone, Copy)]
+enum Api {
+    SucceedsAfter(u64),
+    /// Responds without a marker, with this status and `Retry-After`.
+    Fails(u16, u64),
+    /// Breaks this and every other running attempt.
+    Crashes,
+    Freezes,
+    Refuses,
+}
+
+#[derive(Default)]
+struct World {
+    now: u64,
+    serial: u64,
+    operation: OperationState,
+    records: BTreeMap<u64, Record>,
+    /// The key and machine of each client request.
+    requests: Vec<(u64, Resender)>,
+    events: BTreeMap<(u64, u64), (usize, Input)>,
+    /// Each has a key and a time.
+    sends: Vec<(u64, u64)>,
+    answers: Vec<(u64, u64, ClientResponse)>,
+}
+
+/// Runs client requests, each a key and a time, against an API that gets the same.
+fn run(has_journal: Option<bool>, clients: &[(u64, u64)], api: impl Fn(u64, u64) -> Api) -> World {
+    let (mut world, mut clients) = (World::default(), clients.to_vec());
+    world.operation.has_journal = has_journal;
+    clients.sort_by_key(|it| it.1);
+    for (key, at) in clients {
+        world.run_until(at, &api);
+        world.request(key, &api);
+    }
+    world.run_until(10 * MINUTE, &api);
+    assert!(world.requests.iter().all(|it| it.1.stage == Stage::Finished));
+    assert_eq!(world.answers.len(), world.requests.len());
+    world
+}
+
+fn response(status: u16, disposition: Disposition, retry_after: u64) -> Input {
+    let progress = Progress::of(status, (status == 201).then_some(Marker::Complete), true);
+    let response = Upstream::Answered { status, disposition };
+    Input::Response { response, progress, retry_after: Millis::from_secs(retry_after) }
+}
+
+impl World {
+    fn identity(&mut self) -> (ShardPosition, HolderId, Token) {
+        self.serial += 1;
+        let seen =
+            ShardPosition { epoch: 0, index: self.serial, time: Timestamp::from_millis(self.now) };
+        (seen, HolderId::of(b"", &self.serial.to_be_bytes()), Token::new([0; 16]))
+    }
+
+    fn request(&mut self, key: u64, api: &dyn Fn(u64, u64) -> Api) {
+        let (name, minute) =
+            (RecordName::from_bytes(key.to_be_bytes().into()), Millis::new(MINUTE));
+        let (seen, holder, token) = self.identity();
+        let journal = JournalClaim { limits_crashes: true, ..JournalClaim::new(&name, minute) };
+        let (retention, on_unknown) = (Retention::Forever, OnUnknown::FailClosed);
+        let mut claim = Claim {
+            name,
+            seen,
+            holder,
+            token,
+            journal: Some(Box::new(journal)),
+            naming: 0,
+            keeps_attempts: true,
+            lookup_max_age: None,
+            operation: None,
+            print: Fingerprint { version: 1, digest: [1; 32] }.into(),
+            search_terms: Vec::new(),
+            provisional: false,
+            quarantine: None,
+            lease: Millis::from_secs(10),
+            terms: RecordPolicy { retention, on_unknown, max_execution: minute },
+        };
+        claim.print.set_details(vec![1]).unwrap();
+        let (answer_within, seed) = (Millis::from_secs(30), self.serial ^ self.now);
+        let schedule = Schedule { answer_within, resend_for: minute, responds_early: false, seed };
+        let (resender, outputs) = Resender::begin(claim, schedule, Millis::new(self.now));
+        self.requests.push((key, resender));
+        outputs.into_iter().for_each(|it| self.perform(self.requests.len() - 1, it, api));
+    }
+
+    fn run_until(&mut self, end: u64, api: &dyn Fn(u64, u64) -> Api) {
+        while let Some(next) = self.events.first_entry().filter(|it| it.key().0 <= end) {
+            let ((now, _), (id, input)) = next.remove_entry();
+            let resender = &mut self.requests[id].1;
+            let timer = resender.wake_at();
+            let outputs = resender.handle(Millis::new(now), input, &mut self.operation);
+            self.now = now;
+            if let Some(at) = resender.wake_at().filter(|at| Some(*at) != timer) {
+                self.after(at.get() - now, id, Input::Attempt(Event::Wake));
+            }
+            outputs.into_iter().for_each(|it| self.perform(id, it, api));
+        }
+        self.now = end;
+    }
+
+    fn after(&mut self, millis: u64, id: usize, input: Input) {
+        self.serial += 1;
+        self.events.insert((self.now + millis, self.serial), (id, input));
+    }
+
+    fn perform(&mut self, id: usize, output: Output, api: &dyn Fn(u64, u64) -> Api) {
+        let (key, upstream) = (self.requests[id].0, |it| Input::Attempt(Event::Upstream(it)));
+        let Output::Attempt(action) = output else {
+            let identity = self.identity();
+            return self.after(0, id, Input::Prepared(Some(identity)));
+        };
+        self.sends.extend((action == Action::Send).then_some((key, self.now)));
+        let input = match (action, api(key, self.now)) {
+            (Action::Submit { number, command }, _) => {
+                Input::Attempt(Event::Reply { number, reply: Ok(self.apply(id, command)) })
+            }
+            (Action::Connect { .. }, Api::Refuses) => upstream(Upstream::Unsent { pooled: false }),
+            (Action::Connect { .. }, _) => upstream(Upstream::Ready),
+            (Action::Send, Api::SucceedsAfter(millis)) => {
+                let stored =
+                    StoredResponse { status: 201, headers: vec![], body: StoredBody::Omitted };
+                return self.after(millis, id, response(201, Disposition::Store(stored), 0));
+            }
+            (Action::Send, Api::Fails(status, wait)) => {
+                response(status, Disposition::Unknown, wait)
+            }
+            (Action::Send, Api::Freezes) => Input::Frozen,
+            (Action::Send, _) => {
+                self.events.retain(|_, it| !matches!(it.1, Input::Response { .. }));
+                return (0..self.requests.len())
+                    .for_each(|id| self.after(0, id, upstream(Upstream::Broken)));
+            }
+            (Action::Answer(answer), _) => return self.answers.push((key, self.now, answer)),
+            _ => return,
+        };
+        self.after(1, id, input);
+    }
+
+    fn apply(&mut self, id: usize, mut command: Command) -> CommandOutput {
+        let basis @ ShardPosition { epoch, index, time: now } = self.identity().0;
+        let ((key, resender), next_fence) = (&self.requests[id], Fence::new(0, index));
+        if let Command::Unknown { cause, .. } = &mut command {
+            *cause = resender.cause();
+        }
+        let context =
+            Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
+        let decision = decide(&context, self.records.get(key), &command);
+        if let Next::Put(record) = decision.next {
+            self.records.insert(*key, record);
+        }
+        CommandOutput { outcome: decision.outcome, basis }
+    }
+
+    fn sends_of(&self, key: u64) -> Vec<u64> {
+        self.sends.iter().filter(|it| it.0 == key).map(|it| it.1).collect()
+    }
+
+    fn stopped(&self) -> Vec<u64> {
+        let records = self.records.iter().filter(|it| !it.1.generation().unwrap().is_resumable());
+        records.map(|it| *it.0).collect()
+    }
+
+    fn is_completed(&self, key: u64) -> bool {
+        matches!(self.records[&key].generation().unwrap().state, crate::record::State::Done { .. })
+    }
+}
+
+#[test]
+fn failing_operation_gets_under_five_times_its_load_and_then_drains() {
+    // Eight keys a second, whose clients retry twice.
+    let tries = |key| [0, 500, 1500].map(|after| (key, key * 125 + after));
+    let api = |_, now| if now < MINUTE { Api::Fails(500, 0) } else { Api::SucceedsAfter(100) };
+    let world = run(Some(true), &Vec::from_iter((0..480).flat_map(tries)), api);
+    assert!(world.sends.iter().filter(|it| it.1 < MINUTE).count() < 5 * 480);
+    assert!((80..480).all(|key| world.is_completed(key)));
+    assert!(world.sends.iter().all(|it| it.1 < MINUTE + 10_000));
+}
+
+#[test]
+fn retry_after_delays_the_resend_or_is_left_to_the_client() {
+    for (seconds, resends, is_awaited) in [(5, 1, true), (45, 1, false), (120, 0, false)] {
+        let api = |_, now| if now < 10 { Api::Fails(503, seconds) } else { Api::SucceedsAfter(1) };
+        let world = run(Some(true), &[(0, 0)], api);
+        assert_eq!(world.sends.len(), 1 + resends);
+        assert!(world.sends[1..].iter().all(|it| it.1 > seconds * 1000));
+        let (_, at, answer) = &world.answers[0];
+        assert_eq!((*at > 10, *answer == ClientResponse::Own), (is_awaited, is_awaited));
+    }
+}
+
+#[test]
+fn crashing_request_slows_down_and_stops_however_often_its_client_retries() {
+    for tries in [1, 600] {
+        let clients = Vec::from_iter((0..tries).map(|n| (0, n * 100)));
+        let world = run(Some(true), &clients, |_, _| Api::Crashes);
+        let sends = world.sends_of(0);
+        assert_eq!((sends.len(), world.stopped()), (5, vec![0]));
+        assert!(sends[2] > 1250 && sends[4] > 8750, "{sends:?}");
+    }
+}
+
+#[test]
+fn requests_beside_a_crashing_one_finish() {
+    for start in 0..100 {
+        let clients = Vec::from_iter((0..30).map(|key| (key, start + key * 10)));
+        let api = |key, _| if key == 29 { Api::Crashes } else { Api::SucceedsAfter(3000) };
+        let world = run(Some(true), &clients, api);
+        assert!((0..29).all(|key| world.is_completed(key)), "{start}");
+        assert!(world.sends_of(29).len() <= 8, "{start}");
+    }
+}
+
+#[test]
+fn outage_behind_a_proxy_stops_no_request() {
+    for (clients, api) in [(&[(0, 0)][..], Api::Fails(502, 0)), (&[(0, 0), (1, 500)], Api::Crashes)]
+    {
+        let world = run(Some(true), clients, |_, _| api);
+        assert!(world.sends_of(0).len() > 5 && world.stopped().is_empty());
+    }
+}
+
+#[test]
+fn operation_without_a_marker_resends_once_and_only_after_a_crash() {
+    let sends = |has_journal, api| run(has_journal, &[(0, 0)], |_, _| api).sends.len();
+    let failures = [Api::Crashes, Api::Fails(502, 0), Api::Freezes, Api::Fails(500, 0)];
+    assert_eq!(failures.map(|api| sends(None, api)), [2, 2, 2, 1]);
+    assert_eq!(failures.map(|api| sends(Some(false), api)), [1; 4]);
+
+    let restarts = |_, now| match now {
+        ..10 => Api::Crashes,
+        10..20_000 => Api::Refuses,
+        _ => Api::SucceedsAfter(1),
+    };
+    assert_eq!(run(None, &[(0, 0)], restarts).answers[0].2, ClientResponse::Own);
+}
