@@ -13,7 +13,8 @@ x-node: &node
   group_add: ["${SECRETS_GID:-0}"]
   configs:
     - { source: process, target: /etc/oncegate/oncegate.toml }
-  stop_grace_period: 30s
+  # Must exceed gateway.finish_within + 9 s.
+  stop_grace_period: 75s
   ulimits:
     nofile: 65536
   healthcheck:

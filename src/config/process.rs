@@ -44,8 +44,8 @@ pub(crate) const API_PORT: u16 = 7201;
 /// Upper bound on `max_request_body`. Bodies are fully buffered.
 const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(64);
 
-/// Default drain timeout. Including leadership transfer, shutdown takes under ten seconds.
-pub(crate) const FINISH_WITHIN: Millis = Millis::from_secs(6);
+/// Default drain timeout. It covers the default `max_execution`.
+pub(crate) const FINISH_WITHIN: Millis = Millis::from_secs(60);
 
 /// Maximum drain timeout, for long executions.
 const FINISH_WITHIN_MAX: Millis = Millis::from_secs(15 * 60);

@@ -63,11 +63,28 @@ fn serve_and_dev_survive_a_hangup_with_closed_output() {
 }
 
 #[test]
-fn sigterm_ends_a_node_whose_storage_hangs() {
+fn sigterm_lets_a_slow_request_finish() {
     run(async {
         let (mut cluster, upstream) = prepare().await;
         cluster.start(0, &[]);
         cluster.ready().await;
+        let order = Order::new("k").path("/orders?hold=10000");
+        let gateway = cluster.gateway(0);
+        let (response, status) = tokio::join!(order.post(gateway), async {
+            until("the request runs", async || upstream.executions("k") == 1).await;
+            cluster.stop(0).await
+        });
+        assert_eq!((response.status.as_u16(), status), (201, Some(0)));
+    });
+}
+
+#[test]
+fn sigterm_ends_a_node_whose_storage_hangs() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut setup = Setup::single(policy(&["a"], ""), upstream.address);
+        setup.gateway = "finish_within = '6s'\n".to_owned();
+        let mut cluster = setup.start().await;
         let order = Order::new(&fresh_key());
         assert_eq!(order.post(cluster.gateway(0)).await.status, 201);
         let hang = cluster.hang_log(0);

@@ -72,7 +72,7 @@ gateways:
   # Sets answers_from. Use "proxy" if a sidecar, mesh or load balancer is between the gateways and
   # your API. Empty means "application", or the value in extraConfig.
   answersFrom: ""
-  finishWithinSeconds: 6
+  finishWithinSeconds: 60
   serviceType: ClusterIP
   zoneSpread: ScheduleAnyway
   resources:
