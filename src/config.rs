@@ -49,7 +49,7 @@ pub(crate) use process::address::{is_loopback, parse_peer_address};
 pub use process::address::{parse_upstream, unreachable_addr};
 pub(crate) use process::options::ProcessOptions;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
-pub(crate) use route::{PathParameter, is_target, normalize_path, parse_unlisted};
+pub(crate) use route::{PathParameter, is_target, normalize_path, parse_unlisted, spelling};
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;
 pub(crate) use route_match::sub_account_of;
@@ -174,8 +174,9 @@ pub struct Policy {
     pub(crate) admin_options: policy::admins::AdminOptions,
     /// Home names by tenant.
     at_home: HashMap<String, String>,
-    /// The operations, most specific route first. The first match wins.
+    /// The operations, most specific route first.
     operations: Vec<Arc<OperationSettings>>,
+    pub(crate) routes: policy::routes::Routes,
     /// The public views of `operations`.
     views: Vec<Operation>,
     /// Indexes into `operations`, by name.

@@ -10,6 +10,7 @@ pub(crate) mod encryption;
 pub(crate) mod field_key;
 pub(crate) mod journal;
 pub(crate) mod latency;
+pub(crate) mod misrouted;
 pub(crate) mod naming;
 pub(crate) mod policy;
 pub(crate) mod quarantine;

@@ -170,6 +170,12 @@ impl Tenants {
         digest_key: impl Future<Output = Result<[u8; 32], Problem>>,
     ) -> Result<Identity, Problem> {
         self.refuse_suspended_key(head, callers)?;
+        if callers.needs_credential {
+            // Only the verdict counts, so any digest key will do.
+            let (anyone, unused) = (Callers::default(), async { Ok([0; 32]) });
+            Box::pin(self.identify_with(head, &anyone, |key| self.api_key(key), now, unused))
+                .await?;
+        }
         self.identify_with(head, callers, |key| self.api_key(key), now, digest_key).await
     }
 

@@ -7,6 +7,7 @@ mod changes;
 mod document;
 mod former;
 mod isolation;
+mod paths;
 mod precedents;
 mod sets;
 #[cfg(test)]
@@ -14,6 +15,6 @@ mod tests;
 
 pub(crate) use changes::{Barrier, PolicyChange, identifies_alike};
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
-pub(crate) use former::{FormerNamings, NO_BOUNDARY, NamingEnd};
+pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
 pub(crate) use precedents::{LookupReach, Precedent, Precedents};
 pub(crate) use sets::SetNames;

@@ -1,5 +1,6 @@
 //! Reads one `[[operation]]`, falling back to `[defaults]`.
 
+pub(super) mod aliases;
 pub(super) mod body_rules;
 pub(super) mod callers;
 pub(super) mod echo;
@@ -123,12 +124,18 @@ pub(super) fn listed(section: &mut Section<'_>) -> Option<OperationSettings> {
         lint::operation_name(section, name, matched.value);
     }
     let service = services::name(section, "service");
+    let aliases = aliases::read(section, route.as_ref());
     let operation = view(section, services::qualify(service, text.to_owned()), route);
     let operation = operation.inspect(|it| profile::lint_stripe(section, it));
     let settings = OperationSettings::read(section, operation.filter(|it| it.route.is_some()));
     let is_exempt = is_exempt(section);
     section.finish();
-    settings.map(|it| OperationSettings { service: service.map(str::to_owned), is_exempt, ..it })
+    settings.map(|it| OperationSettings {
+        service: service.map(str::to_owned),
+        is_exempt,
+        aliases,
+        ..it
+    })
 }
 
 /// Reads `protect`. An exempt operation must not have settings that suggest protection.

@@ -9,6 +9,7 @@ pub(super) mod homes;
 pub(super) mod lookup;
 pub(crate) mod reserved;
 pub(crate) mod route_lists;
+pub(super) mod routes;
 pub(crate) mod services;
 pub(super) mod tenant_blocks;
 
@@ -160,6 +161,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         audit_retention: audit_retention?,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),
         by_name,
+        routes: routes::Routes::new(&operations, &unlisted),
         views: operations.iter().map(|it| it.view.clone()).collect(),
         operations: operations.into_iter().map(Into::into).collect(),
         unlisted: unlisted.into(),
@@ -212,6 +214,7 @@ fn operations(
     let whole: Vec<(Range<usize>, &Operation)> =
         read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), &it.view))).collect();
     services.check(section, &read);
+    operation::aliases::check(section, &services, &read);
     for service in services.names().into_iter().map(Some).chain([None]) {
         let own = whole.iter().filter(|(_, it)| services.split(&it.name).0 == service);
         let own: Vec<_> = own.cloned().collect();

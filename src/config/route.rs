@@ -15,6 +15,7 @@ mod framework;
 mod parameter;
 mod percent;
 mod segment;
+pub(crate) mod spelling;
 
 /// A method and a path pattern: `POST /v1/charges/{id}/capture`, `POST /v1/jobs/{id}:cancel` or
 /// `POST /v1/files/{*rest}`.
@@ -133,6 +134,12 @@ impl Route {
         self.matches(method, &RequestPath::new(path))
     }
 
+    /// Like [`Self::is_of`], for any spelling of the path.
+    pub(crate) fn may_be_of(&self, method: &Method, path: &str) -> bool {
+        let path = RequestPath::new(path);
+        self.matches(method, &path) || (self.method == method && self.has_spelling(&path))
+    }
+
     /// Whether some request matches both routes.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let length = self.segments.len().max(other.segments.len());
@@ -145,7 +152,7 @@ impl Route {
 
     /// Whether adding this route may take requests from `other`.
     pub(crate) fn may_capture(&self, other: &Self) -> bool {
-        self.overlaps(other) && self.precedence() >= other.precedence()
+        self.overlaps(other) && (self.precedence() >= other.precedence() || self.crosses(other))
     }
 
     /// Among matching routes the highest wins: most literal segments, then longest suffixes, then
@@ -161,18 +168,26 @@ impl Route {
         (literals, suffixes, !self.rest, self.segments.len())
     }
 
-    /// Whether routes of equal length overlap and neither is strictly more specific.
+    /// Whether both match the same requests.
     pub(super) fn ambiguous_with(&self, other: &Self) -> bool {
-        if self.segments.len() != other.segments.len() || !self.overlaps(other) {
-            return false;
-        }
-        let covers = |wide: &Self, narrow: &Self| {
-            wide.segments.iter().zip(&narrow.segments).all(|(wide, narrow)| wide.covers(narrow))
-        };
-        match (covers(self, other), covers(other, self)) {
-            (true, true) => self.rest == other.rest,
-            (left, right) => left == right,
-        }
+        (&self.method, &self.segments, self.rest) == (&other.method, &other.segments, other.rest)
+    }
+
+    /// Whether routes of equal length overlap, and each has a segment that is narrower than the
+    /// other's, as `/{id}/refund` and `/files/{name}` do.
+    pub(super) fn crosses(&self, other: &Self) -> bool {
+        let pairs = || self.segments.iter().zip(&other.segments);
+        self.segments.len() == other.segments.len()
+            && self.overlaps(other)
+            && pairs().any(|(own, other)| !own.covers(other))
+            && pairs().any(|(own, other)| !other.covers(own))
+    }
+
+    /// Whether this route is the narrower one in the first segment that differs. Of two routes that
+    /// cross, that one wins.
+    pub(super) fn is_narrower_first(&self, other: &Self) -> bool {
+        let mut pairs = self.segments.iter().zip(&other.segments);
+        pairs.find(|(own, other)| own != other).is_some_and(|(own, other)| other.covers(own))
     }
 
     /// The route without parameter names. `{*rest}` has the shape of `{name}`.

@@ -30,10 +30,14 @@ pub struct RouteMatch<'a> {
     pub operation: &'a Operation,
     /// All its settings, of which `operation` is the released view. Handlers use these.
     pub(crate) settings: &'a Arc<OperationSettings>,
-    /// The name used in record names: method and path for an unlisted route.
+    /// The name used in record names: method and canonical path for an unlisted route.
     pub name: Cow<'a, str>,
     /// Whether the operation is listed in the policy.
     pub listed: bool,
+    /// The canonical spelling of the request's path, unless it was sent that way.
+    pub(crate) path: Option<String>,
+    /// Whether the path matches no route as it stands, and is only another spelling of this one.
+    pub(crate) is_respelled: bool,
     pub(super) auth: &'a AuthOptions,
     /// The service, which is also the prefix of `name`.
     pub(crate) service: Option<&'a str>,

@@ -16,6 +16,7 @@ mod profiles;
 mod resume;
 mod route_lists;
 mod sharing;
+mod spellings;
 mod timing;
 mod upstreams;
 

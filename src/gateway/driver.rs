@@ -45,6 +45,7 @@ use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
+use crate::service::misrouted;
 use crate::service::{journal, submit};
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
@@ -245,11 +246,15 @@ impl Driver {
     /// Completes a shard's comparison. After a mismatch, the record's own rules may still match.
     async fn compared(&mut self, event: Event) -> Event {
         let event = match event {
-            Event::Reply { number, reply: Ok(decided) } if self.job.input.requires_match() => {
+            Event::Reply { number, reply: Ok(decided) }
+                if self.job.input.requires_match() || misrouted::is_possible(&decided) =>
+            {
                 let Job { backend, claim, input, .. } = &self.job;
                 let until = Instant::now() + SUBMIT_WAIT;
                 let checked = submit::withhold_unmatched(backend, claim, input, decided, until);
-                Event::Reply { number, reply: checked.await.map_err(|error| failure(&error)) }
+                let checked = checked.await;
+                self.refusal = checked.as_ref().err().filter(|it| it.is_lasting()).cloned();
+                Event::Reply { number, reply: checked.map_err(|error| failure(&error)) }
             }
             event => event,
         };

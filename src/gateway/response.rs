@@ -18,6 +18,7 @@ use super::headers::response_headers;
 use super::metrics;
 use crate::config::{Redelivery, ReplayMode};
 use crate::problem::{Code, Executed, PROBLEM, Problem, Style, read_problem_header};
+use crate::protocols::effect::OUTCOME;
 use crate::service::replay::{EXPIRES, REPLAYED, ReplayResponse, STALE};
 use crate::service::traffic::OperationTraffic;
 
@@ -141,6 +142,7 @@ fn stored(stored: StoredResponse) -> Response {
             response.headers_mut().append(name, value);
         }
     }
+    response.headers_mut().remove(OUTCOME);
     response
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, response};
+use http::{HeaderName, response};
 use protocol::Millis;
 use protocol::internal::execution::Disposition;
 use protocol::internal::journal::Progress;
@@ -18,7 +18,7 @@ use super::upstream::Reply;
 use crate::config::{Operation, is_stored_header};
 use crate::net::body::budget::BodyMemory;
 use crate::protocols::RequestShape;
-use crate::protocols::effect::{EffectRules, ResponseParts};
+use crate::protocols::effect::{EffectRules, ResponseParts, router};
 use crate::service::latency::LatencyTracker;
 
 /// How long to buffer a storable body after its head arrives. A slower body is treated as a stream
@@ -155,7 +155,7 @@ impl StorePolicy {
         match upstream_reply.effect {
             Effect::Store => Disposition::Store(StoredResponse {
                 status: upstream_reply.head.status.as_u16(),
-                headers: self.kept_headers(&upstream_reply.head.headers),
+                headers: self.kept_headers(&upstream_reply.head),
                 body: match &upstream_reply.body {
                     UpstreamBody::Whole(bytes) => self.stored_body(bytes),
                     UpstreamBody::Flowing(_) => StoredBody::Omitted,
@@ -179,7 +179,8 @@ impl StorePolicy {
     }
 
     /// The headers to store for replay, preserving duplicates.
-    fn kept_headers(&self, headers: &HeaderMap) -> Vec<StoredHeader> {
+    fn kept_headers(&self, head: &response::Parts) -> Vec<StoredHeader> {
+        let headers = &head.headers;
         let kept = |name: &HeaderName| {
             is_stored_header(&self.store_headers, name) || self.shape().stores_header(name, headers)
         };
@@ -190,6 +191,7 @@ impl StorePolicy {
                 name: name.as_str().to_owned(),
                 value: value.as_bytes().to_vec(),
             })
+            .chain(router::handler_mark(head.status.as_u16(), headers))
             .collect()
     }
 }

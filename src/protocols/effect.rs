@@ -17,6 +17,7 @@ use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 pub(super) mod evidence;
 pub(crate) mod journal;
+pub(crate) mod router;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -79,7 +80,9 @@ impl EffectRules {
         if let Some(kind) = self.request.json_rpc {
             return self.effect_of_json_rpc(kind, response);
         }
-        self.effect_of_rpc(response).unwrap_or_else(|| self.effect_of_encoded(response))
+        let usual =
+            self.effect_of_rpc(response).unwrap_or_else(|| self.effect_of_encoded(response));
+        self.request.respelled.map_or(usual, |path| router::effect(response, path, usual))
     }
 
     /// Compression must not hide a proxy's error page or a GraphQL result.

@@ -73,6 +73,9 @@ pub(crate) struct RequestShape {
     pub(super) rpc: Option<RpcProtocol>,
     pub(super) root_fields: RootFields,
     pub(super) json_rpc: Option<CallKind>,
+    /// The hash of a path that is not spelled as its route is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) respelled: Option<u32>,
 }
 
 impl RequestShape {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::Claim;
-use protocol::internal::record::RecordPolicy;
+use protocol::internal::record::{OnUnknown, RecordPolicy};
 use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
 use super::backend::Store;
@@ -82,16 +82,24 @@ impl<'a> ClaimBuilder<'a> {
         content: ClaimContent,
     ) -> Result<PreparedClaim, Problem> {
         let name = self.record.name.clone();
-        let details =
-            store.stores_details().then(|| self.details(&content, &name, store.hides_keys()));
+        let had_other_name = self.had_other_name(store);
+        let details = store.stores_details().then(|| self.details(&content, &name, store));
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
         let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
         let (policy, route, tenant) = (self.policy, self.route, &self.record.identity.tenant);
         let journal = super::journal::claim(store, self.policy, self.route, &name)?;
         let journal = journal.filter(|_| self.may_resume);
+        let input =
+            input.routed_as(self.record.upstream_key.as_ref().map(|_| route.settings.clone()));
         let mut prepared = self.finish(store, input, |_| name)?;
         let claim = &mut prepared.claim;
         claim.journal = journal;
+        if had_other_name {
+            claim.journal.iter_mut().for_each(|it| it.spans_restore = false);
+            if let OnUnknown::Takeover { by_client_key, .. } = &mut claim.terms.on_unknown {
+                *by_client_key = false;
+            }
+        }
         if is_indexed {
             let details = Details::decode(&claim.name, details.as_deref(), Fence::new(0, 0));
             claim.set_search_terms(details.terms());
@@ -103,7 +111,18 @@ impl<'a> ClaimBuilder<'a> {
         Ok(prepared)
     }
 
-    fn details(&self, content: &ClaimContent, name: &RecordName, hides_key: bool) -> Vec<u8> {
+    /// Whether a lost cluster may have named the request after its spelling, and so sent it with
+    /// another key and without a journal.
+    fn had_other_name(&self, store: &Store) -> bool {
+        let RouteMatch { settings, listed, path, is_respelled, .. } = self.route;
+        (*is_respelled || (!listed && path.is_some() && settings.is_key_scoped))
+            && self.policy.precedents.of(settings).is_some()
+            && self.policy.former.merged_at.map(|it| it.epoch())
+                >= store.with_quarantine(|it, _| it.epoch)
+    }
+
+    fn details(&self, content: &ClaimContent, name: &RecordName, store: &Store) -> Vec<u8> {
+        let hides_key = store.hides_keys();
         let origin = match (self.origin, content) {
             (Some(origin), ClaimContent::Request(request)) => &origin.with(&request.headers),
             (Some(origin), _) => origin,
@@ -117,6 +136,11 @@ impl<'a> ClaimBuilder<'a> {
             ForwardedKey::Derived { .. } => UpstreamKey::Derived,
             ForwardedKey::Scoped { .. } => UpstreamKey::Scoped,
         });
+        // A lookup by that key would miss the lost cluster's request.
+        let is_misleading = |key: &UpstreamKey<'_>| {
+            matches!(key, UpstreamKey::Scoped) && self.had_other_name(store)
+        };
+        let upstream_key = upstream_key.filter(|key| !is_misleading(key));
         let protocol = self.route.settings.protocol;
         NewDetails { origin, content, upstream_key, references, protocol, hides_key }.encode(name)
     }
@@ -126,9 +150,12 @@ impl<'a> ClaimBuilder<'a> {
     pub(crate) fn build_shadow(
         self,
         store: &Store,
-        content: ClaimContent,
+        mut content: ClaimContent,
         keyless: Option<&Scope>,
     ) -> Result<PreparedClaim, Problem> {
+        if let (ClaimContent::Request(request), Some(_)) = (&mut content, keyless) {
+            request.spell(self.route);
+        }
         let (record, operation) = (self.record, &self.route.name);
         let name = |fingerprint: &Fingerprint| match keyless {
             Some(scope) => {

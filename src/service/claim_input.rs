@@ -14,18 +14,20 @@ use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
-use crate::config::{OperationSettings, Policy, RouteMatch, Source};
+use crate::config::{OperationSettings, Source};
 use crate::net::body::decompress::Content;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
+use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
-use crate::service::naming::Framework;
+use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
 
 /// The length of the prefix that identifies the caller in a bound fingerprint.
 const CALLER_TAG_BYTES: usize = 8;
 
 /// A claim's content and outline key.
+#[derive(Clone)]
 pub(crate) struct ClaimInput {
     content: ClaimContent,
     /// `None` for opaque content, which has no outline.
@@ -38,6 +40,8 @@ pub(crate) struct ClaimInput {
     requires_match: bool,
     /// The protocol in which a replay will be delivered.
     protocol: Protocol,
+    /// The operation, if the request will pass through the API's router.
+    routed: Option<Arc<OperationSettings>>,
 }
 
 /// The content to fingerprint.
@@ -68,6 +72,7 @@ pub(crate) struct HttpRequest {
     pub(crate) route_path: Option<String>,
     /// How the application routes the request, if middleware received it.
     pub(crate) framework: Option<Arc<Framework>>,
+    pub(crate) spelling: Spelling,
     /// Set while several namings read the request.
     pub(crate) parsed: Option<Arc<ParsedBody>>,
 }
@@ -94,6 +99,7 @@ impl ClaimInput {
             may_meet_bound: false,
             requires_match: false,
             protocol: Protocol::Http,
+            routed: None,
         }
     }
 
@@ -118,6 +124,16 @@ impl ClaimInput {
 
     pub(crate) fn with_protocol(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
+    }
+
+    pub(crate) fn routed_as(self, routed: Option<Arc<OperationSettings>>) -> Self {
+        Self { routed, ..self }
+    }
+
+    /// The operation and the path that was sent, if a router will see it.
+    pub(crate) fn routed(&self) -> Option<(&OperationSettings, &str)> {
+        let ClaimContent::Request(request) = &self.content else { return None };
+        Some((self.routed.as_ref()?, request.path()))
     }
 
     pub(crate) fn requires_match(&self) -> bool {
@@ -145,7 +161,15 @@ impl ClaimInput {
                           if this is a retry, the request may have been executed";
             return Problem::new(Code::KeyReused, detail).may_have_executed();
         }
-        let problem = Problem::reused(self.differences(stored));
+        let differences = self.differences(stored);
+        if differences.is_empty()
+            && matches!(&self.content, ClaimContent::Request(it) if it.spelling.is_uncertain)
+        {
+            let detail = "this key was already used with a different request, or with another \
+                          spelling of its path; if this is a retry, spell the path as before";
+            return Problem::new(Code::KeyReused, detail).may_have_executed();
+        }
+        let problem = Problem::reused(differences);
         if self.caller.is_some() || !self.may_meet_bound {
             return problem;
         }
@@ -163,7 +187,12 @@ impl ClaimInput {
     pub(crate) async fn shape(self: &Arc<Self>) -> RequestShape {
         let input = Arc::clone(self);
         let read = move || match &input.content {
-            ClaimContent::Request(request) => input.protocol.shape(&request.fields()),
+            ClaimContent::Request(request) => {
+                let mut shape = input.protocol.shape(&request.fields());
+                shape.respelled =
+                    request.spelling.is_respelled.then(|| router::path_hash(request.path()));
+                shape
+            }
             ClaimContent::Payload(_) | ClaimContent::Opaque(_) => RequestShape::default(),
         };
         offload::run(if self.protocol == Protocol::Http { 0 } else { self.bytes() }, read).await
@@ -203,8 +232,8 @@ impl ClaimInput {
         }
     }
 
-    /// Recomputes the digest if `stored` uses other rules or another version than `own`. Returns it
-    /// only if it then matches `stored`.
+    /// Recomputes the digest if `stored` may have other rules, another version or another spelling
+    /// of the target than `own`. Returns it only if it then matches `stored`.
     pub(crate) fn redigest(
         &self,
         stored: &RequestDigest,
@@ -217,9 +246,17 @@ impl ClaimInput {
             return None;
         }
         let differs = version != own.fingerprint.version || stored.rules() != own.rules();
-        let mut request_digest = differs.then(|| self.digest(stored.rules(), protocol))?;
+        let digest = |input: &Self| input.digest(stored.rules(), protocol);
+        let others = match &self.content {
+            ClaimContent::Request(request) => request.with_other_targets(),
+            _ => Vec::new(),
+        };
+        let others = others.into_iter().map(ClaimContent::Request);
+        let others = others.map(|content| digest(&Self { content, ..self.clone() }));
+        let mut digests = differs.then(|| digest(self)).into_iter().chain(others);
+        let mut request_digest = digests.find(|it| it.fingerprint == stored.fingerprint)?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
-        (request_digest.fingerprint == stored.fingerprint).then_some(request_digest)
+        Some(request_digest)
     }
 
     /// Pointers to the fields known to differ from the stored request.
@@ -246,7 +283,16 @@ impl HttpRequest {
         headers: HeaderMap,
         content: Content,
     ) -> Self {
-        Self { method, target, headers, content, route_path: None, framework: None, parsed: None }
+        Self {
+            method,
+            target,
+            headers,
+            content,
+            route_path: None,
+            framework: None,
+            spelling: Spelling::default(),
+            parsed: None,
+        }
     }
 
     /// A request as far as its head describes it. Its body is empty.
@@ -259,15 +305,6 @@ impl HttpRequest {
     /// The path of the target.
     pub(crate) fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or_default()
-    }
-
-    /// The request's operation in `policy`.
-    pub(crate) fn route<'a>(&self, policy: &'a Policy) -> RouteMatch<'a> {
-        let by_target = policy.matching_request(&self.method, self.path(), &self.headers);
-        let Some(path) = &self.route_path else { return by_target };
-        let mut route = policy.matching_request(&self.method, path, &self.headers);
-        (route.name, route.service) = (by_target.name, by_target.service);
-        route
     }
 
     /// Extracts the sub-account from the `scope_by` fields.
@@ -292,7 +329,7 @@ impl HttpRequest {
     pub(super) fn fields(&self) -> FieldSource<'_> {
         FieldSource {
             headers: &self.headers,
-            target: &self.target,
+            target: self.canonical_target(),
             content_type: self.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
             body: &self.content.body,
         }
@@ -316,7 +353,7 @@ impl HttpRequest {
             .collect();
         take(RequestParts {
             method: self.method.as_str(),
-            target: &self.target,
+            target: self.compared_target(),
             content_type,
             headers: &headers,
             body: normalized.as_deref().unwrap_or(body),

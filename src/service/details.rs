@@ -43,6 +43,8 @@ const REFERENCE_VALUE: u8 = 10;
 /// A piece of the record's name with its real key. Empty if the name does not fit.
 const NAME: u8 = 11;
 const SCOPED_KEY: u8 = 12;
+/// Only if it differs from `PATH`.
+const CANONICAL_PATH: u8 = 13;
 
 /// The size limit, which leaves room for encryption. All fields but the name always fit.
 const BYTES_MAX: usize = 3800;
@@ -81,6 +83,7 @@ pub(crate) struct NewDetails<'a> {
 pub(crate) struct Details<'a> {
     pub(crate) method: Option<&'a str>,
     pub(crate) path: Option<&'a str>,
+    canonical_path: Option<&'a str>,
     pub(crate) request_id: Option<&'a str>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) gateway: Option<&'a str>,
@@ -125,6 +128,12 @@ impl NewDetails<'_> {
         if !self.references.is_empty() {
             self.put_references(&mut out);
         }
+        if let ClaimContent::Request(request) = self.content
+            && request.canonical_target() != request.target
+        {
+            let path = request.canonical_target().split(['?', '#']).next().unwrap_or_default();
+            put_text(&mut out, CANONICAL_PATH, path, VALUE_BYTES_MAX);
+        }
         if self.hides_key {
             put_name(&mut out, name.as_bytes());
         }
@@ -140,7 +149,7 @@ impl NewDetails<'_> {
         };
         let source = request.map(|request| FieldSource {
             headers: &request.headers,
-            target: &request.target,
+            target: request.canonical_target(),
             content_type: request.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
             body,
         });
@@ -171,6 +180,16 @@ impl<'a> Details<'a> {
         Self::decode(name, Some(&attempt.details), attempt.key_fence)
     }
 
+    /// The path as its route spells it. Earlier releases stored only the one that was sent.
+    pub(crate) fn routed_path(&self) -> Option<&'a str> {
+        self.canonical_path.or(self.path)
+    }
+
+    /// Whether the request was sent to `path`, as far as the stored part of its path shows.
+    pub(crate) fn has_path(&self, path: &str) -> bool {
+        self.path == Some(&truncated(path, VALUE_BYTES_MAX))
+    }
+
     /// Decodes details. `generation` matters only to a derived key.
     pub(crate) fn decode(name: &RecordName, encoded: Option<&'a [u8]>, generation: Fence) -> Self {
         let (mut details, mut reference) = (Self::default(), None);
@@ -185,6 +204,7 @@ impl<'a> Details<'a> {
             match *tag {
                 METHOD => details.method = text,
                 PATH => details.path = text,
+                CANONICAL_PATH => details.canonical_path = text,
                 REQUEST_ID => details.request_id = text,
                 TRACE => details.trace = decode_trace(value),
                 GATEWAY => details.gateway = text,

@@ -11,8 +11,10 @@ mod candidates;
 mod framework;
 mod import;
 pub(crate) mod key;
+mod readings;
 mod record;
 mod search;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod unprotected;
@@ -26,6 +28,7 @@ use candidates::FormerKeys;
 pub(crate) use framework::{Framework, Spellings};
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
 use record::{Identified, RequestKey};
+pub(crate) use spelling::Spelling;
 pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
 use crate::config::{Mode, Policy, RouteMatch};
@@ -100,13 +103,15 @@ impl Search<'_> {
     async fn read(
         &self,
         caller: Result<Identified, Problem>,
-        subject: Subject,
+        mut subject: Subject,
     ) -> (Result<NamedRecord, Problem>, FormerKeys, Subject) {
         let (policy, is_admin) = (Arc::clone(self.policy), self.is_admin());
         offload::run(subject.bytes(), move || {
+            let route = route(&policy, &subject, is_admin);
+            route.iter().for_each(|route| subject.spell(&policy, route));
             let shared = (!policy.former.is_empty()).then(|| subject.parsing_once());
             let record = caller.and_then(|caller| {
-                let route = route(&policy, &subject, is_admin)?;
+                let route = route?;
                 let home = policy.sets.of_home(policy.home_of(&caller.identity.tenant));
                 let key = RequestKey::of(&route, shared.as_ref().unwrap_or(&subject))?;
                 Ok(key.record(&route, &caller, home))

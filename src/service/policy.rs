@@ -16,6 +16,7 @@ mod restore;
 pub(crate) mod retry;
 mod sets;
 pub(crate) mod since_backup;
+mod spellings;
 #[cfg(test)]
 mod tests;
 mod upgrade;

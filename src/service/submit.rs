@@ -12,7 +12,7 @@ use crate::net::offload;
 use crate::problem::{Executed, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
-use crate::service::request_log;
+use crate::service::{misrouted, request_log};
 
 /// Maximum submissions per command. Each takes at least a round trip or [`PAUSE`], so the deadline
 /// usually expires first.
@@ -101,7 +101,7 @@ pub(crate) async fn command(
 }
 
 /// Turns a replay into key reuse if the caller must match the request, and the record was imported
-/// without one.
+/// without one. Also withholds a [router's answer](misrouted) to another spelling of the path.
 ///
 /// # Errors
 ///
@@ -110,9 +110,12 @@ pub(crate) async fn withhold_unmatched(
     backend: &Store,
     claim: &Claim,
     input: &ClaimInput,
-    decided: CommandOutput,
+    mut decided: CommandOutput,
     deadline: Instant,
 ) -> Result<CommandOutput, SubmitError> {
+    if misrouted::is_possible(&decided) {
+        decided = Box::pin(misrouted::discard(backend, claim, input, decided, deadline)).await?;
+    }
     if !(input.requires_match() && matches!(decided.outcome, Outcome::Replay(_))) {
         return Ok(decided);
     }

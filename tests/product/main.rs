@@ -84,6 +84,7 @@ mod second_approval;
 mod services;
 mod shadow;
 mod signals;
+mod spellings;
 mod sso;
 mod standalone_gateways;
 mod startup;

@@ -28,7 +28,7 @@ const SHORT: &str = "short_retention = true\nlease = '2s'\nanswer_within = '4s'\
                      retry_budget = { attempts = 1, max_backoff = '100ms' }\n";
 
 /// A policy for the tenant `a` and the admin `ops`.
-fn with(more: &str) -> String {
+pub(crate) fn with(more: &str) -> String {
     policy(&["a"], &(admin("ops", "operator") + more))
 }
 
@@ -38,7 +38,7 @@ fn listed(name: &str, more: &str) -> String {
 }
 
 /// Starts a cluster that has an encryption key, and waits until it keeps former namings.
-async fn start(nodes: usize, policy: &str, upstream: &Upstream) -> Cluster {
+pub(crate) async fn start(nodes: usize, policy: &str, upstream: &Upstream) -> Cluster {
     let setup = Setup::new(policy.to_owned(), upstream.address);
     start_prepared(Setup { nodes, gateway: ENCRYPTION.to_owned(), ..setup }.prepare(), &[]).await
 }
@@ -54,7 +54,7 @@ async fn start_prepared(mut cluster: Cluster, arguments: &[&str]) -> Cluster {
     cluster
 }
 
-async fn get(cluster: &Cluster, target: &str) -> HttpResponse {
+pub(crate) async fn get(cluster: &Cluster, target: &str) -> HttpResponse {
     send(cluster.api(0), Method::GET, target, &[("authorization", "Bearer ops")], "").await.unwrap()
 }
 
@@ -70,7 +70,7 @@ async fn metric(cluster: &Cluster, selector: &str) -> u64 {
 }
 
 /// Applies a policy, and waits until the first node's gateway and API both serve it.
-async fn apply(cluster: &Cluster, policy: &str) -> Value {
+pub(crate) async fn apply(cluster: &Cluster, policy: &str) -> Value {
     let applied = cluster.apply(0, policy, false).await;
     assert_eq!(applied.status, 200, "{}\n{policy}", applied.text());
     let loaded = format!("\"version\":{}", applied.json()["version"]);
@@ -84,7 +84,7 @@ async fn apply(cluster: &Cluster, policy: &str) -> Value {
     applied.json()
 }
 
-async fn call(cluster: &Cluster, path: &str, body: &Value) -> HttpResponse {
+pub(crate) async fn call(cluster: &Cluster, path: &str, body: &Value) -> HttpResponse {
     claims(cluster.api(0), "a", &format!("/v1/claims{path}"), body).await.unwrap()
 }
 

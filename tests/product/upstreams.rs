@@ -19,7 +19,7 @@ use crate::support::{fresh_key, run, tools, until};
 const CLIENTS: usize = 8;
 const RESTARTS: usize = 6;
 
-async fn express(ledger: &Path) -> App {
+pub(crate) async fn express(ledger: &Path) -> App {
     let mut command = Command::new("node");
     command.env("NODE_PATH", tools::node("express")).arg(tools::app("express").join("app.js"));
     let app = App::start(|address| {

@@ -1,6 +1,5 @@
 //! Imports a key's outcome from another store.
 
-mod spellings;
 mod unfinished;
 
 use std::borrow::Cow;
@@ -8,7 +7,6 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use futures_util::future::join_all;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::command::Import;
 use protocol::internal::{Command, Outcome};
@@ -112,31 +110,15 @@ async fn store(api: &Api, call: &Call<'_>) -> Result<Response, Problem> {
     // While cluster time is ahead of the wall clocks, the record must outlast the date on both.
     let until = until.map(|until| until.plus(now.since(clock.earliest())));
     let tenant = body.tenant.clone();
-    let encoded = spellings::encoded(&api.policy, &body.operation, &call.body)?;
-    let mut imports = vec![build_import(api, &call.admin, body, until, now).await?];
-    for body in encoded {
-        match build_import(api, &call.admin, body, until, now).await {
-            // No request with this spelling is protected.
-            Err(problem) if problem.code() == Code::InvalidRequest => {}
-            // Where keys are shared between operations, the spellings have one record.
-            Ok((import, _)) if imports.iter().any(|(it, _)| it.name == import.name) => {}
-            built => imports.push(built?),
-        }
-    }
+    let import = build_import(api, &call.admin, body, until, now).await?;
     let (by, user_id) = (call.admin.name.clone(), call.admin.user_id().map(str::to_owned));
     let batch = api.imports.join(call.audit_log, ImportKey { by, user_id, tenant, reason }).await?;
-    // A conflict under one spelling must not leave another one unprotected.
-    let commits = imports.into_iter().map(|it| commit(api, call, it, now));
-    let problems = join_all(commits).await.into_iter().filter_map(Result::err);
-    let result = match problems.min_by_key(|it| it.code() == Code::StateConflict) {
-        Some(problem) => Err(problem),
-        None => Ok(rendered(&StateResponse { state: "completed" })),
-    };
+    let result = commit(api, call, import, now).await;
     batch.count(match &result {
-        Ok(_) => AuditOutcome::Succeeded,
+        Ok(()) => AuditOutcome::Succeeded,
         Err(problem) => AuditOutcome::of(problem.code()),
     });
-    result
+    result.map(|()| rendered(&StateResponse { state: "completed" }))
 }
 
 async fn commit(

@@ -21,7 +21,9 @@ impl Tenants {
         now: Timestamp,
     ) -> Result<(Identity, Option<&'static str>), Problem> {
         let (headers, options) = (&head.headers, &self.shared.options);
-        if !callers.ignores_credentials && self.trusted(headers, &[])?.is_none() {
+        if (!callers.ignores_credentials || callers.needs_credential)
+            && self.trusted(headers, &[])?.is_none()
+        {
             let secret = self.secret(headers).filter(|it| self.api_key(it).is_none());
             let is_token = secret.is_some_and(|it| self.own_token(&it).is_some());
             if is_token && headers.contains_key(AUTHORIZATION) && options.jwt.jwks_url.is_some() {

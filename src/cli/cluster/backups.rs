@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
@@ -75,6 +76,19 @@ pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Repeats a backup that a change of naming has overtaken. An upgrade makes one by itself.
+async fn until_names_hold<T>(
+    mut attempt: impl AsyncFnMut() -> Result<T, BackupError>,
+) -> Result<T, BackupError> {
+    for pause in [1, 2, 4] {
+        match attempt().await {
+            Err(BackupError::Renamed) => tokio::time::sleep(Duration::from_secs(pause)).await,
+            result => return result,
+        }
+    }
+    attempt().await
+}
+
 /// Returns the counts and the cluster's ID.
 fn write_files(
     (process, options): (Process, ProcessOptions),
@@ -90,7 +104,8 @@ fn write_files(
             bar.set_position(done.shards as u64);
             bar.set_message(format!(", {} records", HumanCount(done.records)));
         }));
-        let taken = backup::take(remote.client(), &mut backup, pace).await;
+        let take = async || backup::take(remote.client(), &mut backup, pace).await;
+        let taken = until_names_hold(take).await;
         remote.stop().await;
         taken.map_err(CliError::from)
     })?;
@@ -106,7 +121,8 @@ fn upload(
     let (name, store) = (process.cluster.name.clone(), ObjectStorage::new(location, Retries::Many));
     let runtime = runtime()?;
     let remote = runtime.block_on(by_secret::reach(process, &options))?;
-    let upload = backup::upload(remote.client(), &name, &store, pace);
+    let upload =
+        until_names_hold(async || backup::upload(remote.client(), &name, &store, pace).await);
     let uploaded = progress::spin("backing up", || runtime.block_on(upload));
     runtime.block_on(remote.stop());
     let (progress, cluster_id) = uploaded?;

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use cluster::meta::PolicyDocument;
 
 use super::document::{ApiKeyChange, HomeChange};
-use super::isolation::Isolation;
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
     AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy, Protect, Route,
@@ -39,7 +38,7 @@ impl PolicyChange<'_> {
     pub(crate) fn record(&self, document: &PolicyDocument, history: &mut NamingHistory) -> Barrier {
         let returned = self.link_returning_keys(history);
         let naming = FormerNaming {
-            id: history.0.last().map_or(0, |last| last.id + 1).max(document.version),
+            id: history.next_id(document),
             rules: self.rules(&document.text),
             api_keys: self.api_keys(),
             homes: self.homes(),
@@ -59,7 +58,7 @@ impl PolicyChange<'_> {
             (false, true) if naming.revokes() => Barrier::Deferrable,
             _ => Barrier::Required,
         };
-        history.0.push(naming);
+        history.namings.push(naming);
         self.record_isolation(history);
         barrier
     }
@@ -105,22 +104,23 @@ impl PolicyChange<'_> {
         let is_same_everywhere = identifies_alike(old, new)
             && old.services == new.services
             && old.encryption.digest_key == new.encryption.digest_key;
-        let known: HashSet<_> = old.operations().iter().map(identity).collect();
-        let added = new.operations().iter().filter(|it| !known.contains(&identity(it)));
-        let added: Vec<_> = added.collect();
+        let known: HashSet<_> = old.listed().map(identity).collect();
+        let added: Vec<_> = new.listed().filter(|it| !known.contains(&identity(it))).collect();
+        let routes = || added.iter().flat_map(|it| it.routes());
         let is_kept = |operation: &OperationSettings| {
             let same_name = new.with_unlisted().find(|it| it.name == operation.name);
-            let captures = |it: &&Operation| {
-                it.route.as_ref().zip(operation.route.as_ref()).is_some_and(|(it, own)| {
+            let captures = |it: &Route| {
+                operation.routes().any(|own| {
                     // Middleware may match the same request under either prefix.
                     it.may_capture(own)
                         || (it.resembles(own) && it.precedence() >= own.precedence())
+                        || (old.routes.merges_spellings && it.shares_spelling(own))
                 })
             };
             let is_equal = |it: &OperationSettings| {
                 is_same_everywhere
                     && names_alike(operation, it)
-                    && !added.iter().any(captures)
+                    && !routes().any(captures)
                     && (operation.route.is_some() || old.protect == new.protect)
             };
             !same_name.is_some_and(is_equal)
@@ -129,16 +129,14 @@ impl PolicyChange<'_> {
         let named = old.with_unlisted().filter(|it| has_unlisted || it.route.is_some());
         let operations: BTreeSet<_> =
             named.filter(|it| is_kept(it)).map(|it| it.name.clone()).collect();
-        let routes = added.iter().filter_map(|it| it.route.as_ref()).map(Route::to_string);
+        let routes = routes().map(Route::to_string);
         let listed = added.iter().map(|it| it.name.clone()).chain(routes);
         let is_separate = has_unlisted && !operations.contains("");
         let listed: BTreeSet<_> = listed.filter(|_| is_separate).collect();
         (!operations.is_empty() || !listed.is_empty()).then(|| FormerRules {
-            text: TenantBlocks::without_tenants(text),
-            rest_routes: old.rest_routes().next().is_some(),
             operations,
             listed,
-            isolation: Isolation::default(),
+            ..FormerRules::of(old, text)
         })
     }
 
@@ -176,7 +174,8 @@ impl PolicyChange<'_> {
 
     /// Turns the removal of a key that is listed again into a move. Returns whether there is one.
     fn link_returning_keys(&self, history: &mut NamingHistory) -> bool {
-        let mut keys = history.0.iter_mut().flat_map(|naming| &mut naming.api_keys).peekable();
+        let mut keys =
+            history.namings.iter_mut().flat_map(|naming| &mut naming.api_keys).peekable();
         if keys.peek().is_none() {
             return false;
         }
@@ -213,6 +212,37 @@ impl PolicyChange<'_> {
     }
 }
 
+impl FormerRules {
+    /// The rules of `policy`, kept for no operation yet.
+    fn of(policy: &Policy, text: &str) -> Self {
+        Self {
+            text: TenantBlocks::without_tenants(text),
+            rest_routes: policy.rest_routes().next().is_some(),
+            merges_spellings: policy.routes.merges_spellings,
+            ..Self::default()
+        }
+    }
+}
+
+impl NamingHistory {
+    fn next_id(&self, replaced: &PolicyDocument) -> u64 {
+        self.namings.last().map_or(0, |last| last.id + 1).max(replaced.version)
+    }
+
+    /// Appends all of `policy`, under which each spelling of a path is a request of its own. Even a
+    /// listed operation has the path as it was sent in its fingerprints.
+    pub(crate) fn keep_every_operation(&mut self, policy: &Policy, document: &PolicyDocument) {
+        let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
+        let rules = FormerRules::of(policy, &document.text);
+        let rules = Some(FormerRules { operations, ..rules });
+        self.namings.push(FormerNaming {
+            id: self.next_id(document),
+            rules,
+            ..FormerNaming::default()
+        });
+    }
+}
+
 /// Whether two policies derive the same tenant and caller from a request that both accept, given
 /// the same API keys.
 pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
@@ -235,7 +265,7 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
 
 /// Whether `new` gives every request that `old` names the same record and upstream key.
 fn names_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
-    views_name_alike(old, new) && settings_name_alike(old, new)
+    identity(old) == identity(new) && views_name_alike(old, new) && settings_name_alike(old, new)
 }
 
 fn views_name_alike(old: &Operation, new: &Operation) -> bool {
@@ -271,8 +301,7 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
         style: _,
         replay: _,
     } = old;
-    identity(old) == identity(new)
-        && headers.iter().all(|header| new.headers.contains(header))
+    headers.iter().all(|header| new.headers.contains(header))
         && *key_max <= new.key_max
         && (*quoted_keys, *isolate, *scope) == (new.quoted_keys, new.isolate, new.scope)
         // In shadow mode, imports and workers already use the names that enforcement will.
@@ -285,7 +314,9 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
 fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
     let OperationSettings {
         view: _,
-        is_exempt,
+        // Parts of its identity.
+        aliases: _,
+        is_exempt: _,
         keys,
         is_key_scoped,
         scope_by,
@@ -310,13 +341,16 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         // The profile passes notifications, which may have records.
         && (protocol.has_envelope() || !new.protocol.has_envelope())
         && *is_key_scoped == new.is_key_scoped
-        && *is_exempt == new.is_exempt
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)
 }
 
 /// An operation's name and the requests that it matches.
-fn identity(operation: &Operation) -> (&str, Option<(String, bool)>) {
-    (&operation.name, operation.route.as_ref().map(|it| (it.shape(), it.has_rest())))
+fn identity(operation: &OperationSettings) -> impl Eq + std::hash::Hash {
+    let routes = Vec::from_iter(operation.routes().map(|it| (it.shape(), it.has_rest())));
+    // Names pair the parameters of an alias with those of the route.
+    let aliased = operation.routes().filter(|_| !operation.aliases.is_empty());
+    let names = Vec::from_iter(aliased.map(Route::parameter_names));
+    (&operation.name, operation.is_exempt, routes, names)
 }
 
 /// The tenant and credential name of each API key.

@@ -12,15 +12,23 @@ use super::isolation::Isolation;
 /// changed tenant or API key costs only its own requests.
 pub(crate) const RULES_MAX: usize = 16;
 
-/// The former namings, oldest first.
+/// How the names of records have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NamingHistory(pub(crate) Vec<FormerNaming>);
+pub(crate) struct NamingHistory {
+    /// Oldest first.
+    pub(crate) namings: Vec<FormerNaming>,
+    /// The boundary from which the spellings of a path are one request.
+    pub(crate) merged_at: Option<Fence>,
+}
 
 /// The document is JSON. A new format needs a feature version.
 #[derive(Serialize, Deserialize)]
 enum Document<T> {
     #[serde(rename = "1")]
     V1(T),
+    /// Needs feature version 9.
+    #[serde(rename = "2")]
+    V2 { namings: T, merged_at: Fence },
 }
 
 /// What one policy change replaced.
@@ -52,6 +60,13 @@ pub(crate) struct FormerRules {
     pub(crate) text: String,
     /// Whether `{*name}` matched the rest of the path.
     pub(crate) rest_routes: bool,
+    /// Whether the spellings of a path were one request. Needs feature version 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) merges_spellings: bool,
+    /// The paths in its records' names that no other spelling would lead to. The census finds them.
+    /// Needs feature version 9.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) spellings: BTreeSet<String>,
     /// The operations that may still have records. The empty name stands for all unlisted ones.
     pub(crate) operations: BTreeSet<String>,
     /// The names and routes that the successor listed, which took over some unlisted operations.
@@ -95,38 +110,48 @@ impl NamingHistory {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        serde_json::from_slice(bytes).map(|Document::V1(namings)| Self(namings))
+        serde_json::from_slice(bytes).map(|document| match document {
+            Document::V1(namings) => Self { namings, merged_at: None },
+            Document::V2 { namings, merged_at } => Self { namings, merged_at: Some(merged_at) },
+        })
+    }
+
+    /// Whether a document has [`Self::merged_at`]. Only its format is read.
+    pub(crate) fn is_merged(bytes: &[u8]) -> bool {
+        !bytes.is_empty() && !bytes.starts_with(br#"{"1":"#)
     }
 
     /// Leaves out namings that have nothing left.
     pub(crate) fn encode(&self) -> Bytes {
-        let kept: Vec<_> = self.0.iter().filter(|naming| !naming.is_empty()).collect();
-        if kept.is_empty() {
-            return Bytes::new();
-        }
-        serde_json::to_vec(&Document::V1(kept)).expect("all map keys are strings").into()
+        let kept: Vec<_> = self.namings.iter().filter(|naming| !naming.is_empty()).collect();
+        let document = match self.merged_at {
+            Some(merged_at) => Document::V2 { namings: kept, merged_at },
+            None if kept.is_empty() => return Bytes::new(),
+            None => Document::V1(kept),
+        };
+        serde_json::to_vec(&document).expect("all map keys are strings").into()
     }
 
     /// Gives `boundary` to the namings that have none.
     pub(crate) fn seal(&mut self, boundary: Fence) {
-        for naming in &mut self.0 {
+        for naming in &mut self.namings {
             naming.boundary.get_or_insert(boundary);
         }
     }
 
     pub(crate) fn awaits_barrier(&self) -> bool {
-        self.0.iter().any(|naming| naming.awaits_barrier)
+        self.namings.iter().any(|naming| naming.awaits_barrier)
     }
 
     /// Like [`Self::seal`], with the boundary of a barrier.
     pub(crate) fn pass_barrier(&mut self, boundary: Fence) {
         self.seal(boundary);
-        self.0.iter_mut().for_each(|naming| naming.awaits_barrier = false);
+        self.namings.iter_mut().for_each(|naming| naming.awaits_barrier = false);
     }
 
     /// The number of namings that count towards [`RULES_MAX`].
     pub(crate) fn rules_count(&self) -> usize {
-        self.0.iter().filter(|naming| naming.rules.is_some()).count()
+        self.namings.iter().filter(|naming| naming.rules.is_some()).count()
     }
 }
 

@@ -12,7 +12,7 @@ use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::keyring::KeyId;
 use crate::config::policy::lookup::is_custom_name;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{Policy, Route, RouteMatch, parse_unlisted};
+use crate::config::{Policy, Route, RouteMatch, parse_unlisted, spelling};
 
 /// The boundary of a naming that has none yet, and of the active one: it admits every record.
 pub(crate) const NO_BOUNDARY: Fence = Fence::from_number(u64::MAX);
@@ -43,6 +43,8 @@ pub(crate) struct FormerNamings {
     pub(crate) suspended_keys: HashSet<[u8; 32]>,
     /// The former homes of tenants.
     homes: HashMap<String, Vec<(Option<String>, NamingEnd)>>,
+    /// See [`NamingHistory::merged_at`].
+    pub(crate) merged_at: Option<Fence>,
     /// Why a former naming cannot be run. No key may then be taken for new.
     pub(crate) unreadable: Option<String>,
 }
@@ -58,6 +60,8 @@ pub(crate) struct FormerPolicy {
     operations: BTreeSet<String>,
     /// The names and routes that took over unlisted operations.
     listed: Vec<(String, Option<Route>)>,
+    /// [`FormerRules::spellings`], by their outline.
+    pub(super) spellings: HashMap<String, Vec<String>>,
 }
 
 /// Whom an API key belonged to under a former naming.
@@ -73,8 +77,8 @@ pub(crate) struct FormerOwner<'a> {
 impl FormerNamings {
     fn load(document: &[u8], active: &Policy, file: &Path) -> Result<Self, String> {
         let history = NamingHistory::decode(document).map_err(|error| error.to_string())?;
-        let mut former = Self::default();
-        for naming in history.0.into_iter().rev() {
+        let mut former = Self { merged_at: history.merged_at, ..Self::default() };
+        for naming in history.namings.into_iter().rev() {
             let FormerNaming { id, rules, api_keys, homes, raised: _, boundary, awaits_barrier } =
                 naming;
             let boundary = boundary.unwrap_or(NO_BOUNDARY);
@@ -182,12 +186,18 @@ impl FormerPolicy {
     fn load(
         id: u64,
         boundary: Fence,
-        FormerRules { text, rest_routes, operations, listed, isolation }: FormerRules,
+        rules: FormerRules,
         active: &Policy,
         file: &Path,
     ) -> Result<Self, String> {
+        let FormerRules { text, rest_routes, operations, listed, isolation, .. } = rules;
+        let mut spellings = HashMap::<_, Vec<_>>::new();
+        for path in rules.spellings {
+            spellings.entry(spelling::outline(&path)).or_default().push(path);
+        }
         let parsed = Policy::parse_accepted(file, &text);
         let (mut policy, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
+        policy.routes.merges_spellings = rules.merges_spellings;
         if !rest_routes {
             policy.disable_rest_routes();
         }
@@ -198,7 +208,7 @@ impl FormerPolicy {
         policy.naming = active.naming;
         let listed = listed.into_iter().map(|text| (text.clone(), Route::parse(&text).ok()));
         let (policy, listed) = (Arc::new(policy), listed.collect());
-        Ok(Self { id, policy, boundary, isolation, operations, listed })
+        Ok(Self { id, policy, boundary, isolation, operations, listed, spellings })
     }
 
     /// The entries of its [`FormerRules`] that a record with this operation name may need. A name
@@ -224,7 +234,7 @@ impl FormerPolicy {
         }
         let request = parse_unlisted(route.name_in_policy());
         let took_over = |(text, listed): &&(String, Option<Route>)| match (listed, &request) {
-            (Some(listed), Some((method, path))) => listed.is_of(method, path),
+            (Some(listed), Some((method, path))) => listed.may_be_of(method, path),
             _ => *text == route.name || text == route.name_in_policy(),
         };
         self.listed.iter().filter(|_| !route.listed).find(took_over).map(|(text, _)| text.as_str())
@@ -233,7 +243,8 @@ impl FormerPolicy {
 
 impl Policy {
     /// Attaches the former namings in `document`. Paths in them are relative to `file`.
-    pub(crate) fn with_former_namings(self, document: &[u8], file: &Path) -> Self {
+    pub(crate) fn with_former_namings(mut self, document: &[u8], file: &Path) -> Self {
+        self.routes.merges_spellings = NamingHistory::is_merged(document);
         let former = FormerNamings::load(document, &self, file).unwrap_or_else(|error| {
             FormerNamings { unreadable: Some(error), ..Default::default() }
         });

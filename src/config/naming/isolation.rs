@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{owned, owners};
+use super::precedents::may_overlap;
 use super::{ApiKeyOwner, NamingHistory, PolicyChange};
 use crate::config::{Isolate, Operation, OperationSettings, Policy, Route};
 
@@ -49,7 +50,7 @@ impl PolicyChange<'_> {
         let successions = self.isolated_successions();
         let mut added =
             if successions.is_empty() { Vec::new() } else { self.added_credentials(history) };
-        for naming in history.0.iter_mut().rev() {
+        for naming in history.namings.iter_mut().rev() {
             // A credential that returns after its removal is not new to this naming or older ones.
             let known: HashSet<_> = naming.api_keys.iter().flat_map(|it| &it.before).collect();
             added.retain(|it| !known.contains(it));
@@ -67,7 +68,7 @@ impl PolicyChange<'_> {
     fn added_credentials(&self, history: &NamingHistory) -> Vec<ApiKeyOwner> {
         let [before, after] =
             [self.old, self.new].map(|it| BTreeSet::from_iter(owners(it).into_values()));
-        let mut tenants: HashSet<_> = history.0.iter().flat_map(|it| it.tenants()).collect();
+        let mut tenants: HashSet<_> = history.namings.iter().flat_map(|it| it.tenants()).collect();
         tenants.extend(self.old.tenants.iter().map(|it| Some(&*it.name)));
         let mut policies =
             self.old.former.policies().iter().map(|it| &*it.policy).chain([self.old]);
@@ -85,11 +86,9 @@ impl PolicyChange<'_> {
         let isolated = new.iter().filter(|(it, ..)| isolates(it));
         let successions = isolated.map(|(new, new_shape, is_added)| {
             let predecessors = old.iter().filter(|(old, old_shape, is_removed)| {
-                let both = old.route.as_ref().zip(new.route.as_ref());
-                let overlap = || both.is_none_or(|(a, b)| a.overlaps(b) || a.resembles(b));
                 old.name == new.name
                     || old_shape == new_shape
-                    || ((*is_added || *is_removed) && overlap())
+                    || ((*is_added || *is_removed) && may_overlap(old, new))
             });
             (*new, predecessors.map(|(old, ..)| *old).collect())
         });
@@ -104,7 +103,7 @@ fn routes<'a>(
 ) -> Vec<(&'a OperationSettings, Option<String>, bool)> {
     let shape = |it: &OperationSettings| it.route.as_ref().map(Route::shape);
     let requests = |it: &OperationSettings| {
-        (shape(it), it.route.as_ref().map(Route::has_rest), it.service.clone())
+        (Vec::from_iter(it.routes().map(|it| (it.shape(), it.has_rest()))), it.service.clone())
     };
     let known: HashSet<_> = other.with_unlisted().map(requests).collect();
     policy.with_unlisted().map(|it| (it, shape(it), !known.contains(&requests(it)))).collect()

@@ -51,6 +51,7 @@ impl Precedents {
         let own = |operation: &OperationSettings| Precedent {
             keeps_journal: operation.resume.is_some() && operation.is_enforced(),
             keeps_key: true,
+
             lookup: LookupReach::Complete,
             drain: drain(operation),
             retention: operation.retention,
@@ -170,14 +171,15 @@ impl OperationSettings {
 }
 
 fn has_same_route(one: &OperationSettings, other: &OperationSettings) -> bool {
-    let shape = |it: &OperationSettings| it.route.as_ref().map(|it| (it.shape(), it.has_rest()));
+    let shape =
+        |it: &OperationSettings| Vec::from_iter(it.routes().map(|it| (it.shape(), it.has_rest())));
     one.service == other.service && may_overlap(one, other) && shape(one) == shape(other)
 }
 
 /// Unlisted routes overlap with every operation. Middleware may match a route under a prefix.
-fn may_overlap(one: &OperationSettings, other: &OperationSettings) -> bool {
-    let routes = one.route.as_ref().zip(other.route.as_ref());
-    routes.is_none_or(|(a, b)| a.may_capture(b) || b.may_capture(a) || a.resembles(b))
+pub(super) fn may_overlap(one: &OperationSettings, other: &OperationSettings) -> bool {
+    let mut pairs = one.routes().flat_map(|a| other.routes().map(move |b| (a, b))).peekable();
+    pairs.peek().is_none() || pairs.any(|(a, b)| a.shares_spelling(b) || a.resembles(b))
 }
 
 fn drain(operation: &OperationSettings) -> Millis {

@@ -141,7 +141,8 @@ fn only_shadow_mode_and_unlisting_end_protection() {
 #[test]
 fn raised_retention_is_recorded_for_the_successor() {
     let before = operation("POST /a", "name = 'a'\nretention = '2d'");
-    let raised = |after: &str| Vec::from_iter(history(&[&before, after]).0.0.remove(0).raised);
+    let raised =
+        |after: &str| Vec::from_iter(history(&[&before, after]).0.namings.remove(0).raised);
     assert_eq!(raised(&before.replace("2d", "3d")), ["a"]);
     assert_eq!(raised(&before.replace("2d", "9d").replace("'a'", "'b'")), ["b"]);
     assert!(raised(&before.replace("2d", "1d")).is_empty());
@@ -173,7 +174,7 @@ fn rotated_api_key_inherits_the_former_names_of_its_credential() {
 fn a_day_of_new_api_keys_under_passthrough_stays_within_the_limits() {
     let passthrough = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
     let (one, _) = history(&[passthrough, &(passthrough.to_owned() + &tenant("a", "web", "a"))]);
-    assert_eq!((one.rules_count(), one.0[0].api_keys.len()), (0, 1));
+    assert_eq!((one.rules_count(), one.namings[0].api_keys.len()), (0, 1));
     assert!(one.encode().len() * 24 * 60 < cluster::meta::FORMER_NAMINGS_BYTES_MAX / 10);
 }
 
@@ -181,13 +182,13 @@ fn a_day_of_new_api_keys_under_passthrough_stays_within_the_limits() {
 fn former_policy_is_stored_without_its_tenants() {
     let before = tenant("a", "web", "a") + &operation("POST /a", "name = 'a'");
     let (history, _) = history(&[&before, &tenant("a", "web", "a")]);
-    assert!(!history.0[0].rules.as_ref().unwrap().text.contains("tenant"));
+    assert!(!history.namings[0].rules.as_ref().unwrap().text.contains("tenant"));
     assert_eq!(NamingHistory::decode(&history.encode()).unwrap(), history);
 }
 
 #[test]
 fn document_of_a_later_release_fails_closed() {
-    let policy = policy("").with_former_namings(br#"{"2":[]}"#, Path::new(FILE));
+    let policy = policy("").with_former_namings(br#"{"3":[]}"#, Path::new(FILE));
     assert!(policy.former.unreadable.is_some() && !policy.former.is_empty());
 }
 

@@ -123,7 +123,7 @@ fn omitted_routes_are_reported_and_stay_comments() {
     let paths = json!({ "/a/{x}": post, "/{y}/b": post, "/*\n[[tenant]]\nname='x'\n#": post });
     let (text, omitted) = api(&with_paths(&paths)).policy().unwrap();
     let policy = parsed(&text);
-    assert_eq!((policy.operations().len(), omitted.len(), policy.tenants.len()), (1, 2, 0));
+    assert_eq!((policy.operations().len(), omitted.len(), policy.tenants.len()), (2, 1, 0));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use super::scope_by::{Source, scope_by};
 use super::timing::ResponseTiming;
 use crate::config::reconcile::{self, Reconcile};
 use crate::config::syntax::section::Section;
-use crate::config::{Field, Operation};
+use crate::config::{Field, Operation, Route};
 use crate::problem::Problem;
 use crate::protocols::Protocol;
 
@@ -26,6 +26,8 @@ use crate::protocols::Protocol;
 pub(crate) struct OperationSettings {
     /// The settings that library users see. They can build it as a literal, so it gets no fields.
     pub(crate) view: Operation,
+    /// The other routes of its handler.
+    pub(crate) aliases: Vec<Route>,
     /// Whether `protect` is false, so that keys have no effect.
     pub(crate) is_exempt: bool,
     /// `natural_key` and `key_from`.
@@ -92,6 +94,7 @@ impl OperationSettings {
             resume: None,
             view: view?,
             callers,
+            aliases: Vec::new(),
             is_exempt: false,
             service: None,
             references: references?,

@@ -12,7 +12,7 @@ use protocol::record::Retention;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::route::{RequestPath, parse_unlisted};
+use crate::config::route::parse_unlisted;
 use crate::config::syntax::diagnostic::{Diagnostic, Diagnostics, Severity, Validation};
 use crate::config::syntax::section::Section;
 use crate::config::{Policy, Route};
@@ -75,7 +75,7 @@ impl Disabled {
 
     /// Rejects a gateway request whose settings are unreadable.
     pub(crate) fn check_request(&self, method: &Method, path: &str) -> Result<(), Problem> {
-        let matches = |(_, route): &(_, Route)| route.matches(method, &RequestPath::new(path));
+        let matches = |(_, route): &(_, Route)| route.may_be_of(method, path);
         reject_if(
             self.passthrough
                 || (self.all_operations && !method.is_safe())
@@ -133,6 +133,7 @@ impl Disabled {
     fn add_operation(&mut self, operation: &DeValue<'_>) {
         let text = |name: &str| operation.get(name)?.get_ref().as_str();
         let route = text("match").and_then(|matched| Route::parse(matched).ok());
+        self.all_operations |= operation.get("aliases").is_some();
         match text("name").or(text("match")).zip(route) {
             Some((name, route)) => self.operations.push((name.to_owned(), route)),
             None => self.all_operations = true,
@@ -195,5 +196,6 @@ impl Policy {
         let views = self.operations.iter_mut().map(|it| &mut Arc::make_mut(it).view);
         let views = views.chain(&mut self.views);
         views.filter_map(|it| it.route.as_mut()).for_each(Route::disable_rest);
+        self.routes.disable_rest();
     }
 }

@@ -23,7 +23,7 @@ const UNVERIFIED_QUOTA: Quota = Quota { records: Some(10_000_000), bytes: Some(1
 
 impl Policy {
     /// The operation of a request. An unlisted route has the default settings and is named by
-    /// method and literal path, so that its keys are kept apart from every other route's.
+    /// method and path, so that its keys are kept apart from every other route's.
     pub fn matching(&self, method: &Method, path: &str) -> RouteMatch<'_> {
         self.matching_request(method, path, &HeaderMap::new())
     }
@@ -35,7 +35,8 @@ impl Policy {
         path: &str,
         headers: &HeaderMap,
     ) -> RouteMatch<'_> {
-        self.matching_in(self.services.select(path, headers), method, path)
+        let service = self.services.select(path, headers);
+        self.route_of(service, method, path, Some(headers)).within(service)
     }
 
     /// Matches a service's own operations and those that apply to all services.
@@ -45,25 +46,31 @@ impl Policy {
         method: &Method,
         path: &str,
     ) -> RouteMatch<'a> {
-        let wanted = route::RequestPath::new(path);
-        let listed = self.operations.iter().find(|operation| {
-            operation.route.as_ref().is_some_and(|route| route.matches(method, &wanted))
-                && operation.service.as_deref().is_none_or(|own| Some(own) == service)
-        });
-        let matched = match listed {
-            Some(operation) => self.of_listed(operation),
-            None => self.of_unlisted(format!("{method} {path}")),
-        };
-        matched.within(service)
+        self.route_of(service, method, path, None).within(service)
     }
 
-    fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
+    /// Whether requests that differ only in these paths are the same request.
+    pub(crate) fn is_same_path(
+        &self,
+        service: Option<&str>,
+        method: &Method,
+        one: &str,
+        other: &str,
+    ) -> bool {
+        let [left, right] = [one, other].map(|path| self.matching_in(service, method, path));
+        left.name == right.name
+            && left.path.as_deref().unwrap_or(one) == right.path.as_deref().unwrap_or(other)
+    }
+
+    pub(super) fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
         let name = settings.name.as_str().into();
         RouteMatch {
             operation: settings,
             settings,
             name,
             listed: true,
+            path: None,
+            is_respelled: false,
             auth: &self.auth_options,
             service: settings.service.as_deref(),
             at_home: &self.at_home,
@@ -71,7 +78,7 @@ impl Policy {
         }
     }
 
-    fn of_unlisted(&self, name: String) -> RouteMatch<'_> {
+    pub(super) fn of_unlisted(&self, name: String) -> RouteMatch<'_> {
         RouteMatch { name: name.into(), listed: false, ..self.of_listed(&self.unlisted) }
     }
 

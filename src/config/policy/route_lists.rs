@@ -18,7 +18,8 @@ const ENTRY: &str = "each entry of \"match\" must be a route such as \"POST /ord
                      { match = \"POST /orders\", name = \"orders\" }; a route with other settings \
                      needs its own [[operation]]";
 const NAME: &str = "routes cannot share a \"name\", because each has its own keys; name a route in \
-                    the list, as in { match = \"POST /orders\", name = \"orders\" }";
+                    the list, as in { match = \"POST /orders\", name = \"orders\" }, or list the \
+                    other routes in \"aliases\" to share keys";
 const TOO_LARGE: &str = "with these settings written out for each route, the policy would exceed \
                          its size limit; list fewer routes";
 

@@ -93,6 +93,11 @@ impl Services {
         self.0.iter().any(|rule| rule.host != "*" && rule.has_path(&normalize_path(path)))
     }
 
+    /// Whether requests for these paths belong to different services on some host.
+    pub(crate) fn separates(&self, one: &str, other: &str) -> bool {
+        self.0.iter().any(|rule| rule.has_path(one) != rule.has_path(other))
+    }
+
     /// Whether any service lists hosts.
     pub(crate) fn lists_hosts(&self) -> bool {
         self.0.iter().any(|rule| rule.host != "*")

@@ -43,6 +43,6 @@ impl Route {
 
     /// The segments from last to first, without the empty one after a trailing slash.
     fn backwards(&self) -> impl Iterator<Item = &Segment> {
-        self.segments.iter().rev().filter(|it| !it.matches(""))
+        self.filled().rev()
     }
 }

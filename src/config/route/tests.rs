@@ -56,10 +56,10 @@ fn a_malformed_match_is_refused() {
 }
 
 #[test]
-fn routes_are_ambiguous_when_neither_is_more_literal() {
+fn routes_are_ambiguous_when_they_match_the_same_requests() {
     let ambiguous = |left, right| route(left).ambiguous_with(&route(right));
     assert!(ambiguous("POST /a/{x}", "POST /a/{y}"));
-    assert!(ambiguous("POST /a/{x}", "POST /{x}/b"));
+    assert!(!ambiguous("POST /a/{x}", "POST /{x}/b"));
     assert!(!ambiguous("POST /a/{x}", "POST /a/b"));
     assert!(!ambiguous("POST /a/{x}", "PATCH /a/{x}"));
     assert!(!ambiguous("POST /a/{x}", "POST /a/{x}/c"));
@@ -112,7 +112,7 @@ fn narrower_routes_take_precedence() {
         }
     }
     assert!(route("POST /x/{*a}").ambiguous_with(&route("POST /x/{*b}")));
-    assert!(route("POST /x/{id}").ambiguous_with(&route("POST /{a}/{id}:cancel")));
+    assert!(route("POST /x/{id}").crosses(&route("POST /{a}/{id}:cancel")));
     assert!(!route("POST /x/{id}:pause").overlaps(&route("POST /x/{id}:cancel")));
 }
 

@@ -5,8 +5,8 @@ use crate::config::OperationSettings;
 use crate::service::field_key::UnreadKey;
 
 impl Routed<'_> {
-    /// Express, for example, serves `/Orders/` as `/orders`. The key fields of that operation are
-    /// not read from such a request, because another API may have two routes there.
+    /// A servlet container serves `/orders;v=1` as `/orders`, but another API may have two routes
+    /// there. Case and slashes matter only until the cluster has merged spellings.
     pub(super) fn misspelled_route(&self, coverage: Coverage) -> Option<UnreadKey> {
         let Self { entry, policy, route, head, path } = *self;
         let passes = matches!(coverage, Coverage::Unprotected(it) if it != Reason::Observed);

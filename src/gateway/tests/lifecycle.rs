@@ -190,11 +190,12 @@ async fn same_key_on_another_operation_or_method_is_another_key() {
 #[tokio::test]
 async fn escaped_slash_is_not_a_path_separator() {
     let (stub, served) = served().await;
-    for line in ["POST /a/b", "POST /a%2Fb", "POST /a%2fb", "POST /a//b", "POST /a/b/"] {
+    for line in ["POST /a/b", "POST /a%2Fb", "POST /a//b"] {
         let got = served.keyed(line, "k", "{}").await;
         assert_eq!((got.status(), got.is_replay()), (201, false), "{line}");
     }
-    assert_eq!(stub.seen().len(), 5);
+    assert!(served.keyed("POST /a%2fb/", "k", "{}").await.is_replay());
+    assert_eq!(stub.seen().len(), 3);
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ fn encode(method: &str, text: &str, references: usize) -> Vec<u8> {
     let content = ClaimContent::Request(HttpRequest {
         route_path: None,
         framework: None,
+        spelling: Default::default(),
         parsed: None,
         method: Method::from_bytes(method.as_bytes()).unwrap(),
         target: format!("/{text}?token=secret"),

@@ -43,7 +43,10 @@ impl Call {
         })?;
         // An unrouted operation may describe requests that never pass through a gateway.
         match self.route_of_request(policy, route.service) {
-            Some(other) if (other.listed || route.has_route()) && other.name != route.name => {
+            Some(other)
+                if ((other.listed && !other.is_respelled) || route.has_route())
+                    && other.name != route.name =>
+            {
                 Err(self.misrouted(&other))
             }
             _ => Ok(route),

@@ -56,7 +56,9 @@ impl Caller<'_> {
         let callers = &route.settings.callers;
         let credential = match user {
             Some(user) if !callers.ignores_credentials => format!("{CALLER_PREFIX}{user}"),
-            _ if callers.tenant.is_some() => ANONYMOUS_CREDENTIAL.to_owned(),
+            _ if callers.tenant.is_some() && (user.is_some() || !callers.needs_credential) => {
+                ANONYMOUS_CREDENTIAL.to_owned()
+            }
             _ => {
                 return Err(unauthenticated("an idempotent request needs an authenticated caller"));
             }

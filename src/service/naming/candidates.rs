@@ -8,17 +8,14 @@ use protocol::Fence;
 
 use super::call::Call;
 use super::caller::{Caller, FormerIdentity};
+use super::readings::{Reading, readings};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
 use crate::config::naming::NamingEnd;
-use crate::config::{Mode, OperationSettings, Policy, RouteMatch};
+use crate::config::{Mode, OperationSettings, Policy};
 use crate::problem::Problem;
 use crate::service::backend::Store;
-use crate::service::claim_input::HttpRequest;
-
-/// An operation that may have protected a request. If middleware received the request, it also has
-/// the request as that operation's policy spelled it.
-pub(super) type Reading<'a> = (RouteMatch<'a>, Option<HttpRequest>);
+use crate::service::claim_input::{ClaimContent, HttpRequest};
 
 /// A record that a former naming gives a request.
 pub(super) struct Candidate {
@@ -27,8 +24,10 @@ pub(super) struct Candidate {
     /// The policy that named it, which determines its stored name.
     pub(super) policy: Arc<Policy>,
     pub(super) service: Option<String>,
-    /// The target in its fingerprint, if the active policy spells that differently.
-    pub(super) target: Option<String>,
+    /// The targets that a former policy may have put in its fingerprint, the most likely first.
+    pub(super) targets: Vec<String>,
+    /// See [`Reading::is_other_path`].
+    pub(super) is_other_path: bool,
     /// The ends of the rules, the owner of the API key and the home that named it, oldest first.
     pub(super) ends: [NamingEnd; 3],
     /// Whether the API key may have got its owner only after that naming had ended. The record may
@@ -47,7 +46,8 @@ impl Candidate {
             record,
             policy,
             service: None,
-            target: None,
+            targets: Vec::new(),
+            is_other_path: false,
             ends,
             predates_owner: false,
             is_revoked: false,
@@ -77,14 +77,15 @@ pub(super) async fn candidates(
     mode: Mode,
     store: &Store,
 ) -> Result<Vec<Candidate>, Problem> {
-    let active_route = readings(active, None, subject).into_iter().next().map(|(route, _)| route);
+    let active_route = readings(active, None, subject).into_iter().next().map(|it| it.route);
     let successor = subject.settings(active).ok();
     let former = active.former.policies().iter().enumerate().map(Some);
     let mut candidates = Vec::new();
     // The active rules name former records too, for a former owner of the API key or a former home.
     for (index, former) in former.chain([None]).map(Option::unzip) {
         let (policy, end) = former.map_or((active, NamingEnd::OPEN), |it| (&it.policy, it.end()));
-        for (position, (route, request)) in readings(active, index, subject).iter().enumerate() {
+        for (position, reading) in readings(active, index, subject).iter().enumerate() {
+            let route = &reading.route;
             // An operation in shadow mode has real records too, from imports and workers.
             let has_records = mode == Mode::Enforce || route.operation.mode == mode;
             let Some(keys) = keys.0.get(&(index, position)).filter(|_| has_records) else {
@@ -101,14 +102,14 @@ pub(super) async fn candidates(
                 });
             }
             let callers = with_homes(active, &identities, end);
-            let is_own = |it: &str| matches!(subject, Subject::Request(own) if own.target == it);
-            let target = request.as_ref().map(|it| &it.target).filter(|it| !is_own(it));
+            let target = reading.request.as_ref().map(HttpRequest::canonical_target);
             for key in keys {
                 candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
                     record: key.record(route, &identity.caller, active.sets.of_home(*home)),
                     policy: Arc::clone(policy),
                     service: route.service.map(str::to_owned),
-                    target: target.cloned(),
+                    targets: Vec::from_iter(target.map(str::to_owned)),
+                    is_other_path: reading.is_other_path,
                     ends: *ends,
                     predates_owner:
                         identities.iter().any(|it| (ends[0]..identity.end).contains(&it.end)),
@@ -117,7 +118,23 @@ pub(super) async fn candidates(
             }
         }
     }
-    Ok(candidates)
+    Ok(merged(candidates))
+}
+
+/// Saves the lookups of other paths that lead to the same record.
+fn merged(candidates: Vec<Candidate>) -> Vec<Candidate> {
+    let mut merged = Vec::<Candidate>::new();
+    for next in candidates {
+        let is_same = |it: &&mut Candidate| {
+            (&it.record, it.ends, it.is_revoked) == (&next.record, next.ends, next.is_revoked)
+                && Arc::ptr_eq(&it.policy, &next.policy)
+        };
+        match merged.iter_mut().filter(|_| next.is_other_path).find(is_same) {
+            Some(known) => known.targets.extend(next.targets),
+            None => merged.push(next),
+        }
+    }
+    merged
 }
 
 /// Pairs each identity with each home that its tenant has had, and with the ends of both and of the
@@ -152,7 +169,9 @@ impl FormerKeys {
         let mut known: Vec<(&OperationSettings, Option<String>, Vec<RequestKey>)> = Vec::new();
         for index in (0..former.len()).map(Some).chain([None]) {
             for (position, reading) in readings(active, index, subject).iter().enumerate() {
-                let (route, target) = (&reading.0, reading.1.as_ref().map(|it| it.target.clone()));
+                let (route, request) = (&reading.route, reading.request.as_ref());
+                let request = request.filter(|_| route.settings.names_by_path());
+                let target = request.map(|it| it.canonical_target().to_owned());
                 let is_retired = index.is_some_and(|it| former[it].kept_for(route).is_none());
                 if is_retired || is_skipped(active, index) {
                     continue;
@@ -174,61 +193,22 @@ impl FormerKeys {
     }
 }
 
-fn keys(active: &Policy, subject: &Subject, (route, request): &Reading<'_>) -> Vec<RequestKey> {
+fn keys(
+    active: &Policy,
+    subject: &Subject,
+    Reading { route, request, .. }: &Reading<'_>,
+) -> Vec<RequestKey> {
     match subject {
         Subject::Request(own) => {
             RequestKey::of_request(route, request.as_ref().unwrap_or(own)).into_iter().collect()
         }
         Subject::Call(call) => {
+            let content = request.clone().map(ClaimContent::Request).or(call.content.clone());
+            let call = Call { content, ..call.clone() };
             let spellings = call.spellings(active.named(&call.operation).as_ref(), route);
             spellings.iter().filter_map(|call| RequestKey::of_call(route, call).ok()).collect()
         }
     }
-}
-
-/// The readings of the request by the active policy, or by its former policy number `index`.
-fn readings<'a>(active: &'a Policy, index: Option<usize>, subject: &Subject) -> Vec<Reading<'a>> {
-    let policy = index.map_or(active, |index| &active.former.policies()[index].policy);
-    let mut readings = match subject {
-        Subject::Request(request) if index.is_none() => vec![(request.route(policy), None)],
-        Subject::Request(request) => request_readings(policy, request),
-        Subject::Call(call) => {
-            let successor = index.and_then(|_| active.named(&call.operation));
-            call_routes(policy, call, successor.as_ref()).into_iter().map(|it| (it, None)).collect()
-        }
-    };
-    readings.retain(|(route, _)| policy.honours(route));
-    readings
-}
-
-/// The readings of a request by a former policy, which chose among the framework's paths itself.
-pub(super) fn request_readings<'a>(policy: &'a Policy, request: &HttpRequest) -> Vec<Reading<'a>> {
-    let Some(framework) = &request.framework else { return vec![(request.route(policy), None)] };
-    framework.readings(policy, request).into_iter().map(|it| (it.route(policy), Some(it))).collect()
-}
-
-/// The operations of `policy` for a call that may have been written for the operation `successor`
-/// of a later policy.
-fn call_routes<'a>(
-    policy: &'a Policy,
-    call: &Call,
-    successor: Option<&RouteMatch<'_>>,
-) -> Vec<RouteMatch<'a>> {
-    let mut routes: Vec<_> = policy.named(&call.operation).into_iter().collect();
-    if let Some(successor) = successor.filter(|it| it.has_route()) {
-        let service = successor.service.and_then(|it| policy.services.names().get(it).copied());
-        let pattern = successor.operation.route.as_ref();
-        let same_route = pattern.map(|it| policy.matching_in(service, it.method(), it.path()));
-        // The name of a service that the policy lacks is not part of the operation's name.
-        let unprefixed = successor.service.and_then(|_| policy.named(successor.name_in_policy()));
-        let others = [same_route, unprefixed, call.route_of_request(policy, service)];
-        for route in others.into_iter().flatten() {
-            if routes.iter().all(|known| known.name != route.name) {
-                routes.push(route);
-            }
-        }
-    }
-    routes
 }
 
 /// Whether a test has injected the bug of skipping this former policy.

@@ -1,13 +1,15 @@
 //! The routes that a policy gives a request whose framework routes by another path than its target.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use http::{HeaderMap, Method, Uri};
 
-use crate::config::{Policy, Route};
+use crate::config::{Policy, Route, RouteMatch};
 use crate::service::claim_input::HttpRequest;
 
 /// How an application routes one request, as its middleware reports it.
+#[derive(Clone)]
 pub(crate) struct Framework {
     /// The target that the middleware received.
     pub(crate) received: Uri,
@@ -39,21 +41,27 @@ impl Framework {
         method: &Method,
         headers: &HeaderMap,
     ) -> Spellings {
-        let route_of =
-            |path: &str| policy.matching_request(method, path, headers).operation.route.as_ref();
+        let matching = |path: &str| policy.matching_request(method, path, headers);
+        let route_of = |path: &str| matching(path).operation.route.as_ref();
         let received = self.received.path();
         let path = self.path.as_deref().unwrap_or(received);
-        let routes = policy.operations().iter().filter_map(|it| it.route.as_ref());
+        let routes = policy.listed().flat_map(|it| it.routes());
         let all = routes.filter_map(|route| {
             let spelling = self.respell(path, route.path())?;
             let is_new = spelling != received && route.is_of(method, &spelling);
             Some((is_new.then(|| route_of(&spelling))??, spelling))
         });
         let mut all: Vec<_> = all.collect();
+        if all.is_empty() && path != received {
+            let respelled = route_of(path).filter(|_| matching(path).is_respelled);
+            all.extend(respelled.map(|route| (route, path.to_owned())));
+        }
         all.sort_by_cached_key(|(route, path)| Reverse((route.precedence(), path.clone())));
         all.dedup();
         let Some((best, path)) = all.first() else { return Spellings::default() };
         let own = route_of(received).filter(|own| own.precedence() >= best.precedence());
+        // If the application vouches for a spelling, it counts as the listed one.
+        let own = own.filter(|own| own != best || !matching(received).is_respelled);
         let winner: &Route = own.unwrap_or(best);
         let outranked = all.iter().filter(|(it, _)| *it != winner && !it.resembles(winner));
         Spellings {
@@ -67,6 +75,7 @@ impl Framework {
         let reading = |uri: &Uri, routed: Option<&Uri>| HttpRequest {
             target: uri.path_and_query().map_or("/", |it| it.as_str()).to_owned(),
             route_path: routed.map(|it| it.path().to_owned()),
+            framework: Some(Arc::new(self.clone())),
             ..request.clone()
         };
         let spellings = self.spellings(policy, &request.method, &request.headers);
@@ -82,8 +91,40 @@ impl Framework {
         readings
     }
 
+    /// The prefix that the application's routes lack.
+    fn root(&self) -> Option<&str> {
+        self.received.path().strip_suffix(self.path.as_ref()?)
+    }
+
+    /// The received path, with the canonical spelling of `route` below the root. `path` matched it.
+    pub(crate) fn whole_path(
+        &self,
+        policy: &Policy,
+        route: &RouteMatch<'_>,
+        path: &str,
+    ) -> Option<String> {
+        let root = self.root().filter(|_| policy.routes.merges_spellings)?;
+        Some([root, route.path.as_deref().unwrap_or(path)].concat())
+    }
+
+    /// What the middleware would report for the `others` of its whole path and of its routed one.
+    pub(super) fn at_other_paths(&self, others: impl Fn(&str) -> Vec<String>) -> Vec<Self> {
+        let (root, mut paths) = (self.root(), others(self.received.path()));
+        if let Some((root, path)) = root.zip(self.path.as_deref()) {
+            paths.extend(others(path).iter().map(|it| [root, it].concat()));
+            paths.sort_unstable();
+            paths.dedup();
+        }
+        let at = |whole: &String| {
+            let below = |root| whole.strip_prefix(root).map(str::to_owned);
+            let path = root.map_or(self.path.clone(), below);
+            Some(Self { received: self.target(whole)?, path, ..*self })
+        };
+        paths.iter().filter_map(at).collect()
+    }
+
     /// The received target with another path.
-    fn target(&self, path: &str) -> Option<Uri> {
+    pub(crate) fn target(&self, path: &str) -> Option<Uri> {
         let mut target = Some(path).filter(|it| !it.contains(['?', '#']))?.to_owned();
         target.extend(self.received.query().into_iter().flat_map(|query| ["?", query]));
         target.parse().ok()

@@ -24,7 +24,7 @@ impl Call {
     /// With the value to use instead, if there is one.
     pub(crate) fn check_reachable(&self, route: &RouteMatch<'_>) -> Result<(), Problem> {
         let target =
-            self.request().map(|it| &*it.target).or((!route.listed).then_some(&route.name));
+            self.request().map(|it| &*it.target).or((!route.listed).then_some(&self.operation));
         if target.is_some_and(|it| escape_target(it.as_bytes()) != it.as_bytes()) {
             return Err(Problem::invalid(
                 "percent-encode < and >, quotes in the query and backticks in the path, as the \
@@ -32,7 +32,8 @@ impl Call {
             ));
         }
         let is_parameter = |segment: &str| segment.starts_with('{') && segment.ends_with('}');
-        if !route.listed && self.request().is_none() && route.name.split('/').any(is_parameter) {
+        if !route.listed && self.request().is_none() && self.operation.split('/').any(is_parameter)
+        {
             return Err(Problem::invalid(
                 "the policy lacks this route; list it first, or give the path of the request",
             ));

@@ -72,12 +72,35 @@ impl Subject {
         }
     }
 
+    pub(super) fn request(&self) -> Option<&HttpRequest> {
+        match self {
+            Self::Request(request) => Some(request),
+            Self::Call(call) => call.request(),
+        }
+    }
+
+    pub(super) fn request_mut(&mut self) -> Option<&mut HttpRequest> {
+        match self {
+            Self::Request(request)
+            | Self::Call(Call { content: Some(ClaimContent::Request(request)), .. }) => {
+                Some(request)
+            }
+            Self::Call(_) => None,
+        }
+    }
+
+    /// Gives its request the canonical path of `route`, its operation in `policy`.
+    pub(super) fn spell(&mut self, policy: &Policy, route: &RouteMatch<'_>) {
+        match self {
+            Self::Request(request) => request.spell(route),
+            call => call.request_mut().into_iter().for_each(|it| it.spell_in_call(policy, route)),
+        }
+    }
+
     /// A copy whose JSON is parsed at most once, and kept until the copy is dropped.
     pub(super) fn parsing_once(&self) -> Self {
         let mut copy = self.clone();
-        if let Self::Request(request)
-        | Self::Call(Call { content: Some(ClaimContent::Request(request)), .. }) = &mut copy
-        {
+        if let Some(request) = copy.request_mut() {
             request.parsed = Some(Arc::default());
         }
         copy
@@ -198,7 +221,9 @@ impl NamedRecord {
         request: &HttpRequest,
     ) -> Result<Self, Problem> {
         let caller = Identified { identity: identity.clone(), is_application_user: false };
-        Ok(RequestKey::of_request(route, request)?.record(route, &caller, None))
+        let mut request = request.clone();
+        request.spell(route);
+        Ok(RequestKey::of_request(route, &request)?.record(route, &caller, None))
     }
 
     /// The record of a request without a key, which only shadow mode keeps, and its scope. Its name
@@ -213,6 +238,8 @@ impl NamedRecord {
         request: &HttpRequest,
     ) -> Result<(Self, Scope), Problem> {
         let caller = Identified { identity: identity.clone(), is_application_user: false };
+        let mut request = request.clone();
+        request.spell(route);
         let scope = caller.scope(route, request.sub_account(route.settings)?);
         Ok((Self::new(RecordName::from_bytes(Vec::new()), route, &caller), scope))
     }

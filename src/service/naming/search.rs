@@ -3,6 +3,7 @@
 use cluster::failpoint::is_armed;
 use futures_util::future::try_join_all;
 use protocol::internal::Record;
+use protocol::internal::record::Generation;
 use protocol::naming::{NameStatus, Qualifier};
 use protocol::{Fence, RecordName};
 
@@ -10,8 +11,10 @@ use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, sub_account_of};
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
+use crate::service::claim_input::HttpRequest;
+use crate::service::details::{Details, is_exact};
 
 /// The outer error fails the request. The inner one is the active policy's rejection, which stands
 /// because there is no former record.
@@ -25,7 +28,7 @@ impl Search<'_> {
         &self,
         current: Result<NamedRecord, Problem>,
         keys: FormerKeys,
-        subject: Subject,
+        mut subject: Subject,
     ) -> Found {
         if self.policy.former.unreadable.is_some() {
             return Err(Problem::unavailable(
@@ -35,7 +38,7 @@ impl Search<'_> {
         let all =
             candidates(self.policy, self.caller, &subject, &keys, self.mode, self.store).await?;
         let (same, mut others): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok()));
+            all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok(), &subject));
         others.extend(current.iter().map(|it| Candidate::current(it.clone(), self.policy)));
         let (mut found, floor) = self.look_up(&others).await?;
         if found.iter().any(|(it, ..)| !it.is_current()) {
@@ -43,12 +46,21 @@ impl Search<'_> {
             found.extend(self.look_up(&same).await?.0);
         }
         // The oldest naming wins: a later one may have merged this caller's keys with another's.
-        let rank =
-            |(it, ..): &Hit<'_>| (it.is_current(), it.predates_owner, it.ends, it.is_revoked);
+        let is_guess = |own: &Candidate| {
+            found.iter().all(|(it, ..)| it.is_other_path || it.record.name != own.record.name)
+        };
+        let rank = |(it, ..): &Hit<'_>| {
+            (it.is_current(), is_guess(it), it.predates_owner, it.ends, it.is_revoked)
+        };
         let newest = found.iter().map(|(.., generation)| *generation).max();
         if let Some(oldest) = found.iter().min_by_key(|it| rank(it)) {
-            let equals = Vec::from_iter(found.iter().filter(|it| rank(it) == rank(oldest)));
-            let oldest = self.as_stored(oldest, equals).await?.clone();
+            let is_equal = |it: &&Hit<'_>| {
+                (rank(it), &it.0.record.name, &it.1)
+                    == (rank(oldest), &oldest.0.record.name, &oldest.1)
+            };
+            let equals = Vec::from_iter(found.iter().filter(is_equal));
+            refuse_if_shared(oldest.0, current.as_ref().ok().filter(|_| is_guess(oldest.0)))?;
+            let oldest = self.as_stored(oldest, equals, subject.request_mut()).await?.clone();
             // Shards are backed up one by one, so a restored record may hide its own successor.
             let is_restored = floor.is_some_and(|it| oldest.2.epoch() < it.epoch());
             let is_superseded = is_restored
@@ -68,23 +80,57 @@ impl Search<'_> {
 
     /// Chooses among the readings of a request that give `hit`'s name to different operations, as
     /// those under a root path do with `scope = "account"`. Only the record shows which one it has.
+    /// Also tells `request` which target the record's fingerprint covers.
     async fn as_stored<'h, 'a>(
         &self,
         hit: &'h Hit<'a>,
-        mut readings: Vec<&'h Hit<'a>>,
+        readings: Vec<&'h Hit<'a>>,
+        request: Option<&mut HttpRequest>,
     ) -> Result<&'h Hit<'a>, Problem> {
         let (Candidate { record, policy, .. }, set, _) = hit;
-        readings.retain(|(it, its_set, _)| it.record.name == record.name && its_set == set);
-        if readings.iter().all(|(it, ..)| it.record.operation == record.operation) {
-            return Ok(hit);
+        let is_unclear = self.has_unclear_target(hit.0);
+        let mut stored = None;
+        if is_unclear || readings.iter().any(|(it, ..)| it.record.operation != record.operation) {
+            let name = self.name_in(record, set.as_deref());
+            stored = self.store.under_policy(policy).read(&name, self.deadline).await?.record;
         }
-        let name = self.name_in(record, set.as_deref());
-        let found = self.store.under_policy(policy).read(&name, self.deadline).await?;
-        let stored = found.record.as_ref().and_then(Record::occupant).map(|it| &it.operation);
-        Ok(readings
-            .into_iter()
-            .find(|(it, ..)| Some(&it.record.operation) == stored)
-            .unwrap_or(hit))
+        let stored = stored.as_ref().and_then(Record::occupant);
+        let operation = stored.map(|it| &it.operation);
+        let named = readings.into_iter().find(|(it, ..)| Some(&it.record.operation) == operation);
+        let hit = named.unwrap_or(hit);
+        if let Some(request) = request {
+            let sent = stored.filter(|_| is_unclear).map(|it| self.targets_in(it, hit.0, request));
+            request.spelling.is_uncertain = sent.as_ref().is_some_and(Vec::is_empty)
+                && stored
+                    .is_some_and(|it| !Details::of(&record.name, it).path.is_some_and(is_exact));
+            request.spelling.former = [sent.unwrap_or_default(), hit.0.targets.clone()].concat();
+            request.spelling.former.dedup();
+        }
+        Ok(hit)
+    }
+
+    /// Whether its fingerprint may cover any of several paths that are now the same request.
+    fn has_unclear_target(&self, Candidate { policy, targets, .. }: &Candidate) -> bool {
+        let was_as_sent = self.policy.routes.merges_spellings && !policy.routes.merges_spellings;
+        targets.iter().any(|it| was_as_sent || *it != targets[0])
+    }
+
+    /// The targets of a record's attempts that are spellings of the request's, oldest first. A
+    /// released request keeps its derived key and its journal only under its first fingerprint.
+    fn targets_in(
+        &self,
+        stored: &Generation,
+        found: &Candidate,
+        request: &HttpRequest,
+    ) -> Vec<String> {
+        let (name, service) = (&found.record.name, found.service.as_deref());
+        let is_same = |path: &&str| {
+            let mut own = found.targets.iter().filter_map(|it| it.split('?').next());
+            own.any(|own| self.policy.is_same_path(service, &request.method, own, path))
+        };
+        let attempts = stored.recorded_attempts().iter().map(|it| Details::of_attempt(name, it));
+        let paths = attempts.chain([Details::of(name, stored)]).filter_map(|it| it.routed_path());
+        paths.filter(|it| is_exact(it)).filter(is_same).map(|it| request.target_at(it)).collect()
     }
 
     fn name_in(&self, record: &NamedRecord, set: Option<&str>) -> RecordName {
@@ -92,9 +138,16 @@ impl Search<'_> {
         if self.mode == Mode::Shadow { name.observed() } else { name }
     }
 
-    fn is_current(&self, candidate: &Candidate, current: Option<&NamedRecord>) -> bool {
+    fn is_current(
+        &self,
+        candidate: &Candidate,
+        current: Option<&NamedRecord>,
+        subject: &Subject,
+    ) -> bool {
+        let target = subject.request().map(HttpRequest::canonical_target);
         current == Some(&candidate.record)
-            && candidate.target.is_none()
+            && candidate.targets.iter().all(|it| Some(&**it) == target)
+            && !self.has_unclear_target(candidate)
             && candidate.policy.encryption.digest_key == self.policy.encryption.digest_key
     }
 
@@ -160,7 +213,7 @@ impl Search<'_> {
         ((found, set, _), floor): (Hit<'_>, Option<Fence>),
         is_superseded: bool,
         current: Option<NamedRecord>,
-        mut subject: Subject,
+        subject: Subject,
     ) -> Result<Located, Problem> {
         if let super::Caller::Client { identity: Err(rejection), .. } = self.caller {
             return Err(rejection.clone().may_have_executed());
@@ -176,9 +229,6 @@ impl Search<'_> {
         let takeover = !is_superseded
             && (found.is_current()
                 || self.may_take_over(found, current.as_ref(), &subject).await?);
-        if let (Subject::Request(request), Some(target)) = (&mut subject, &found.target) {
-            request.target.clone_from(target);
-        }
         let floor = floor.unwrap_or(Fence::new(0, 0));
         let qualifier = Qualifier::FormerName { boundary: found.boundary(), takeover, floor };
         let store = qualified(&self.store.under_policy(&found.policy), qualifier)?;
@@ -210,6 +260,19 @@ impl Search<'_> {
             candidates(self.policy, self.caller, &reference, &keys, self.mode, self.store).await?;
         Ok(reached.iter().any(|it| it.record.name == found.record.name))
     }
+}
+
+/// Refuses a request whose key was used at another path, where it did not tell this caller or
+/// sub-account from others. The record may be a stranger's, or that of this request.
+fn refuse_if_shared(found: &Candidate, current: Option<&NamedRecord>) -> Result<(), Problem> {
+    let scopes = current.and_then(|it| it.name.scope()).zip(found.record.name.scope());
+    let is_shared = scopes.is_some_and(|(own, stored)| {
+        (own.credential.is_some() && stored.credential.is_none() && !found.record.is_bound)
+            || sub_account_of(&own).len() > sub_account_of(&stored).len()
+    });
+    let detail = "this key was used at another path of this operation, possibly by another \
+                  caller; if this is a retry, send it to the path of the first attempt";
+    if is_shared { Err(Problem::new(Code::KeyReused, detail).may_have_executed()) } else { Ok(()) }
 }
 
 fn qualified(store: &Store, qualifier: Qualifier) -> Result<Store, Problem> {

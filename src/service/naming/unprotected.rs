@@ -5,8 +5,9 @@
 
 use http::Method;
 
-use super::candidates::{FormerKeys, request_readings};
+use super::candidates::FormerKeys;
 use super::key::brings_key;
+use super::readings;
 use super::record::Subject;
 use crate::config::{Field, Mode, OperationSettings, Policy, RouteMatch, Source};
 use crate::service::claim_input::HttpRequest;
@@ -65,7 +66,7 @@ fn protecting<'a>(
 ) -> impl Iterator<Item = RouteMatch<'a>> {
     let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
     policy.former.policies().iter().flat_map(move |former| {
-        let routes = request_readings(&former.policy, request).into_iter().map(|(route, _)| route);
+        let routes = readings::of_request(policy, former, request).into_iter().map(|it| it.route);
         routes.filter(move |route| {
             former.policy.honours(route)
                 && former.kept_for(route).is_some()

@@ -35,7 +35,9 @@ pub(crate) fn revived_access(active: &str, earlier: &str) -> (Vec<String>, Vec<S
             | ["sso", "ca_file"] => false,
             ["admin" | "auth" | "sso", ..]
             | ["tenant", "name" | "credentials", ..]
-            | ["operation" | "defaults", "tenant" | "second_approval" | "match"] => true,
+            | ["operation" | "defaults", "tenant" | "second_approval" | "match" | "aliases"] => {
+                true
+            }
             _ => false,
         };
         if admits { &mut revived } else { &mut rest }.push(change.path.to_string());
@@ -81,8 +83,8 @@ impl Difference {
             ["operation" | "defaults", "second_approval"] => {
                 after == Some(&true.into()) || change.before == Some(false.into())
             }
-            ["operation", "match"] => {
-                is_added
+            ["operation", setting @ ("match" | "aliases")] => {
+                (is_added && setting == "match")
                     || !["tenant", "second_approval"].iter().any(|it| self.sets_beside(path, it))
             }
             ["operation" | "defaults", setting, ..] => HANDLING.split(' ').any(|it| it == setting),

@@ -209,6 +209,9 @@ pub(crate) async fn apply(
     if let Some(terms) = &update.from_backup {
         warnings.extend(pin_meaning(&mut policy, terms));
     }
+    if let Some(client) = backend.client() {
+        super::spellings::let_pass(client).await;
+    }
     latest_metadata(backend, Instant::now() + STEP).await?;
     let (metadata, stored, _) = backend.naming_state();
     let (active, document) = (metadata.clone(), stored.document.clone());
@@ -233,7 +236,7 @@ pub(crate) async fn apply(
             .keeps_homes(&place(&folder), &metadata.homes)
             .map(|()| SetPlan::default())?,
     };
-    let keeps_any = plan.history.0.iter().any(|naming| !naming.is_empty());
+    let keeps_any = plan.history.namings.iter().any(|naming| !naming.is_empty());
     let is_supported = backend.features().active >= FORMER_NAMINGS
         || (keeps_any && plan.needs_barrier && has_feature(backend, FORMER_NAMINGS).await);
     let version = plan.report.version + u64::from(plan.next.is_some());

@@ -59,6 +59,24 @@ pub(super) async fn activate(
     }
 }
 
+/// Like [`activate`], but only the namings change, so the `active` policy keeps its version.
+pub(super) async fn rename(
+    backend: &Store,
+    metadata: &Meta,
+    active: PolicyDocument,
+    behind_barrier: impl Future<Output = Result<FormerNamings, ApplyError>>,
+) -> Result<(), ApplyError> {
+    let naming = metadata.naming() + 1;
+    let staged = commit(backend, metadata.version, Change::Rename(active), None).await?;
+    let namings = match require_naming(backend, naming).await {
+        Ok(()) => behind_barrier.await.map(|former| Namings { former, sets: None }),
+        Err(error) => Err(error),
+    };
+    commit(backend, staged, Change::KeepNames, namings.as_ref().ok().cloned()).await?;
+    require_naming(backend, naming + 1).await?;
+    namings.map(drop)
+}
+
 /// Makes every shard reject claims from other naming versions.
 async fn require_naming(backend: &Store, naming: u64) -> Result<(), ApplyError> {
     let until = Instant::now() + STEP;

@@ -17,6 +17,10 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bounds the operations whose retention one request raises. Each unlisted path is one.
 const RAISED_MAX: usize = 2000;
 
+/// Bounds the unusual spellings that a former naming lists. A record under a further one is found
+/// by a retry that spells its path in the same way.
+const SPELLINGS_BYTES_MAX: usize = 32 << 10;
+
 /// Which records get the raised retention.
 #[derive(Clone, Copy)]
 pub(super) enum Raise {
@@ -34,6 +38,8 @@ pub(super) struct Census<'a> {
     history: &'a NamingHistory,
     /// For each naming with rules: the entries that have records, and all its records.
     rules: HashMap<u64, (BTreeSet<String>, RecordCount)>,
+    /// For each naming with rules: the unusual spellings in its records' names, and their size.
+    spellings: HashMap<u64, (BTreeSet<String>, usize)>,
     /// For the tenants of changed API keys and homes, and for `None`: the records by boundary.
     tenants: HashMap<Option<String>, BTreeMap<Fence, RecordCount>>,
     /// The latest boundary of those tenants.
@@ -64,7 +70,7 @@ impl<'a> Census<'a> {
         census.keeps_revoked_keys = policy.auth_options.delegates()
             && policy.listed().any(|it| journal::may_be_lost(&store, it));
         let mut request = CensusRequest::default();
-        let boundaries: BTreeSet<_> = history.0.iter().map(boundary).collect();
+        let boundaries: BTreeSet<_> = history.namings.iter().map(boundary).collect();
         (request.naming, request.boundaries) = (naming, boundaries.into_iter().collect());
         // Only a complete census retires namings.
         request.during_restore = !matches!(raise, Raise::All);
@@ -101,7 +107,7 @@ impl<'a> Census<'a> {
     }
 
     fn new(policy: &'a Policy, history: &'a NamingHistory) -> Self {
-        let tenants = history.0.iter().flat_map(|naming| {
+        let tenants = history.namings.iter().flat_map(|naming| {
             naming.tenants().into_iter().map(|it| (it.map(str::to_owned), boundary(naming)))
         });
         let (rules, total) = (HashMap::new(), RecordCount::default());
@@ -109,6 +115,7 @@ impl<'a> Census<'a> {
             policy,
             history,
             rules,
+            spellings: HashMap::new(),
             tenants: HashMap::new(),
             latest: tenants.collect(),
             keeps_revoked_keys: false,
@@ -119,7 +126,7 @@ impl<'a> Census<'a> {
     /// The retention that a group's records should have, if it is longer than theirs.
     fn raised(&self, group: &CensusGroup) -> Option<Retention> {
         let raises = |it: &&FormerNaming| group.boundary <= boundary(it) && !it.raised.is_empty();
-        let namings = self.history.0.iter().filter(raises);
+        let namings = self.history.namings.iter().filter(raises);
         namings.clone().next().filter(|_| !group.is_shadow)?;
         let origin = self.policy.origin_of(&group.operation, group.boundary);
         let named = origin.of_record(&group.operation);
@@ -158,6 +165,13 @@ impl<'a> Census<'a> {
                 entries.extend(needed.into_iter().map(str::to_owned));
                 total.add(count);
                 is_counted = true;
+                let (paths, bytes) = self.spellings.entry(former.id).or_default();
+                if *bytes < SPELLINGS_BYTES_MAX
+                    && let Some(path) = former.unusual_spelling(self.policy, &group.operation)
+                    && paths.insert(path)
+                {
+                    *bytes += group.operation.len();
+                }
             }
         }
         for tenant in [Some(group.tenant.clone()), None] {
@@ -200,7 +214,7 @@ impl<'a> Census<'a> {
     /// The history without the operations, API keys and homes that have no records left.
     pub(super) fn remaining(&self) -> NamingHistory {
         let mut history = self.history.clone();
-        for (naming, counted) in history.0.iter_mut().zip(&self.history.0) {
+        for (naming, counted) in history.namings.iter_mut().zip(&self.history.namings) {
             let live = self.rules.get(&naming.id).map(|(entries, _)| entries);
             naming.rules = naming.rules.take().zip(live).map(|(mut rules, live)| {
                 rules.operations.retain(|it| live.contains(it));
@@ -215,7 +229,18 @@ impl<'a> Census<'a> {
             });
             naming.homes.retain(|home| live.contains(&Some(home.tenant.as_str())));
         }
+        self.note_spellings(&mut history);
         history
+    }
+
+    /// Tells each naming which unusual spellings its records have.
+    pub(super) fn note_spellings(&self, history: &mut NamingHistory) {
+        for naming in &mut history.namings {
+            if let Some((rules, found)) = naming.rules.as_mut().zip(self.spellings.get(&naming.id))
+            {
+                rules.spellings.clone_from(&found.0);
+            }
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::barrier::STEP;
 use super::census::{Census, Raise};
 use super::document::{is_staged, read_rules};
 use super::progress::NamingProgress;
-use super::{ApplyError, sets};
+use super::{ApplyError, sets, spellings};
 use crate::config::naming::NamingHistory;
 use crate::net::offload;
 use crate::service::backend::Store;
@@ -39,14 +39,18 @@ pub(crate) enum DrainError {
 
 /// Runs rounds while this process leads the meta group. Paths are relative to `folder`.
 pub(crate) async fn run(client: Client, folder: PathBuf) {
+    tokio::join!(spellings::run(client.clone(), folder.clone()), run_rounds(client, folder));
+}
+
+async fn run_rounds(client: Client, folder: PathBuf) {
     let (mut next_round, mut document) = (Instant::now(), bytes::Bytes::new());
     loop {
         tokio::time::sleep(PAUSE_MIN).await;
-        let current = client.former_namings().1.document;
+        let FormerNamings { document: current, progress, .. } = client.former_namings().1;
         let is_new = std::mem::replace(&mut document, current) != document;
         let started = Instant::now();
         // A new naming waits for one pause, in which every process loads its policy.
-        if document.is_empty() || is_new || started < next_round || !client.leads_metadata() {
+        if progress.is_empty() || is_new || started < next_round || !client.leads_metadata() {
             continue;
         }
         if let Err(error) = Box::pin(run_deferred_barrier(&client)).await {
@@ -101,7 +105,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
         // Records can still start under that naming, so it has no boundary and cannot retire.
         return Err(Refusal::Renaming.into());
     }
-    if history.0.iter().any(|naming| naming.boundary.is_none()) {
+    if history.namings.iter().any(|naming| naming.boundary.is_none()) {
         history.seal(client.align_fences(Instant::now() + STEP).await?);
     }
     let (active, sealed, folder) = (metadata.clone(), history.encode(), folder.to_owned());
@@ -115,7 +119,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
     let naming = metadata.naming();
     let census = Census::take(client, &policy, &history, naming, Raise::All, |_| {}).await?;
     let mut remaining = census.remaining();
-    remaining.0.iter_mut().for_each(|naming| naming.raised.clear());
+    remaining.namings.iter_mut().for_each(|naming| naming.raised.clear());
     if remaining != history {
         // Without lookups, only the counters keep a key's fences above those of its former record.
         client.align_fences(Instant::now() + STEP).await?;
@@ -125,7 +129,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
     if next != stored {
         client.change_namings(metadata.version, None, next, Instant::now() + STEP).await??;
     }
-    for naming in remaining.0.iter().filter(|naming| naming.is_empty()) {
+    for naming in remaining.namings.iter().filter(|naming| naming.is_empty()) {
         tracing::info!(id = naming.id, "former naming retired");
     }
     Ok(progress)
@@ -143,8 +147,8 @@ pub(crate) async fn abandon(client: &Client, id: u64) -> Result<NamingProgress, 
     }
     let (metadata, stored) = client.former_namings();
     let mut history = decode(&stored)?;
-    let position = history.0.iter().position(|naming| naming.id == id);
-    history.0.remove(position.ok_or(DrainError::Unknown(id))?);
+    let position = history.namings.iter().position(|naming| naming.id == id);
+    history.namings.remove(position.ok_or(DrainError::Unknown(id))?);
     let progress = NamingProgress::decode(&stored.progress).updated(&history);
     let next = FormerNamings::new(history.encode(), progress.encode());
     client.change_namings(metadata.version, None, next, Instant::now() + STEP).await??;

@@ -7,7 +7,9 @@ use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
 use super::audit;
 use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
-use crate::config::naming::{Barrier, FormerNaming, NamingHistory, PolicyChange, RULES_MAX};
+use crate::config::naming::{
+    Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
+};
 use crate::config::{Diagnostic, Policy, Severity};
 
 /// What applying a policy involves.
@@ -31,7 +33,7 @@ impl Plan {
     /// for large policies.
     pub(super) fn new(
         update: PolicyUpdate,
-        policy: Policy,
+        mut policy: Policy,
         mut warnings: Vec<Diagnostic>,
         metadata: &Meta,
         stored: &Bytes,
@@ -44,6 +46,8 @@ impl Plan {
         if update.base.is_some_and(|base| base != version) {
             return Err(ApplyError::Overtaken(version));
         }
+        let is_merged = NamingHistory::is_merged(stored);
+        policy.routes.merges_spellings = is_merged;
         let (difference, is_same) = compare(active, &policy, &update.text);
         // A restore stores its document even if the text is the same.
         let is_active = is_same && update.from_backup.is_none() && !active.is_some_and(is_staged);
@@ -53,7 +57,8 @@ impl Plan {
         let history = match (&update.from_backup, NamingHistory::decode(stored)) {
             (Some(_), _) => NamingHistory::decode(&update.backup_namings.former),
             (None, decoded) if update.abandon_old_names && (is_active || decoded.is_err()) => {
-                Ok(NamingHistory::default())
+                let merged_at = decoded.map_or(is_merged.then_some(NO_BOUNDARY), |it| it.merged_at);
+                Ok(NamingHistory { namings: Vec::new(), merged_at })
             }
             (None, decoded) => decoded,
         };
@@ -69,7 +74,9 @@ impl Plan {
         };
         if update.from_backup.is_some() {
             // A replica must not report a former name as absent before it has the backup's records.
-            plan.needs_barrier = !is_same || !plan.history.0.is_empty();
+            plan.needs_barrier = !is_same
+                || !plan.history.namings.is_empty()
+                || plan.history.merged_at.is_some() != is_merged;
         } else if let Some(active) = active.filter(|_| !is_active) {
             plan.keep(active, stored, &update)?;
         }
@@ -97,10 +104,14 @@ impl Plan {
             Err(error) => return Err(ApplyError::Unreadable(error)),
         };
         let change = PolicyChange { old: &old, new: &self.policy };
+        self.report.warnings.extend(change.move_warnings().into_iter().map(|message| {
+            let warning = Diagnostic::of_file(&place(&update.folder), "route-moved", message);
+            Diagnostic { severity: Severity::Warning, ..warning }
+        }));
         let barrier = change.record(active, &mut self.history);
         self.needs_barrier = barrier != Barrier::Unneeded;
         self.may_defer_barrier = barrier == Barrier::Deferrable && !update.abandon_old_names;
-        let naming = self.history.0.last_mut().expect("the change was appended");
+        let naming = self.history.namings.last_mut().expect("the change was appended");
         self.report.renames = self.needs_barrier && naming.renames();
         if update.abandon_old_names {
             let raised = std::mem::take(&mut naming.raised);
@@ -118,7 +129,7 @@ impl Plan {
     /// Leaves the barrier to the meta group's leader, and tells the operator.
     pub(super) fn defer_barrier(&mut self) {
         self.needs_barrier = false;
-        if let Some(naming) = self.history.0.last_mut() {
+        if let Some(naming) = self.history.namings.last_mut() {
             naming.awaits_barrier = true;
         }
         self.report.former_namings = self.report.former_namings.updated(&self.history);
@@ -130,7 +141,7 @@ impl Plan {
 
     /// What this change keeps of the active policy.
     pub(super) fn naming(&self) -> Option<&FormerNaming> {
-        self.replaced.as_ref().and(self.history.0.last())
+        self.replaced.as_ref().and(self.history.namings.last())
     }
 
     /// The change, if it may stop protecting an operation whose keys it keeps.

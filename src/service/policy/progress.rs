@@ -78,7 +78,7 @@ impl NamingProgress {
         records: u64,
         describe: impl Fn(&FormerNaming) -> DrainingNaming,
     ) -> Self {
-        let all: Vec<_> = history.0.iter().filter(|naming| !naming.is_empty()).collect();
+        let all: Vec<_> = history.namings.iter().filter(|naming| !naming.is_empty()).collect();
         let first_recent = all.len().saturating_sub(LISTED_MAX);
         let listed =
             all.iter().enumerate().filter(|(at, it)| *at >= first_recent || it.rules.is_some());

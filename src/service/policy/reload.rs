@@ -36,6 +36,9 @@ pub(crate) async fn watch_policy(
     folder: PathBuf,
     mut take: impl FnMut(Arc<Policy>, u64) + Send + 'static,
 ) {
+    if let Some(client) = backend.client() {
+        super::spellings::before_first_policy(client).await;
+    }
     let mut updates = backend.meta();
     let (mut loaded, mut is_incomplete) = (None, false);
     loop {

@@ -19,6 +19,7 @@ use thiserror::Error;
 pub(crate) use self::check::PolicyCheck;
 pub(crate) use self::homes::Regions;
 use self::homes::RestoredHomes;
+use super::census::Raise;
 use super::diff::{Change, Difference, difference};
 use super::document::{
     STAGING_AUTHOR, has_rest_routes, is_staged, place, read, rejecting_unlisted,
@@ -141,9 +142,17 @@ impl RestorePolicy {
         backend: &Store,
         installed: u64,
     ) -> Result<(), RestoreError> {
-        let Some(replacement) = self.replacement.clone() else { return Ok(()) };
-        let update = PolicyUpdate { base: Some(installed), ..replacement };
-        apply(backend, update).await.map(drop).map_err(RestoreError::Replacement)
+        if let Some(replacement) = self.replacement.clone() {
+            let update = PolicyUpdate { base: Some(installed), ..replacement };
+            apply(backend, update).await.map_err(RestoreError::Replacement)?;
+        }
+        // The lost cluster may have been upgraded since its backup.
+        let Some(client) = backend.client() else { return Ok(()) };
+        let merged = async {
+            latest_metadata(backend, Instant::now() + METADATA_TIMEOUT).await?;
+            Box::pin(super::spellings::merge(client, &self.install.folder, Raise::None)).await
+        };
+        merged.await.map_err(RestoreError::Backup)
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
-use cluster::features::{BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES};
+use cluster::features::{
+    BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, REST_ROUTES,
+};
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
 
@@ -36,6 +38,11 @@ pub(super) async fn keep_compatible(
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
     refuse_route_lists(backend, &next.text).await?;
+    if let Some(setting) = route_after_0_4(policy)
+        && !has_feature(backend, RELEASE_0_5).await
+    {
+        return Err(ApplyError::SettingPending(setting.to_owned(), RELEASE_0_5));
+    }
     if let Some(setting) = setting_after_0_3(policy)
         && !has_feature(backend, ENVELOPES).await
     {
@@ -72,6 +79,16 @@ pub(super) async fn keep_compatible(
         }
     }
     Ok(())
+}
+
+/// What release 0.4.0 would reject or match differently in the policy's routes.
+fn route_after_0_4(policy: &Policy) -> Option<&'static str> {
+    let settings = [
+        (policy.listed().any(|it| !it.aliases.is_empty()), "operation.aliases"),
+        (policy.routes.has_crossing, "operation.match with routes that tie"),
+        (policy.routes.merges_spellings, "for path spellings in a backup of 0.5.0"),
+    ];
+    settings.into_iter().find_map(|(is_used, setting)| is_used.then_some(setting))
 }
 
 /// A setting of the policy that release 0.3.0 cannot read.

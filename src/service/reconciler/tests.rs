@@ -155,6 +155,7 @@ impl Stored {
                 content,
                 route_path: None,
                 framework: None,
+                spelling: Default::default(),
                 parsed: None,
             }),
             upstream_key: Some(self.forwarded),

@@ -35,6 +35,7 @@ impl Values {
         generation: &Generation,
     ) -> Result<Self, String> {
         let details = Details::of(name, generation);
+        let path = details.routed_path();
         let (key, kind) = match generation.print.details() {
             None => (client_key(name), None),
             Some(_) if details.is_key_scoped => (details.key, Some(KeyKind::Scoped)),
@@ -71,7 +72,7 @@ impl Values {
             tenant: Some(scope.tenant),
             request_id: details.request_id.filter(|_| id_was_sent).map(str::to_owned),
             // Positions refer to the route, which matches the normalized path.
-            path: details.path.filter(|path| is_exact(path)).map(normalize_path),
+            path: path.filter(|path| is_exact(path)).map(normalize_path),
             references: references.map(|(name, value)| (name.into(), value.into())).collect(),
         })
     }

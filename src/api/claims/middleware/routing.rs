@@ -116,9 +116,11 @@ async fn candidates(
     uri: Uri,
 ) -> Result<(Candidate, Vec<Candidate>), Problem> {
     let unrenamed = Incoming { route_path: Some(uri.path().to_owned()), ..sent.clone() };
+    let (route, _) = unrenamed.matched(&api.policy);
+    let whole = framework.whole_path(&api.policy, &route, uri.path());
+    let whole = whole.and_then(|it| framework.target(&it)).filter(|it| *it != sent.head.uri);
     let listed = Candidate::of(api, call, with_target(sent, uri)).await?;
     let sent = Candidate::of(api, call, sent.clone()).await?;
-    let (route, _) = listed.incoming.matched(&api.policy);
     if framework.is_guess() {
         // Another instance of the application may have reported its routing for this key.
         let others = Vec::from_iter(sent.name.is_some().then_some(listed));
@@ -130,8 +132,16 @@ async fn candidates(
     // Keeping the name lets instances that do not report the path find this record. The
     // reconciler, however, knows a record only by its operation's name.
     let unrenamed = Candidate::of(api, call, unrenamed).await?;
-    if sent.name.is_some() && sent.name == unrenamed.name && route.settings.reconcile.is_none() {
-        return Ok((unrenamed, vec![listed]));
+    // Every spelling must prefer the same record, so the canonical one decides.
+    let unreported = match whole {
+        Some(uri) => {
+            let canonical = Incoming { is_former: false, ..with_target(&sent.incoming, uri) };
+            Candidate::of(api, call, canonical).await?.name
+        }
+        None => sent.name.clone(),
+    };
+    if unreported.is_some() && unreported == unrenamed.name && route.settings.reconcile.is_none() {
+        return Ok((unrenamed, vec![listed, sent]));
     }
     Ok((listed, vec![sent, unrenamed]))
 }

@@ -83,13 +83,13 @@ async fn settings_of_the_listed_route_apply_under_a_root_path() {
 }
 
 #[tokio::test]
-async fn only_what_the_framework_ignores_is_ignored() {
+async fn literals_ignore_case_and_parameters_keep_it() {
     let served = serve_routes();
     assert_eq!(send(&served, EXPRESS, "/carts/aB:pay/", false, 201).await, "claimed");
     assert_eq!(send(&served, "", "/Carts/aB:Pay", false, 201).await, "201");
     assert_eq!(send(&served, EXPRESS, "/carts/ab:pay", false, 201).await, "422");
     for query in ["", STRICT, "?path=/other", "?path=%C3%A9%3F"] {
-        assert_eq!(send(&served, query, "/carts/aB:pay", false, 201).await, "pass");
+        assert_eq!(send(&served, query, "/carts/aB:pay", false, 201).await, "201");
     }
 }
 
@@ -103,5 +103,5 @@ async fn listed_target_keeps_its_operation() {
 async fn routing_is_ignored_until_every_process_supports_it() {
     let served = serve_routes();
     served.backend.set_feature_version(6);
-    assert_eq!(send(&served, EXPRESS, "/shipments/", false, 201).await, "pass");
+    assert_eq!(send(&served, "?path=/shipments", "/a/shipments", false, 201).await, "pass");
 }

@@ -130,6 +130,7 @@ fn operation(run: &DryRun<'_>) -> String {
     let name = &run.route.name;
     match &run.route.operation.route {
         None => format!("{name} is not listed, so [defaults] applies."),
+        Some(_) if let Some(path) = &run.route.path => format!("{name}, as a request to {path}"),
         Some(route) if route.to_string() == *name => name.to_string(),
         Some(route) => format!("{name} ({route})"),
     }

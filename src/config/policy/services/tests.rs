@@ -33,7 +33,7 @@ fn requests_and_operation_names_select_the_same_records() {
         ("billing.test", "/v20", "billing:POST /v20"),
         ("a.b.test", "/pay/1", "shops:pay"),
         ("latest", "/pay/1", "pay"),
-        ("other", "/x/../%66iles/1", "files:POST /x/../%66iles/1"),
+        ("other", "/x/../%66iles/1", "files:POST /files/1"),
         ("other", "/a:b", "POST /a:b"),
     ] {
         let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);

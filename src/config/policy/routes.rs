@@ -1,0 +1,149 @@
+//! Chooses the operation of a path, and gives the path its canonical spelling.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, Method};
+
+use crate::config::route::{RequestPath, spelling};
+use crate::config::{Mode, OperationSettings, Policy, Protect, Route, RouteMatch, Source};
+use crate::net::listener::validate::TARGET_BYTES_MAX;
+
+/// Every `match` and alias of a policy, the most specific first.
+#[derive(Clone, Debug)]
+pub(crate) struct Routes {
+    entries: Vec<Entry>,
+    /// Whether two routes [cross](Route::crosses), so that the first match may not be the best.
+    pub(crate) has_crossing: bool,
+    /// Whether the spellings of a path are one request. In a cluster, its naming history says so;
+    /// see `service::policy::spellings`.
+    pub(crate) merges_spellings: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    route: Route,
+    is_alias: bool,
+    /// An index into the policy's operations.
+    operation: usize,
+    service: Option<String>,
+    /// The operation without what makes it laxer than the defaults, if anything does.
+    strict: Option<Arc<OperationSettings>>,
+}
+
+impl Entry {
+    fn crosses(&self, other: &Self) -> bool {
+        self.service == other.service && self.route.crosses(&other.route)
+    }
+}
+
+impl Routes {
+    pub(super) fn new(operations: &[OperationSettings], defaults: &OperationSettings) -> Self {
+        let mut entries = Vec::new();
+        for (operation, settings) in operations.iter().enumerate() {
+            let is_open = settings.callers.tenant.is_some() && defaults.callers.tenant.is_none();
+            let strict = (is_open || settings.is_observed()).then(|| {
+                let mut strict = settings.clone();
+                (strict.view.mode, strict.callers.needs_credential) = (Mode::Enforce, is_open);
+                Arc::new(strict)
+            });
+            entries.extend(settings.routes().enumerate().map(|(position, route)| Entry {
+                route: route.clone(),
+                is_alias: position > 0,
+                operation,
+                service: settings.service.clone(),
+                strict: strict.clone(),
+            }));
+        }
+        entries.sort_by_key(|it| std::cmp::Reverse((it.route.precedence(), it.service.is_some())));
+        let crosses = |(at, one): (usize, &Entry)| entries[..at].iter().any(|it| it.crosses(one));
+        let has_crossing = entries.iter().enumerate().any(crosses);
+        Self { entries, has_crossing, merges_spellings: true }
+    }
+
+    pub(super) fn disable_rest(&mut self) {
+        self.entries.iter_mut().for_each(|it| it.route.disable_rest());
+    }
+
+    /// The best of the matching entries. `rank` must not depend on their order in the policy.
+    fn best<'a, T: Ord>(
+        matching: impl Iterator<Item = &'a Entry> + Clone,
+        rank: impl Fn(&'a Entry) -> T,
+    ) -> Option<&'a Entry> {
+        let loses = |own: &Entry| {
+            matching.clone().any(|it| it.crosses(own) && it.route.is_narrower_first(&own.route))
+        };
+        let winners = matching.clone().filter(|it| !loses(it));
+        winners.max_by_key(|it| (rank(it), it.route.shape()))
+    }
+}
+
+impl Policy {
+    /// The operation of a request in `service`, which may be one that applies to all services.
+    pub(super) fn route_of<'a>(
+        &'a self,
+        service: Option<&str>,
+        method: &Method,
+        path: &str,
+        headers: Option<&HeaderMap>,
+    ) -> RouteMatch<'a> {
+        let (routes, wanted) = (&self.routes, RequestPath::new(path));
+        let merges = routes.merges_spellings && path.starts_with('/');
+        let entries = routes.entries.iter().filter(|it| {
+            it.route.method() == method
+                && it.service.as_deref().is_none_or(|it| Some(it) == service)
+        });
+        let mut exact = entries.clone().filter(|it| it.route.matches(method, &wanted));
+        let exact = match routes.has_crossing {
+            true => Routes::best(exact, |it| (it.route.precedence(), it.service.is_some())),
+            false => exact.next(),
+        };
+        let respelled = entries.filter(|it| {
+            merges && !self.operations[it.operation].is_exempt && it.route.has_spelling(&wanted)
+        });
+        let rank = |it: &Entry| {
+            let (literals, suffixes, is_fixed, length) = it.route.precedence();
+            let has_slash = it.route.path().ends_with('/');
+            let [literals, length] = [literals, length].map(|it| it - usize::from(has_slash));
+            let ends_alike = has_slash == path.ends_with('/');
+            (literals, suffixes, is_fixed, length, it.service.is_some(), ends_alike)
+        };
+        let Some(entry) = exact.or_else(|| Routes::best(respelled, rank)) else {
+            let own = (merges && !spelling::is_plain(path)).then(|| spelling::of_unlisted(path));
+            let own = own.filter(|it| it != path && it.len() <= TARGET_BYTES_MAX);
+            let name = format!("{method} {}", own.as_deref().unwrap_or(path));
+            return RouteMatch { path: own, ..self.of_unlisted(name) };
+        };
+        let (settings, is_respelled) = (&self.operations[entry.operation], exact.is_none());
+        let may_differ = is_respelled || entry.is_alias || (merges && !spelling::is_plain(path));
+        let own = settings.route.as_ref().filter(|_| may_differ);
+        let respell = |to| entry.route.respell(path, to, settings.names_by_path());
+        let own = own.and_then(|to| respell(to).or_else(|| respell(&entry.route)));
+        // Another spelling must not evade what the defaults would demand of the request.
+        let is_strict = is_respelled && headers.is_some_and(|it| self.defaults_protect(it));
+        let settings = entry.strict.as_ref().filter(|_| is_strict).unwrap_or(settings);
+        RouteMatch { path: own.filter(|it| it != path), is_respelled, ..self.of_listed(settings) }
+    }
+
+    /// Whether a request with these headers may be protected on an unlisted route.
+    fn defaults_protect(&self, headers: &HeaderMap) -> bool {
+        let defaults = self.defaults();
+        let reads_fields = !(defaults.keys.client.is_empty() && defaults.keys.natural.is_empty());
+        let has_key = defaults.headers.iter().any(|name| headers.contains_key(name));
+        self.protect == Protect::Keyed
+            && defaults.is_enforced()
+            && (has_key || reads_fields || defaults.required)
+    }
+}
+
+impl OperationSettings {
+    /// Its `match`, followed by its aliases.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.view.route.iter().chain(&self.aliases)
+    }
+
+    /// Whether record names depend on a route parameter.
+    pub(crate) fn names_by_path(&self) -> bool {
+        let mut sources = self.scope_by.iter().chain(&self.keys.natural).chain(&self.keys.client);
+        sources.any(|it| matches!(it, Source::Path(_)))
+    }
+}

@@ -1,0 +1,85 @@
+//! Keeps a router's answer to one spelling of a path from being replayed to another.
+//!
+//! A handler can send the same statuses, so such a response is stored like any other, and a retry
+//! with the same spelling gets it. Only a retry with another spelling removes it.
+
+use std::time::Instant;
+
+use cluster::SubmitError;
+use protocol::internal::record::{Generation, State};
+use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
+use protocol::lease::FORGET_WAIT;
+
+use super::backend::Store;
+use super::claim_input::ClaimInput;
+use super::details::Details;
+use crate::config::{OperationSettings, spelling};
+use crate::protocols::effect::{OUTCOME, router};
+
+/// Whether `decided` replays a response that a router may have sent.
+pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
+    matches!(&decided.outcome, Outcome::Replay(it)
+        if router::may_send(it.response.status) && it.newest.is_none())
+}
+
+/// Removes the record of `claim` if it holds a router's answer to another spelling.
+///
+/// # Errors
+///
+/// `ConfigMismatch` once the key is free, which makes every entry point serve the request again.
+/// Any other error if the record cannot be read or removed.
+pub(super) async fn discard(
+    store: &Store,
+    claim: &Claim,
+    input: &ClaimInput,
+    decided: CommandOutput,
+    deadline: Instant,
+) -> Result<CommandOutput, SubmitError> {
+    let (Outcome::Replay(replay), Some((operation, sent))) = (&decided.outcome, input.routed())
+    else {
+        return Ok(decided);
+    };
+    let found = store.read(&claim.name, deadline).await?;
+    let stored = found.record.as_ref().and_then(Record::generation);
+    let stored = stored.filter(|it| matches!(it.state, State::Done { .. }));
+    let Some(stored) = stored.filter(|it| it.id == replay.generation) else {
+        return Ok(CommandOutput { outcome: Outcome::Superseded, ..decided });
+    };
+    if !is_misrouted(claim, stored, operation, sent) {
+        return Ok(decided);
+    }
+    // An earlier attempt, or one that a backup lacks, may have reached the handler.
+    let is_restored = stored.fence.epoch() < decided.basis.epoch;
+    if stored.tainted || stored.has_released_request() || is_restored {
+        return Ok(CommandOutput { outcome: Outcome::Indeterminate, ..decided });
+    }
+    let forget = Command::Forget { name: claim.name.clone(), fence: stored.fence };
+    store.submit(forget, deadline).await?;
+    tokio::time::sleep(FORGET_WAIT.to_std()).await;
+    Err(SubmitError::ConfigMismatch)
+}
+
+fn is_misrouted(
+    claim: &Claim,
+    stored: &Generation,
+    operation: &OperationSettings,
+    sent: &str,
+) -> bool {
+    let State::Done { revisions, by_operator: false, .. } = &stored.state else { return false };
+    let [first] = &revisions[..] else { return false };
+    let header = |name: &str| first.response.headers.iter().find(|it| it.name == name);
+    let details = match stored.recorded_attempts().last() {
+        Some(attempt) => Details::of_attempt(&claim.name, attempt),
+        None => Details::of(&claim.name, stored),
+    };
+    // A worker, which forwards no key, has no router.
+    let path = details.path.filter(|_| details.upstream_key.is_some() && !details.has_path(sent));
+    let Some(path) = path.filter(|_| header(OUTCOME.as_str()).is_none()) else { return false };
+    if first.response.status == 301 {
+        let location = header("location").and_then(|it| router::redirected_path(&it.value));
+        return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
+    }
+    // The policy says how the router spells the path, but not which of the aliases it serves.
+    let is_listed = operation.routes().any(|it| it.is_spelled_by(path));
+    !is_listed || spelling::outline(path) != spelling::outline(sent)
+}

@@ -1,0 +1,99 @@
+//! The operations that a policy may have given a request, under each path that it may have had.
+
+use http::Method;
+
+use super::call::Call;
+use super::record::Subject;
+use crate::config::naming::FormerPolicy;
+use crate::config::{Policy, RouteMatch, parse_unlisted};
+use crate::service::claim_input::HttpRequest;
+
+/// An operation that may have protected a request.
+pub(super) struct Reading<'a> {
+    pub(super) route: RouteMatch<'a>,
+    /// The request as a former policy spelled it.
+    pub(super) request: Option<HttpRequest>,
+    /// Whether it assumes that the first attempt had another path than this one.
+    pub(super) is_other_path: bool,
+}
+
+/// The readings of the request by the active policy, or by its former policy number `index`.
+pub(super) fn readings<'a>(
+    active: &'a Policy,
+    index: Option<usize>,
+    subject: &Subject,
+) -> Vec<Reading<'a>> {
+    let former = index.map(|index| &active.former.policies()[index]);
+    let own = |route| Reading { route, request: None, is_other_path: false };
+    let mut readings = match (subject, former) {
+        (Subject::Request(request), None) => vec![own(request.route(active))],
+        (Subject::Call(call), None) => Vec::from_iter(active.named(&call.operation).map(own)),
+        (Subject::Request(request), Some(former)) => of_request(active, former, request),
+        (Subject::Call(call), Some(former)) => of_call(active, former, call),
+    };
+    readings.retain(|it| former.map_or(active, |it| &it.policy).honours(&it.route));
+    readings
+}
+
+/// A former policy chose among the framework's paths itself.
+pub(super) fn of_request<'a>(
+    active: &Policy,
+    former: &'a FormerPolicy,
+    request: &HttpRequest,
+) -> Vec<Reading<'a>> {
+    let other_paths = |path: &str| {
+        let service = active.services.select(path, &request.headers);
+        former.other_paths(active, service, &request.method, path)
+    };
+    let (own, others): (_, Vec<_>) = match &request.framework {
+        None => {
+            let others = other_paths(request.path()).into_iter().map(|it| request.at(&it));
+            (vec![request.clone()], others.collect())
+        }
+        Some(framework) => {
+            let others = framework.at_other_paths(other_paths).into_iter();
+            let others = others.flat_map(|it| it.readings(&former.policy, request));
+            (framework.readings(&former.policy, request), others.collect())
+        }
+    };
+    let first_other = own.len();
+    let readings = own.into_iter().chain(others).enumerate().map(|(position, mut request)| {
+        let route = request.route(&former.policy);
+        request.spell(&route);
+        Reading { route, request: Some(request), is_other_path: position >= first_other }
+    });
+    readings.collect()
+}
+
+/// The call may have been written for the former policy or for the active one.
+fn of_call<'a>(active: &Policy, former: &'a FormerPolicy, call: &Call) -> Vec<Reading<'a>> {
+    let policy = &*former.policy;
+    let reading = |route: RouteMatch<'a>, path: Option<&str>| {
+        let mut request = call.request().map(|it| it.at(path.unwrap_or(it.path())));
+        request.iter_mut().for_each(|it| it.spell_in_call(policy, &route));
+        Reading { route, request, is_other_path: path.is_some() }
+    };
+    let mut readings = Vec::from_iter(policy.named(&call.operation).map(|it| reading(it, None)));
+    let Some(successor) = active.named(&call.operation).filter(RouteMatch::has_route) else {
+        return readings;
+    };
+    let service = successor.service.and_then(|it| policy.services.names().get(it).copied());
+    let pattern = successor.operation.route.as_ref().map(|it| (it.method().clone(), it.path()));
+    let same_route = pattern.as_ref().map(|(method, it)| policy.matching_in(service, method, it));
+    // The name of a service that the policy lacks is not part of the operation's name.
+    let unprefixed = successor.service.and_then(|_| policy.named(successor.name_in_policy()));
+    let routes = [same_route, unprefixed, call.route_of_request(policy, service)];
+    for route in routes.into_iter().flatten() {
+        if readings.iter().all(|known| known.route.name != route.name) {
+            readings.push(reading(route, None));
+        }
+    }
+    let sent: Option<(Method, &str)> = call.request().map(|it| (it.method.clone(), it.path()));
+    let named = || parse_unlisted(active.services.split(&call.operation).1);
+    if let Some((method, sent)) = sent.or_else(named).or(pattern) {
+        for path in former.other_paths(active, successor.service, &method, sent) {
+            readings.push(reading(policy.matching_in(service, &method, &path), Some(&path)));
+        }
+    }
+    readings
+}

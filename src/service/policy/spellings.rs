@@ -1,0 +1,113 @@
+//! Makes the spellings of a path one request, which they were not before release 0.5.0.
+//!
+//! That changes record names, so it waits until every member can follow, and has a barrier and a
+//! former naming like any other change. A new cluster takes the same step before it serves.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use cluster::Client;
+use cluster::features::RELEASE_0_5;
+use cluster::meta::FormerNamings;
+use protocol::Millis;
+
+use super::ApplyError;
+use super::barrier::{self, PAUSE, STEP};
+use super::census::{Census, Raise};
+use super::document::{is_staged, place, read_rules};
+use super::progress::NamingProgress;
+use crate::config::naming::{NO_BOUNDARY, NamingHistory};
+use crate::net::offload;
+use crate::service::backend::Store;
+
+/// The longest pause after a failed attempt.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// How long after its formation a cluster does not serve without the step.
+const NEW_CLUSTER: Millis = Millis::from_secs(120);
+
+fn is_due(client: &Client) -> bool {
+    let (metadata, stored) = client.former_namings();
+    !NamingHistory::is_merged(&stored.document)
+        && client.feature_version() >= RELEASE_0_5
+        && metadata.policy.as_ref().is_some_and(|it| !is_staged(it))
+}
+
+/// Takes the step whenever it is due and this process leads the meta group.
+pub(super) async fn run(client: Client, folder: PathBuf) {
+    let (mut updates, mut pause) = (client.meta(), PAUSE);
+    loop {
+        if NamingHistory::is_merged(&client.former_namings().1.document) {
+            // The restore of an older backup makes it due again.
+            let Ok(()) = updates.changed().await else { return };
+            continue;
+        }
+        if client.leads_metadata()
+            && let Err(error) = Box::pin(merge(&client, &folder, Raise::All)).await
+        {
+            tracing::info!(%error, "the spellings of a path still have separate keys");
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Keeps a starting process from serving, and so from being ready, just before the step.
+pub(super) async fn before_first_policy(client: &Client) {
+    drop(client.meta().wait_for(|it| it.policy.is_some()).await);
+    let (store, until) = (Store::from(client.clone()), Instant::now() + NEW_CLUSTER.to_std());
+    let is_forming = || {
+        let (metadata, stored) = client.former_namings();
+        let first = metadata.policy.as_ref().filter(|it| it.version == 1);
+        first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
+            && !NamingHistory::is_merged(&stored.document)
+            && store.features().waiting_for().is_empty()
+    };
+    while is_forming() && Instant::now() < until {
+        tokio::time::sleep(PAUSE / 5).await;
+    }
+    let_pass(client).await;
+}
+
+/// Waits for a step that is due. Without every shard there is no step, so the wait is short.
+pub(super) async fn let_pass(client: &Client) {
+    let until = Instant::now() + STEP;
+    while is_due(client) && Instant::now() < until {
+        tokio::time::sleep(PAUSE / 5).await;
+    }
+}
+
+/// Takes the step if it is due. With [`Raise::All`], it fails during a restore.
+pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Result<(), ApplyError> {
+    let (metadata, stored) = client.former_namings();
+    let Some(active) = metadata.policy.as_ref().filter(|_| is_due(client)) else { return Ok(()) };
+    let mut planned = NamingHistory::decode(&stored.document)
+        .map_err(|error| ApplyError::UnreadableNamings(error.to_string()))?;
+    let (copy, folder) = (active.clone(), folder.to_owned());
+    let plan = offload::run_unqueued(copy.text.len() + stored.document.len(), move || {
+        let policy = read_rules(&copy, &[], &folder)?;
+        planned.keep_every_operation(&policy, &copy);
+        planned.merged_at = Some(NO_BOUNDARY);
+        Ok((policy.with_former_namings(&planned.encode(), &place(&folder)), planned))
+    });
+    let (policy, planned) = plan.await.map_err(ApplyError::Unreadable)?;
+    let count = |naming| Census::take(client, &policy, &planned, naming, raise, |_| {});
+    // The first retry afterwards must already find a record under an unusual spelling.
+    let census = count(metadata.naming()).await?;
+    // Claims on all shards wait for the barrier, so it must not wait for an unavailable shard.
+    client.align_fences(Instant::now() + STEP).await?;
+    let seal = async {
+        let boundary = client.align_fences(Instant::now() + STEP).await?;
+        let mut history = NamingHistory { merged_at: Some(boundary), ..planned.clone() };
+        if census.total.records == 0 && count(metadata.naming() + 1).await?.total.records == 0 {
+            history.namings.pop();
+        }
+        census.note_spellings(&mut history);
+        history.pass_barrier(boundary);
+        let progress = NamingProgress::counted(&history, &census);
+        Ok(FormerNamings::new(history.encode(), progress.encode()))
+    };
+    barrier::rename(&Store::from(client.clone()), &metadata, active.clone(), seal).await?;
+    tracing::info!("the spellings of a path now share their keys");
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! Routers that serve, redirect or reject the other spellings of a path.
+
+use futures_util::future::join_all;
+use http::Response;
+
+use super::{claim, complete, listing, post};
+use crate::namings::start;
+use crate::support::app::App;
+use crate::support::cluster::Setup;
+use crate::support::http::Order;
+use crate::support::run;
+use crate::support::upstream::{Upstream, whole};
+use crate::upstreams::express;
+
+#[test]
+fn only_a_routers_answer_gives_way_to_another_spelling() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let routes =
+            ["match = 'POST /a/{id}'", "match = 'POST /n/{id}'; natural_key = ['path:id']"];
+        let cluster = &start(1, &listing(&routes), &upstream).await;
+        let cases = [
+            ("/a/1/", 404, ("server", "any"), "/a/1", 201),
+            ("/A/2", 405, ("allow", "GET"), "/a/2", 201),
+            ("/a/3", 301, ("location", "https://shop.test/a/3/"), "/a/3/", 201),
+            ("/n/4/", 301, ("location", "/n/4?a"), "/n/4", 201),
+            ("/unlisted", 404, ("server", "any"), "/unlisted/", 201),
+            ("/a/5", 404, ("server", "any"), "/a/5/", 404),
+            ("/a/6/", 404, ("idempotency-outcome", "final"), "/a/6", 404),
+            ("/a/7/", 302, ("location", "/a/7"), "/a/7", 302),
+            ("/a/8/", 301, ("location", "/receipts/8"), "/a/8", 301),
+        ];
+        let checks = cases.map(|(first, status, (name, value), second, expected)| {
+            upstream.on(first, move |_, _| {
+                Response::builder().status(status).header(name, value).body(whole("")).unwrap()
+            });
+            async move {
+                assert_eq!(post(cluster, first, first).await.status, status, "{first}");
+                let is_replay = post(cluster, first, first).await.is_replay();
+                assert_eq!(is_replay, !first.starts_with("/n"), "{first}");
+                let corrected = Order::new(first).path(second).body("{}");
+                let corrected = corrected.try_post(cluster.gateway(0)).await.unwrap();
+                assert_eq!(corrected.status, expected, "{first}: {corrected:?}");
+                let retry = post(cluster, first, first).await;
+                assert!(retry.status == expected && retry.is_replay(), "{first}: {retry:?}");
+            }
+        });
+        complete(cluster, &claim(cluster, "k", "", "/a/9/").await, 404).await;
+        let (_, corrected) = tokio::join!(join_all(checks), claim(cluster, "k", "", "/a/9"));
+        assert_eq!(corrected["state"], "claimed", "{corrected}");
+    });
+}
+
+#[test]
+#[ignore = "needs Express"]
+fn express_runs_an_order_once_under_all_its_spellings() {
+    run(async {
+        let ledger = tempfile::NamedTempFile::new().unwrap();
+        let app = express(ledger.path()).await;
+        let policy = listing(&["match = 'POST /orders'; money = true"]);
+        let cluster = Setup::single(policy, app.address).start().await;
+        assert_eq!(post(&cluster, "k", "/%6Frders").await.status, 404);
+        for path in ["/orders/", "/ORDERS", "/orders", "/%6Frders"] {
+            assert_eq!(post(&cluster, "k", path).await.status, 201, "{path}");
+        }
+        assert_eq!(std::fs::read_to_string(ledger.path()).unwrap(), "k\n");
+    });
+}
+
+#[test]
+#[ignore = "needs FastAPI"]
+fn retry_of_an_order_that_fastapi_redirected_is_replayed() {
+    run(async {
+        let app = App::fastapi().await;
+        for routes in [&["match = 'POST /orders'"][..], &[]] {
+            let policy = listing(routes) + "[defaults]\nscope = 'account'\nmoney = true";
+            let cluster = Setup::single(policy, app.address).start().await;
+            assert_eq!(post(&cluster, "k", "/orders/").await.status, 307);
+            let (first, retry) =
+                (post(&cluster, "k", "/orders").await, post(&cluster, "k", "/orders/").await);
+            assert_eq!((retry.status.as_u16(), retry.body), (201, first.body));
+        }
+    });
+}
