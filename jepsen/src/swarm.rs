@@ -25,6 +25,7 @@ mod replica;
 mod responses;
 mod server;
 mod shrink;
+mod spelling;
 mod traffic;
 mod trial;
 mod wire;

@@ -30,7 +30,6 @@ fn name(one: Feature, other: Feature) -> String {
 fn can_meet(one: Feature, other: Feature) -> bool {
     match (one.min(other), one.max(other)) {
         (Feature::Caller(caller), Feature::Route(route)) => caller.can_use(route),
-        (Feature::Route(route), Feature::Action(Action::Upgrade)) => !route.is_new(),
         (Feature::Caller(_), Feature::Caller(_))
         | (Feature::Route(_), Feature::Route(_))
         | (Feature::Caller(Caller::Import) | Feature::Mishap(_), Feature::Mishap(_))

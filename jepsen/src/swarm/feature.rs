@@ -69,7 +69,7 @@ pub(super) enum Mishap {
 /// A property of a whole run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Setting {
-    /// Paths, hosts, keys and key fields have unusual spellings
+    /// Paths, hosts, keys and key fields have unusual spellings, and each attempt respells its path
     OddValues,
     /// Different callers send the same request with the same key
     SharedKeys,
@@ -190,7 +190,7 @@ impl Route {
         matches!(self, Self::Grpc | Self::Protobuf)
     }
 
-    /// Whether the previous release lacks the route's settings.
+    /// Whether releases before 0.4.0 lack the route's settings.
     pub(super) fn is_new(self) -> bool {
         matches!(self, Self::Journal | Self::JsonRpc | Self::Protobuf | Self::Event)
     }

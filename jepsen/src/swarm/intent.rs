@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::feature::{Caller, Feature, Mishap, Route, Setting, every};
 use super::plan::Plan;
+use super::spelling::Spelling;
 use super::wire::{Request, grpc_frame};
 
 pub(super) const TENANTS: [&str; 2] = ["acme", "bolt"];
@@ -45,6 +46,8 @@ pub(super) struct Intent {
     pub(super) host: &'static str,
     pub(super) key: String,
     pub(super) segment: &'static str,
+    /// How the next attempt spells its path.
+    pub(super) spelling: Spelling,
     /// Whether the key is sent in a way that the API understands and the policy does not list.
     pub(super) odd_field: bool,
     pub(super) under_root_path: bool,
@@ -81,6 +84,7 @@ impl Intent {
             host,
             key: format!("k{:012x}{suffix}", random.random::<u64>() >> 16),
             segment,
+            spelling: Spelling::default(),
             odd_field: random.random_bool(0.4)
                 && odd
                 && matches!(route, Route::Field | Route::Graphql)
@@ -123,7 +127,7 @@ impl Intent {
 
     /// The path that the application routes.
     pub(super) fn path(&self) -> String {
-        pattern(self.route).replace("{id}", self.segment)
+        self.spelling.of(pattern(self.route), self.segment)
     }
 
     pub(super) fn has_natural_key(&self) -> bool {

@@ -33,7 +33,7 @@ pub(super) fn passthrough_token(user: &str) -> String {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     pub(super) shadow: bool,
-    /// Whether the previous release must be able to read it.
+    /// Whether the upgrade from the previous release is still to finish.
     pub(super) old_release: bool,
     /// The generations of the API keys that are accepted.
     pub(super) api_keys: RangeInclusive<u32>,
@@ -87,10 +87,6 @@ impl Policy {
         self.edited(EDITS[random.random_range(0..EDITS.len())], random)
     }
 
-    pub(super) fn serves(&self, plan: &Plan, route: Route) -> bool {
-        plan.has(Feature::Route(route)) && !(self.old_release && route.is_new())
-    }
-
     /// The name of a route's operation, if the policy lists it.
     pub(super) fn name(&self, route: Route) -> Option<String> {
         let listed = route != Route::Path || self.rerouted;
@@ -121,7 +117,7 @@ impl Policy {
             (plan.sets(Setting::Wait), "wait = '300ms'\n"),
         ];
         text.extend(defaults.iter().filter(|(on, _)| *on).map(|(_, line)| *line));
-        let routes = every().filter(|route| self.serves(plan, *route));
+        let routes = every().filter(|route| plan.has(Feature::Route(*route)));
         text.extend(routes.filter_map(|route| self.operation(plan, route, api)));
         text
     }
@@ -161,7 +157,7 @@ impl Policy {
         // Only a derived key tells the users of one tenant apart in a lookup.
         let has_users = every().any(|it: Caller| it.names_users() && plan.has(Feature::Caller(it)));
         let derived = self.derived || (route == Route::Lookup && (has_users || self.isolated));
-        if derived && self.scoped && plan.sets(Setting::Scoped) && !self.old_release {
+        if derived && self.scoped && plan.sets(Setting::Scoped) {
             text += "forward = { key = 'scoped' }\n";
         } else if derived {
             text += "forward = { key = 'derived' }\n";

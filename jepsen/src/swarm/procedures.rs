@@ -199,6 +199,7 @@ impl World {
     pub(super) async fn upgrade(&mut self) -> Result<(), String> {
         self.heal().await?;
         self.back_up().await?;
+        let naming = self.insist("policy", None).await?["naming"].take();
         self.context.cluster.binary = self.programs.binary.canonicalize().map_err(text)?;
         for id in self.context.cluster.wanted() {
             self.restart(id).await?;
@@ -210,9 +211,15 @@ impl World {
             status["feature_version"]["active"] == status["feature_version"]["supported"]
         };
         self.watch("cluster", "the new feature version", is_active).await?;
-        let mut next = self.policy.clone();
-        next.old_release = false;
-        self.apply(next).await
+        self.send_new("before spellings are merged").await;
+        self.watch("policy", "merged spellings", |it| it["naming"] != naming).await?;
+        // Until a process has loaded that naming, it passes a respelled request without a key
+        // header. Nothing reports when it has, but a process that starts waits for it.
+        for id in self.context.cluster.wanted() {
+            self.restart(id).await?;
+        }
+        self.policy.old_release = false;
+        Ok(())
     }
 }
 

@@ -24,7 +24,7 @@ impl World {
     pub(super) async fn import(&mut self, intent: &Intent) -> Result<(), String> {
         let mut line = self.import_line(intent).await?;
         let mut lines = vec![line.clone()];
-        if intent.route == Route::Host && !self.policy.old_release {
+        if intent.route == Route::Host {
             // The export has the host as it was received. The operator corrects a rejected line.
             line["sub_account"] = json!([intent.host]);
             line["request"].as_object_mut().and_then(|request| request.remove("headers"));

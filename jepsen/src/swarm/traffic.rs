@@ -6,10 +6,11 @@ use rand::RngExt;
 
 use super::application::Delivery;
 use super::callers::Call;
-use super::feature::{Caller, Feature, Mishap, Route, Setting, every};
+use super::feature::{Caller, Feature, Setting, every};
 use super::intent::{Intent, Retries};
 use super::ledger::{Answer, Entry};
 use super::policy::api_key;
+use super::spelling::Spelling;
 use super::world::{Patience, World};
 
 /// The time over which the requests of a step are spread.
@@ -44,11 +45,11 @@ impl World {
         let (plan, step) = (&self.plan, self.step.number);
         let mut intents = Vec::new();
         for caller in every().filter(|caller| plan.has(Feature::Caller(*caller))) {
-            for route in every().filter(|it| caller.can_use(*it) && self.policy.serves(plan, *it)) {
+            for route in every().filter(|it| caller.can_use(*it) && plan.has(Feature::Route(*it))) {
                 let random = &mut plan.random(&format!("{step} {batch} {caller:?} {route:?}"));
                 let mut intent = Intent::draw(plan, step, (caller, route), random);
                 if self.policy.old_release {
-                    avoid_known_faults(&mut intent);
+                    intent.spelling = intent.spelling_on_old_release(plan);
                 }
                 if random.random_bool(0.3) && plan.sets(Setting::SharedKeys) {
                     intents.push(intent.twin());
@@ -90,7 +91,11 @@ impl World {
     }
 
     /// Begins an attempt through a random process.
-    pub(super) fn call(&mut self, intent: Intent) -> Call {
+    pub(super) fn call(&mut self, mut intent: Intent) -> Call {
+        // The previous release promises nothing for a retry with another spelling.
+        if self.plan.sets(Setting::OddValues) && !self.policy.old_release {
+            intent.spelling = Spelling::draw(intent.route, &mut self.jitter);
+        }
         let processes = self.context.cluster.wanted();
         let process = processes[self.jitter.random_range(0..processes.len())];
         let attempt = self.application.ledger().begin(intent.id);
@@ -110,19 +115,5 @@ impl World {
             patience.wait("requests are still running").await?;
         }
         Ok(())
-    }
-}
-
-/// Keeps an intent clear of what the previous release is known to get wrong by itself. A run with
-/// an upgrade tests what the new release makes of the old one's records.
-fn avoid_known_faults(intent: &mut Intent) {
-    intent.odd_field = false;
-    if matches!(intent.caller, Caller::Import | Caller::Middleware) && !intent.segment.is_ascii() {
-        intent.segment = "7";
-    }
-    if intent.route == Route::Lookup {
-        intent.point = 2;
-    } else if intent.route == Route::Graphql || intent.route.is_grpc() {
-        intent.mishap = intent.mishap.filter(|it| matches!(it, Mishap::Crash | Mishap::Freeze));
     }
 }
