@@ -1,4 +1,4 @@
-//! Everything that differs between plain HTTP, gRPC, GraphQL and JSON-RPC.
+//! Everything that differs between plain HTTP, gRPC, GraphQL, JSON-RPC and server actions.
 //!
 //! | Question | Answered by |
 //! |---|---|
@@ -17,6 +17,7 @@ mod json_rpc;
 mod message;
 mod parsed_body;
 mod recipient;
+mod server_action;
 
 use http::HeaderMap;
 use protocol::Fingerprint;
@@ -28,6 +29,7 @@ pub(crate) use self::json_rpc::result_event;
 pub(crate) use self::message::{Message, RequestShape, Role};
 pub(crate) use self::parsed_body::{ParsedBody, ParsedJson};
 pub(crate) use self::recipient::{REPLAYED, Recipient};
+pub(crate) use self::server_action::{is_server_action, submitted_values};
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::net::{form, raw_json};
 
@@ -41,6 +43,13 @@ pub(crate) enum Protocol {
     Http,
     Graphql,
     JsonRpc,
+    ServerAction,
+}
+
+/// What is fingerprinted in place of a request's own target and body.
+pub(crate) struct Normalized {
+    pub(crate) target: Option<String>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// The request parts that fields are read from.
@@ -104,7 +113,7 @@ impl Protocol {
     pub(crate) fn document<'a>(self, request: &FieldSource<'a>) -> Option<&'a RawValue> {
         raw_json::parse(match self {
             Self::Graphql => graphql::operations(request.content_type, request.body)?,
-            Self::Http | Self::JsonRpc => request.body,
+            Self::Http | Self::JsonRpc | Self::ServerAction => request.body,
         })
     }
 
@@ -112,7 +121,7 @@ impl Protocol {
     pub(crate) fn json_text<'a>(self, request: &FieldSource<'a>) -> &'a [u8] {
         match self {
             Self::Graphql => graphql::operation(request, &[]).unwrap_or(request.body),
-            Self::Http | Self::JsonRpc => request.body,
+            Self::Http | Self::JsonRpc | Self::ServerAction => request.body,
         }
     }
 
@@ -130,7 +139,7 @@ impl Protocol {
     pub(crate) fn message(self, body: &[u8]) -> Message {
         match self {
             Self::JsonRpc => json_rpc::message(body).map_or(Message::Malformed, Message::JsonRpc),
-            Self::Http | Self::Graphql => Message::Plain,
+            Self::Http | Self::Graphql | Self::ServerAction => Message::Plain,
         }
     }
 
@@ -140,6 +149,7 @@ impl Protocol {
             Self::Http => None,
             Self::Graphql => Some(Fingerprint::GRAPHQL_VERSION),
             Self::JsonRpc => Some(json_rpc::FINGERPRINT_VERSION),
+            Self::ServerAction => Some(server_action::FINGERPRINT_VERSION),
         }
     }
 
@@ -148,17 +158,20 @@ impl Protocol {
         match fingerprint.version {
             Fingerprint::GRAPHQL_VERSION => Self::Graphql,
             json_rpc::FINGERPRINT_VERSION => Self::JsonRpc,
+            server_action::FINGERPRINT_VERSION => Self::ServerAction,
             _ => Self::Http,
         }
     }
 
-    /// The body without what may differ between attempts, or `None` if it is compared as it is.
-    pub(crate) fn normalized(self, request: &FieldSource<'_>, rules: &Rules) -> Option<Vec<u8>> {
-        match self {
-            Self::Http => None,
-            Self::Graphql => graphql::normalized(request.content_type, request.body),
-            Self::JsonRpc => json_rpc::normalized(request.body, rules),
-        }
+    /// The request without what may differ between attempts, or `None` to compare it as it is.
+    pub(crate) fn normalized(self, request: &FieldSource<'_>, rules: &Rules) -> Option<Normalized> {
+        let body = match self {
+            Self::Http => return None,
+            Self::Graphql => graphql::normalized(request.content_type, request.body)?,
+            Self::JsonRpc => json_rpc::normalized(request.body, rules)?,
+            Self::ServerAction => return server_action::normalized(request),
+        };
+        Some(Normalized { target: None, body })
     }
 
     /// What the meaning of a response depends on in `request`.
@@ -166,7 +179,7 @@ impl Protocol {
         let mut shape =
             RequestShape { rpc: RpcProtocol::of_request(request.headers), ..Default::default() };
         match self {
-            Self::Http => {}
+            Self::Http | Self::ServerAction => {}
             Self::Graphql => shape.root_fields = graphql::root_fields(request),
             Self::JsonRpc => shape.json_rpc = self.message(request.body).call().map(|it| it.kind),
         }
@@ -183,7 +196,7 @@ impl Protocol {
         let rpc = RpcProtocol::of_request(headers)
             .map(|_| "The RPC status of this call takes the place of its HTTP status.");
         rpc.into_iter().chain(match self {
-            Self::Http => None,
+            Self::Http | Self::ServerAction => None,
             Self::Graphql => Some("This operation also reads the outcome from the response body."),
             Self::JsonRpc => Some(
                 "The JSON-RPC result or error decides, and a 2xx without one is unknown. Most of \

@@ -6,12 +6,13 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import closing, contextmanager
+from typing import Any
 
 import celery
 import oncegate
 import pytest
 import redis
-from harness import APP, HERE, TIMEOUT, Server, free_ports, wait_for
+from harness import APP, HERE, TIMEOUT, Cluster, Server, free_ports, wait_for
 
 QUEUES = HERE.parent / "examples/queues"
 
@@ -156,3 +157,15 @@ def test_regrouped_webhook_batches(cluster, key):
         batches = [[{"sg_event_id": key + it, "name": it} for it in of] for of in ("ab", "cbac")]
         assert list(map(recipe["receive"], batches)) == [503, 200]
     assert calls == {"a": 1, "b": 2, "c": 1}
+
+
+def test_mollie_refund_is_handled_after_its_payment(cluster: Cluster, key: str) -> None:
+    guide = (HERE.parents[1] / "docs/guides/webhooks.md").read_text().split("## Mollie")[1]
+    handled: list[str] = []
+    paid = {"id": f"tr_{key}", "status": "paid"}
+    refunded = {**paid, "_embedded": {"refunds": [{"id": f"re_{key}", "status": "refunded"}]}}
+    with oncegate.Client(cluster.endpoints, "dev") as client:
+        recipe: dict[str, Any] = {"client": client, "handle": lambda it: handled.append(it["id"])}
+        exec(guide.split("```python\n")[1].split("```")[0], recipe)
+        assert list(map(recipe["receive"], [paid, paid, refunded, refunded])) == [200] * 4
+    assert handled == [f"tr_{key}", f"re_{key}"]

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::graphql::RootFields;
-use super::grpc;
+use super::{grpc, server_action};
 use crate::net::event_stream::is_event_stream;
 use crate::net::json_rpc::{self, Call, CallKind};
 use crate::net::rpc::RpcProtocol;
@@ -106,6 +106,7 @@ impl RequestShape {
     /// Whether a header of a response belongs to its result, whatever the policy stores.
     pub(crate) fn stores_header(self, name: &HeaderName, headers: &HeaderMap) -> bool {
         grpc::is_stored_trailer(name, headers, self.is_connect())
+            || server_action::RESULT_HEADERS.contains(&name.as_str())
     }
 
     /// Only the request identifies unary Connect.

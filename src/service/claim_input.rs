@@ -351,12 +351,13 @@ impl HttpRequest {
                 values: self.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect(),
             })
             .collect();
+        let target = normalized.as_ref().and_then(|it| it.target.as_deref());
         take(RequestParts {
             method: self.method.as_str(),
-            target: self.compared_target(),
+            target: target.unwrap_or_else(|| self.compared_target()),
             content_type,
             headers: &headers,
-            body: normalized.as_deref().unwrap_or(body),
+            body: normalized.as_ref().map_or(body, |it| &it.body),
             encoding: self.content.encoding.as_deref().map(str::as_bytes),
         })
     }

@@ -158,6 +158,10 @@ impl NewDetails<'_> {
             Source::Field(Field::Json(pointer)) => {
                 raw_json::scalar(raw_json::select(document?, pointer)?)
             }
+            Source::Field(Field::Form(_)) => source?
+                .read_submitted(field, None)
+                .ok()?
+                .filter(|it| it.len() <= super::sub_account::VALUE_BYTES_MAX),
             other => source?.values(std::slice::from_ref(other)).ok()?.pop(),
         };
         for reference in self.references {

@@ -145,7 +145,7 @@ impl HttpRequest {
                 _ => {}
             }
         }
-        self.fields().read(field, document).map_err(|why| malformed(field, why))
+        self.fields().read_submitted(field, document).map_err(|why| malformed(field, why))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::config::policy::services::request_host;
 use crate::config::{Field, PathParameter, Source};
 use crate::net::form::pairs_named;
 use crate::problem::Problem;
-use crate::protocols::FieldSource;
+use crate::protocols::{FieldSource, submitted_values};
 
 /// Maximum field length in bytes; enough for an account ID, address or domain name.
 pub(crate) const VALUE_BYTES_MAX: usize = 255;
@@ -62,6 +62,21 @@ impl FieldSource<'_> {
             Source::Field(field) => self.text(field, document),
             Source::Path(parameter) => self.parameter(parameter),
             Source::Proto(path) => path.read(self.headers, self.body),
+        }
+    }
+
+    /// Like [`Self::read`], but also finds a field of the form that a server action receives.
+    /// Sub-accounts are not read this way, because that would rename existing records.
+    pub(super) fn read_submitted(
+        &self,
+        source: &Source,
+        document: Option<&JsonDocument>,
+    ) -> Result<Option<String>, &'static str> {
+        match (self.read(source, document)?, source) {
+            (None, Source::Field(Field::Form(name))) => {
+                single(submitted_values(self, name).into_iter().map(|it| utf8(it.to_vec())))
+            }
+            (found, _) => Ok(found),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Runs the manual's recipes for event senders and headers, through the gateway and through the
 //! calls that middleware makes.
 
+mod frameworks;
+
 use ::http::{HeaderMap, Method, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
@@ -11,7 +13,8 @@ use crate::support::http::{HttpResponse, claims, send};
 use crate::support::policy::{api_key, policy};
 use crate::support::{fresh_key, run};
 
-const PAGES: [&str; 3] = [
+const PAGES: [&str; 4] = [
+    include_str!("../../docs/guides/agents.md"),
     include_str!("../../docs/guides/webhooks.md"),
     include_str!("../../docs/guides/duplicates.md"),
     include_str!("../../docs/concepts/replay.md"),
@@ -58,7 +61,7 @@ fn with_recipe(path: &'static str, test: impl AsyncFn(&App)) {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let setup = Setup::single(policy(&["hooks"], recipe), listener.local_addr().unwrap());
             let shared = handler.clone();
-            let router = axum::Router::new().fallback(move |_: String| handle(shared));
+            let router = axum::Router::new().fallback(move |_: bytes::Bytes| handle(shared));
             tokio::spawn(axum::serve(listener, router).into_future());
             println!("middleware: {has_middleware}");
             test(&App { cluster: setup.start().await, handler, path, has_middleware }).await;
@@ -83,22 +86,29 @@ impl App {
     }
 
     async fn post(&self, headers: Lines<'_>, body: &str) -> HttpResponse {
+        self.post_to(self.path, headers, body.as_bytes()).await
+    }
+
+    async fn post_to(&self, path: &str, headers: Lines<'_>, body: &[u8]) -> HttpResponse {
         if self.has_middleware {
-            return self.post_to_middleware(headers, body).await;
+            return self.post_to_middleware(path, headers, body).await;
         }
         let bearer = format!("Bearer {}", api_key("hooks"));
         let headers = [headers, &[("authorization", &bearer)]].concat();
-        send(self.cluster.gateway(0), Method::POST, self.path, &headers, body.to_owned())
-            .await
-            .unwrap()
+        send(self.cluster.gateway(0), Method::POST, path, &headers, body.to_owned()).await.unwrap()
     }
 
-    async fn post_to_middleware(&self, headers: Lines<'_>, body: &str) -> HttpResponse {
+    async fn post_to_middleware(
+        &self,
+        path: &str,
+        headers: Lines<'_>,
+        body: &[u8],
+    ) -> HttpResponse {
         let call = async |path, body: Value| {
             claims(self.cluster.api(0), "hooks", path, &body).await.unwrap().json()
         };
         let claim = json!({"caller": "alice", "attempt": fresh_key(), "method": "POST",
-            "target": self.path, "headers": headers, "body_base64": BASE64_STANDARD.encode(body)});
+            "target": path, "headers": headers, "body_base64": BASE64_STANDARD.encode(body)});
         let mut decision = call("/v1/claims/http", claim).await;
         if decision["state"] == "claimed" {
             let (head, body) = handle(self.handler.clone()).await.into_parts();

@@ -144,3 +144,11 @@ fn crashed_handler_gets_its_redelivery_only_with_takeover() {
         }
     });
 }
+
+#[test]
+fn key_that_may_name_a_resource_gets_a_warning() {
+    let policy = "[[operation]]\nmatch = 'POST /mollie'\nprofile = 'webhook'\ntenant = 'hooks'\n\
+        natural_key = ['form:id']";
+    let (_, warnings) = Policy::parse(Path::new("policy.toml"), policy).unwrap();
+    assert_eq!(Vec::from_iter(warnings.iter().map(|it| it.rule)), ["resource-id"]);
+}

@@ -6,6 +6,7 @@
 use http::StatusCode;
 use protocol::Millis;
 
+use super::natural::KeyFields;
 use crate::config::syntax::section::{Located, Section};
 use crate::config::{Field, KeyScope, Operation, Source};
 use crate::problem::{ErrorBody, Style};
@@ -22,6 +23,13 @@ pub(crate) const GRAPHQL: &str = "graphql";
 
 /// The name of the profile for MCP, A2A and other JSON-RPC endpoints, with the same presets.
 pub(crate) const JSON_RPC: &str = "json-rpc";
+
+/// The name of the profile for the server actions of Next.js, with the same presets.
+pub(crate) const NEXTJS: &str = "nextjs";
+
+/// The profiles that select a protocol.
+const PROTOCOLS: [(&str, Protocol); 3] =
+    [(GRAPHQL, Protocol::Graphql), (JSON_RPC, Protocol::JsonRpc), (NEXTJS, Protocol::ServerAction)];
 
 /// The response to a retry of a completed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,7 +165,7 @@ impl Profile {
 pub(super) fn preset(section: &Section<'_>) -> Option<Preset> {
     let default = Profile::Default.preset();
     let mut choices = Profile::WORDS.map(|(word, profile)| (word, profile.preset())).to_vec();
-    choices.extend([(GRAPHQL, default), (JSON_RPC, default)]);
+    choices.extend(PROTOCOLS.map(|(name, _)| (name, default)));
     // Senders redeliver for several days.
     choices.push((WEBHOOK, Preset { webhook: true, retention: Some(DAY.times(7)), ..default }));
     Some(section.effective("profile", section.choice("profile", &choices), default)?.value)
@@ -165,7 +173,7 @@ pub(super) fn preset(section: &Section<'_>) -> Option<Preset> {
 
 /// The protocol that the operation's profile selects.
 pub(super) fn protocol(section: &Section<'_>) -> Protocol {
-    let mut named = [(GRAPHQL, Protocol::Graphql), (JSON_RPC, Protocol::JsonRpc)].into_iter();
+    let mut named = PROTOCOLS.into_iter();
     named.find(|(name, _)| section.is_text("profile", name)).map_or(Protocol::Http, |it| it.1)
 }
 
@@ -212,6 +220,20 @@ pub(super) fn lint_json_rpc(section: &Section<'_>, key_from: &[Source]) {
         let message = "the retry of a JSON-RPC call has a new \"id\", which its replay must carry; \
                        set \"profile\" = \"json-rpc\"";
         section.findings.warn(&section.place("key_from"), "json-rpc-profile", message);
+    }
+}
+
+/// Warns if a webhook's key is the form field with which Mollie names a payment, not an event.
+pub(super) fn lint_resource_id(section: &Section<'_>, keys: &KeyFields) {
+    for (setting, fields) in [("natural_key", &keys.natural), ("key_from", &keys.client)] {
+        if matches!(&fields[..], [Source::Field(Field::Form(name))] if name == "id")
+            && section.is_text("profile", WEBHOOK)
+        {
+            let message = "if \"form:id\" names a resource, as Mollie's does, every later event of \
+                           that resource is lost, such as a payment's refund; set \"protect\" = \
+                           false, and claim each change in the handler";
+            section.findings.warn(&section.place(setting), "resource-id", message);
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::body_rules::BodyRules;
 use super::callers::Callers;
 use super::echo::EchoHeaders;
 use super::natural::KeyFields;
-use super::profile::{self, GRAPHQL, JSON_RPC, WEBHOOK};
+use super::profile::{self, GRAPHQL, JSON_RPC, NEXTJS, WEBHOOK};
 use super::redelivery::Redelivery;
 use super::references::{self, Reference};
 use super::resume::{self, Resume};
@@ -80,6 +80,9 @@ impl OperationSettings {
         let (keys, scope_by) = (KeyFields::read(section), scope_by(section));
         profile::lint_graphql(section, keys.as_ref().map_or(&[], |keys| &keys.client));
         profile::lint_json_rpc(section, keys.as_ref().map_or(&[], |keys| &keys.client));
+        if let Some(keys) = &keys {
+            profile::lint_resource_id(section, keys);
+        }
         let approval = section.effective("second_approval", section.flag("second_approval"), false);
         let compress = section.effective("compress", section.flag("compress"), false);
         let stream = section.effective("stream", section.flag("stream"), false);
@@ -118,6 +121,7 @@ impl OperationSettings {
         match self.protocol {
             Protocol::Graphql => GRAPHQL,
             Protocol::JsonRpc => JSON_RPC,
+            Protocol::ServerAction => NEXTJS,
             Protocol::Http if self.webhook => WEBHOOK,
             Protocol::Http => self.profile.name(),
         }

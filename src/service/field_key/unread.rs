@@ -13,7 +13,7 @@ use crate::config::{Field, OperationSettings, Source};
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::net::{form, json, raw_json};
 use crate::problem::{Code, Problem};
-use crate::protocols::{FieldSource, Protocol};
+use crate::protocols::{FieldSource, Protocol, is_server_action};
 use crate::service::claim_input::HttpRequest;
 
 /// How many unexpected arrays and strings are opened, each of which is read once more.
@@ -108,6 +108,10 @@ impl HttpRequest {
         // A form may carry the JSON document in one of its values.
         let member = path.last().filter(|_| matches!(field, Field::Json(_)));
         let is_in_body = match (document, source.content_type) {
+            // Its arguments have no fixed places.
+            _ if is_server_action(&self.headers) => path
+                .last()
+                .is_some_and(|it| has_quoted(source.body, it) || has_part(source.body, it)),
             (Some(document), _) => {
                 may_hold(document, &path, WRAPPERS_MAX) || protocol.hides_field(document, &path)
             }
@@ -145,11 +149,15 @@ fn has_parameter(pairs: &[u8], name: &str) -> bool {
     names.any(|found| !found.is_empty() && is_alike(percent_decode(found), name))
 }
 
-/// Unlike the reader of keys, this also finds a part that is a file.
+/// Unlike the reader of keys, this also finds a part that is a file or has a numeric prefix.
 fn has_part(form: &[u8], name: &str) -> bool {
     let parameters = form.split(|byte| matches!(byte, b';' | b'\r')).map(<[u8]>::trim_ascii_start);
     let mut names = parameters.filter_map(|it| it.strip_prefix(b"name="));
-    names.any(|found| is_alike(found.iter().copied(), name))
+    names.any(|found| {
+        let unnumbered =
+            found.iter().copied().skip_while(|it| matches!(it, b'"' | b'_' | b'0'..=b'9'));
+        is_alike(found.iter().copied(), name) || is_alike(unnumbered, name)
+    })
 }
 
 /// Whether `name` appears in quotes, as that of a JSON member or of a part does.

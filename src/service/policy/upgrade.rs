@@ -85,6 +85,10 @@ pub(super) async fn keep_compatible(
 fn route_after_0_4(policy: &Policy) -> Option<&'static str> {
     let settings = [
         (policy.listed().any(|it| !it.aliases.is_empty()), "operation.aliases"),
+        (
+            policy.with_unlisted().any(|it| it.protocol == Protocol::ServerAction),
+            "operation.profile = \"nextjs\"",
+        ),
         (policy.routes.has_crossing, "operation.match with routes that tie"),
         (policy.routes.merges_spellings, "for path spellings in a backup of 0.5.0"),
     ];
