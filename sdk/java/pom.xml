@@ -4,7 +4,7 @@
 
   <groupId>oncegate</groupId>
   <artifactId>oncegate-client</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <description>Runs work at most once per idempotency key, using an oncegate cluster.</description>
   <licenses>
     <license>
