@@ -31,6 +31,9 @@ const NO_TIMEOUT: Millis = Millis::new(u64::MAX / 2);
 /// The longest pause before an empty budget is tried again.
 const BUDGET_POLL: Millis = Millis::new(500);
 
+/// The crashes after which a request's resends are no longer extended.
+const EXCUSED_MAX: u32 = 2 * CRASHES_MAX;
+
 /// An event reported by the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
@@ -114,6 +117,8 @@ struct Attempt {
     withheld: Option<ClientResponse>,
     trial: Option<Trial>,
     has_crashed: bool,
+    /// Whether another request may have caused the crash. Its pause then extends `until`.
+    is_excused: bool,
     /// Whether the shard refuses the claim for a lasting reason.
     is_refused: bool,
 }
@@ -255,15 +260,18 @@ impl Resender {
 
     /// `cause` is `None` if nothing was sent.
     fn end_exchange(&mut self, cause: Option<Cause>, operation: &mut OperationState) {
-        let is_at_fault =
-            self.attempt.trial.take().is_some_and(|it| operation.end_trial(it, cause));
+        let is_at_fault = self.attempt.trial.take().map(|it| operation.end_trial(it, cause));
         self.cause = cause.or(self.cause);
         let (Some(cause), Some(journal)) = (cause, &self.journal) else { return };
         self.is_paid = !journal.is_continued;
         if cause.is_crash() && self.progress().and_then(Progress::marker).is_none() {
             operation.note_crash(journal.key);
             (self.crashes, self.attempt.has_crashed) = (self.crashes.saturating_add(1), true);
-            if is_at_fault && self.crashes >= CRASHES_MAX && self.execution.claim.limits_crashes() {
+            self.attempt.is_excused = is_at_fault == Some(false) && self.crashes <= EXCUSED_MAX;
+            if is_at_fault == Some(true)
+                && self.crashes >= CRASHES_MAX
+                && self.execution.claim.limits_crashes()
+            {
                 self.cause = Some(Cause::Crashing);
             }
         }
@@ -329,7 +337,8 @@ impl Resender {
             None => self.jitter(self.backoff, 2),
         };
         self.backoff = self.backoff.times(2).min(BACKOFF_MAX);
-        self.until.get_or_insert(now.plus(self.schedule.resend_for));
+        let until = self.until.unwrap_or(now.plus(self.schedule.resend_for));
+        self.until = Some(if self.attempt.is_excused { until.plus(pause) } else { until });
         self.stage = Stage::PausedUntil(now.max(self.not_before).plus(pause));
         if self.deadline.is_some_and(|deadline| deadline <= self.not_before) {
             self.respond_withheld(outputs);

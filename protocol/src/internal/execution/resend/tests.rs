@@ -217,13 +217,15 @@ fn crashing_request_slows_down_and_stops_however_often_its_client_retries() {
 
 #[test]
 fn requests_beside_a_crashing_one_finish() {
+    let mut crashes = 0;
     for start in 0..100 {
         let clients = Vec::from_iter((0..30).map(|key| (key, start + key * 10)));
         let api = |key, _| if key == 29 { Api::Crashes } else { Api::SucceedsAfter(3000) };
         let world = run(Some(true), &clients, api);
         assert!((0..29).all(|key| world.is_completed(key)), "{start}");
-        assert!(world.sends_of(29).len() <= 8, "{start}");
+        crashes += world.sends_of(29).len();
     }
+    assert!(crashes < 700, "{crashes}");
 }
 
 #[test]
