@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+import stripe
 from django.db import connection, models, transaction
 from django.urls import path
 from oncegate.journal import Journal
@@ -38,7 +39,11 @@ class Orders(generics.CreateAPIView):
 
         attempt = journal.begin(request)
         order = attempt.transaction("save", save, final_on=serializers.ValidationError)
-        attempt.call("charge", lambda key: charge(order, key))
+        try:
+            attempt.call("charge", lambda key: charge(order, key), final_on=stripe.CardError)
+        except stripe.CardError as error:
+            attempt.transaction("free", lambda _: Order.objects.filter(id=order["id"]).delete())
+            return Response({"detail": error.user_message}, status=402)
         attempt.call("ship", lambda key: ship.delay(order["id"], key).id)
         return Response(order, status=201)
 

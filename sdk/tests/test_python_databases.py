@@ -190,43 +190,30 @@ def test_a_starved_engine_does_not_drop_an_outcome(engines: Engines, url: str) -
     assert query(url, "SELECT result FROM oncegate_steps") == [("7",)] * 2
 
 
-def test_a_step_cannot_leave_its_writes_in_the_requests_session(
-    engines: Engines, url: str, caplog: pytest.LogCaptureFixture
+@pytest.mark.usefixtures("short_stall")
+def test_a_step_without_a_journal_outwaits_starvation(
+    engines: Engines, caplog: pytest.LogCaptureFixture
 ) -> None:
-    query(url, "INSERT INTO payments VALUES (1)")
-    journal = Journal(orm.sessionmaker(engines()))
-
-    def pay(work: Callable[[orm.Session, Payment], object], key: str = "k") -> str:
-        def handler(request: HttpRequest, db: orm.Session) -> None:
-            row = db.get(Payment, 1)
-            try:
-                journal.begin(request).transaction("save", lambda _: bool(work(db, row)))
-            finally:
-                db.commit()
-
-        return shop(engines(), handler)(key)
-
-    for mistake in (
-        lambda db, row: db.add(Payment(id=2)),
-        lambda db, row: db.add(Payment(id=2)) or db.flush(),
-        lambda db, row: db.execute(text("update payments set id = 2")),
-        lambda db, row: db.delete(row),
-        lambda db, row: setattr(row, "id", 2),
-    ):
-        assert (pay(mistake), query(url, "SELECT id FROM payments")) == (blocked("save"), [(1,)])
-    assert pay(lambda db, row: db.get(Payment, 2)) == "complete"
-    assert "a crash would repeat" not in caplog.text
-    assert pay(lambda db, row: db.add(Payment(id=2)) or db.commit(), "other") == "complete"
-    assert "a crash would repeat" in caplog.text
-
-    def read_after_a_change(request: HttpRequest, db: orm.Session) -> None:
-        db.add(Payment(id=3))
-        journal.begin(request).transaction("read", lambda _: db.get(Payment, 4))
-
-    assert shop(engines(), read_after_a_change)("read") == "complete"
+    attempt = Journal(engine := engines(**ONE)).begin(None)
+    with engine.connect():
+        saving = background(attempt.transaction, "save", lambda _: 7)
+        wait_for(lambda: REMEDY in caplog.text or saving.done())
+    assert saving.result() == 7
 
 
-def test_asynchronous_sessions_are_checked_and_flushed(url: str) -> None:
+def test_a_step_can_return_the_cursor_of_a_write(engines: Engines, url: str) -> None:
+    insert = "INSERT INTO payments SELECT count(*) FROM payments"
+    for _ in range(2):
+        attempt = Journal(orm.sessionmaker(engines())).begin(HEADER)
+        assert attempt.transaction("save", lambda db: db.execute(text(insert))).rowcount == 1
+    attempt = Journal(lambda: connect(url)).begin(None)
+    assert attempt.transaction("save", lambda db: db.execute(insert)).rowcount == 1
+    with pytest.raises(BlockedError, match="no JSON form"):
+        attempt.transaction("read", lambda db: db.execute("SELECT 1"))
+    assert len(query(url, "SELECT id FROM payments")) == 2
+
+
+def test_asynchronous_sessions_are_flushed(url: str) -> None:
     query(url, "ALTER TABLE payments ADD CONSTRAINT positive CHECK (id > 0)")
 
     async def add(db: AsyncSession) -> None:
@@ -234,11 +221,7 @@ def test_asynchronous_sessions_are_checked_and_flushed(url: str) -> None:
 
     async def main() -> None:
         engine = create_async_engine(url.replace(":", "+asyncpg:", 1))
-        journal = AsyncJournal(sessions := async_sessionmaker(engine))
-        async with sessions() as db:
-            for mistake in (lambda _: add(db), lambda _: db.execute(text("DELETE FROM payments"))):
-                with pytest.raises(BlockedError, match="another session"):
-                    await (await journal.begin(HEADER)).transaction("save", mistake)
+        journal = AsyncJournal(async_sessionmaker(engine))
         for work in (add, pytest.fail):
             with pytest.raises(IntegrityError) as raised:
                 await (await journal.begin(HEADER)).transaction(

@@ -2,10 +2,11 @@
 
 from importlib import import_module
 from typing import Any
-from unittest.mock import DEFAULT
+from unittest.mock import DEFAULT, Mock
 
 import django
 import pytest
+import stripe
 from django.conf import settings
 from django.core.exceptions import ValidationError
 from django.db import IntegrityError, connection, transaction
@@ -55,6 +56,23 @@ def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> Non
     for response in (post(HEADER), post(HEADER)):
         assert (response.status_code, marker(response)) == (400, "complete")
         assert response.json() == {"reference": ["order with this reference already exists."]}
+
+
+def test_a_decline_frees_the_order(shop: Any, header: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, order = import_module("django.test").Client(), {"reference": "poor", "amount": "1"}
+    monkeypatch.setattr(shop, "charge", Mock(side_effect=[stripe.CardError("No.", None, None)]))
+    for _ in range(2):
+        response = client.post("/orders", order, headers={"idempotency-journal": header})
+        assert (response.status_code, marker(response)) == (402, "complete")
+    assert not shop.Order.objects.filter(reference="poor")
+
+
+def test_validation_errors_keep_their_codes(shop: Any, header: str) -> None:
+    serializer, invalid = shop.OrderSerializer(data={"amount": 1}), shop.serializers.ValidationError
+    for work in (lambda _: serializer.is_valid(raise_exception=True), pytest.fail):
+        with pytest.raises(invalid) as raised:
+            shop.journal.begin(header).transaction("save", work, final_on=invalid)
+        assert raised.value.get_codes() == {"reference": ["required"]}
 
 
 def test_errors_of_the_orm_keep_their_details(shop: Any, header: str) -> None:

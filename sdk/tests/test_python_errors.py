@@ -185,3 +185,12 @@ def test_an_operator_resolves_a_blocked_step(journal: Journal, was_sent: bool) -
     assert journal.begin(HEADER).call_once("receipt", dict) == (
         {"id": "msg_81"} if was_sent else {}
     )
+
+
+def test_without_a_journal_steps_can_outlast_the_response(
+    journal: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    attempt = journal.begin(None)
+    attempt.call_once("receipt", lambda: attempt.finish(202))
+    assert "step 'receipt' is still running" in caplog.text
+    assert attempt.call_once("ship", lambda: 1) == 1

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from importlib import import_module
+from types import SimpleNamespace
 from typing import Any
 
 import Adyen
@@ -196,3 +197,12 @@ def test_only_a_definite_error_from_adyen_is_final(
             assert [send(key), send(key)] == [(outcome, "complete")] * 2
     assert (len(server.keys), len(set(server.keys))) == (7, 3)
     assert not re.search(f"{SECRET}|4111111111111111", stored(url))
+
+
+def test_early_versions_of_stripe_keep_their_converter_in_util(
+    journal: Journal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    intent = stripe.convert_to_stripe_object({"id": "pi_1"})
+    util = SimpleNamespace(convert_to_stripe_object=lambda fields, **_: fields)
+    monkeypatch.setitem(sys.modules, "stripe", SimpleNamespace(util=util))
+    assert journal.begin(HEADER).call("charge", lambda _: intent) == {"id": "pi_1"}

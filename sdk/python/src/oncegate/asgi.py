@@ -4,6 +4,7 @@ import asyncio
 import base64
 import inspect
 import sys
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from dataclasses import replace
 from typing import Any
@@ -74,13 +75,36 @@ async def _call_marking(
 
     try:
         with tracking():
-            await app(scope, receive, mark)
+            await _call_until_commit(app, scope, receive, mark)
     except Exception:
         # An outer layer's error page would have no marker. The exception still reaches its log.
         if has_error_page and slot.is_recorded and not has_begun:
             page = _message([(b"content-type", b"text/plain")], b"Internal Server Error")
             await _respond(mark, page | {"status": 500})
         raise
+
+
+async def _call_until_commit(app: App, scope: Scope, receive: Receive, send: Send) -> None:
+    """Withhold the response while a step's changes are uncommitted in another session."""
+    slot, held, size = slot_of(scope), deque[Message](), 0
+
+    async def flush() -> None:
+        while held:
+            await send(held.popleft())
+
+    async def hold(message: Message) -> None:
+        nonlocal size
+        held.append(message)
+        size += 1 + len(message.get("body", b""))
+        if size > BODY_MAX or not slot.awaits_commit:
+            await flush()
+
+    try:
+        await app(scope, receive, hold)
+    except Exception:
+        await flush()
+        raise
+    await flush()
 
 
 class IdempotencyMiddleware:

@@ -3,6 +3,7 @@
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -32,9 +33,30 @@ class JournalMiddleware:
 
         def respond() -> Iterable[bytes]:
             with tracking():
-                return self.app(environ, start)
+                return self._call_until_commit(slot, environ, start)
 
         return respond() if slot.header is None else self._marked(slot, environ, start, respond)
+
+    def _call_until_commit(
+        self, slot: Slot, environ: WSGIEnvironment, start: StartResponse
+    ) -> Iterable[bytes]:
+        """Flask starts its response before the teardown, which may commit a step's changes."""
+        held: Callable[[], Callable[[bytes], object]] | None = None
+        has_returned = False
+
+        def hold(
+            status: str, headers: list[tuple[str, str]], exc_info: Any = None
+        ) -> Callable[[bytes], object]:
+            nonlocal held
+            held = begin = cache(lambda: start(status, headers, exc_info))
+            if has_returned or exc_info or not slot.awaits_commit:
+                return begin()
+            return lambda data: begin()(data)
+
+        body, has_returned = self.app(environ, hold), True
+        if held:
+            held()
+        return body
 
     def _marked(
         self,

@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mappi
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ._sessions import guarding
+from ._changes import Change
+from ._sessions import watching
 from ._sql import Dialect, translate
 
 T = TypeVar("T")
@@ -64,9 +65,9 @@ class Connection(ABC):
     def transaction(self) -> AbstractAsyncContextManager[Any]:
         """The block is one transaction. Yields the object that the application works with."""
 
-    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[None]:
-        """Surrounds the application's part of a transaction, and checks where it has written."""
-        return guarding(step, None)
+    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[list[Change]]:
+        """Surrounds the application's part of a transaction, and lists what it leaves elsewhere."""
+        return watching(step, None)
 
 
 Connect = Callable[[], AbstractAsyncContextManager[Connection]]

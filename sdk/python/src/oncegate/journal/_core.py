@@ -14,10 +14,12 @@ from .._recovery import log
 from .._serializer import Serializer
 from ._admin import Kind, Step
 from ._connection import pause
+from ._deferred import Deferred
 from ._errors import BlockedError, JournalError, warn_once
 from ._final import FinalOn
 from ._header import NAME, Header, provider_key
 from ._pools import Pool
+from ._sessions import REMEDY
 from ._step import Work
 from ._store import Store
 
@@ -29,6 +31,7 @@ _REPEATABLE = frozenset({"call", "keyed_call"})
 # The rest of a provider's memory is left for the call to reach it.
 _REPEATABLE_SHARE = 0.9
 _QUIET_SECONDS, _DRAIN_SECONDS, _POLL_SECONDS = 1, 5, 0.005
+_COMMIT_POLLS, _COMMIT_POLL_SECONDS = 20, 0.1
 _inside: ContextVar[tuple["Core", ...]] = ContextVar("oncegate_steps", default=())
 
 
@@ -41,7 +44,10 @@ class Core:
         self._store: Store | None = None
         self._failed_step: str | None = None
         self._rejection: Exception | None = None
-        self._outcomes: list[Step] = []
+        self._outcomes: dict[str, Step] = {}
+        self.deferred = Deferred()
+        # The deferred steps after whose rollback the handler has made a call, such as a refund.
+        self._compensated: set[str] = set()
         self._visited: set[str] = set()
         self._running: set[str] = set()
         self._waiting: set[str] = set()
@@ -72,12 +78,12 @@ class Core:
             if store:
                 if fallback_key and not key:
                     warn_once(name, "has a journal, which overrides fallback_key; pass it as key=")
-                step = await self._resume(store, work) or await self._start(store, work)
+                step = await self._run(store, work)
             elif kind == "transaction":
                 step = await self._transact(work)
             else:
                 step = await work.call(key or fallback_key or str(uuid.uuid4()))
-            self._outcomes.append(step)
+            self._outcomes[name] = step
             if step.result is not None:
                 return work.decode(step.result)
             error = work.rule.decode(step.error or "")
@@ -92,14 +98,19 @@ class Core:
         deadline = time.monotonic() + _DRAIN_SECONDS
         while self._running and not self.marker and time.monotonic() < deadline:
             await pause(_POLL_SECONDS, self.is_async)
-        if not self.marker and _is_final(status):
-            with suppress(Exception), self._failing():  # `failure` keeps the exception.
+        if self.marker:
+            return self.marker
+        with suppress(Exception), self._failing():  # `failure` keeps the exception.
+            await self.deferred.record(self._store)
+            if _is_final(status):
                 self._require_settled(status)
                 if self.failure and await self._store.reload():
                     raise JournalError("the rejected step has committed its own transaction")
                 self._require_visited(self._store)
+                self._require_committed(status)
                 await self._store.hold("finish")
                 self.marker = "complete; effects" if self._has_effects(status) else "complete"
+        self.deferred.follow(self._store, self.is_async)
         return self.abandon(status)
 
     def abandon(self, status: int) -> str | None:
@@ -118,12 +129,10 @@ class Core:
     def _warn_if_stuck(self, status: int) -> None:
         if _is_final(status):
             try:
-                with self._failing():
-                    self._require_settled(status)
-            except JournalError:
-                log.warning(
-                    "with a journal, this request could not finish: %s", self._explanation()
-                )
+                self._require_settled(status)
+            except JournalError as error:
+                reason = self._explanation() if self.failure else error
+                log.warning("with a journal, this request could not finish: %s", reason)
 
     def _explanation(self) -> str:
         if isinstance(self.failure, JournalError):
@@ -171,13 +180,30 @@ class Core:
             self._running.discard(name)
             _inside.reset(token)
 
+    async def _run(self, store: Store, work: Work) -> Step:
+        await self.deferred.record(store)
+        lost = self.deferred.names("lost")
+        step = await self._resume(store, work) or await self._start(store, work)
+        if step.result and work.left:
+            self.deferred.add(work.name, step.result, work.left)
+        elif step.result and work.kind != "transaction":
+            self._compensated.update(lost)
+        return step
+
     async def _resume(self, store: Store, work: Work) -> Step | None:
         """Return the outcome of a step that an earlier attempt started, or None for a new one."""
         step = store.entry.steps.get(name := work.name)
         if step and not (step.result or step.error):
             step = (await store.reload()).get(name)
+        for _ in range(_COMMIT_POLLS):  # The last attempt may be about to record a deferred result.
+            if not step or step.kind != "transaction" or step.result:
+                break
+            await pause(_COMMIT_POLL_SECONDS, self.is_async)
+            step = (await store.reload()).get(name)
         if not step or step.result or step.error:
             return step
+        if step.kind == "transaction":
+            raise BlockedError(f"may have lost its changes in another session; {REMEDY}", name)
         if not ({work.kind, step.kind} <= _REPEATABLE and step.provider_key):
             raise BlockedError("may have taken effect, and cannot be repeated", name)
         if step.age_ms >= _REPEATABLE_SHARE * store.header.provider_ms:
@@ -231,10 +257,23 @@ class Core:
         if self.failure is not None and not (is_undone and is_rejected):
             raise JournalError("this attempt has failed")
 
+    def _require_committed(self, status: int) -> None:
+        """Only a rejection that leaves no charge behind can do without a step's changes."""
+        status = 402 if status == FINAL_ERROR else status
+        has_calls = any(it.result and it.kind != "transaction" for it in self._outcomes.values())
+        is_harmless = not (has_calls and self._has_effects(status))
+        for name, state in self.deferred.states().items():
+            if status >= 400 and (is_harmless or name in self._compensated):
+                continue
+            if state == "lost":
+                raise BlockedError(f"lost its changes in another session; {REMEDY}", name)
+            raise JournalError(f"step {name!r} awaits another session's commit; {REMEDY}")
+
     def _has_effects(self, status: int) -> bool:
-        done = [it for it in self._outcomes if it.result is not None]
+        outcomes = list(self._outcomes.values())
+        done = [it for it in outcomes if it.result is not None]
         calls = sum(it.kind != "transaction" for it in done)
-        is_decline = status == 402 and (calls == 0 or (calls == 1 and done == self._outcomes))
+        is_decline = status == 402 and (calls == 0 or (calls == 1 and done == outcomes))
         return status >= 300 and bool(done) and not is_decline
 
 

@@ -13,10 +13,11 @@ from contextlib import (
 from functools import partial
 from typing import Any
 
+from ._changes import Change
 from ._connection import Adapter, Connection, Result, entered, resolved
 from ._errors import JournalError, warn_once
 from ._pools import Pool, asyncpg_gauge, engine_gauge, psycopg_gauge
-from ._sessions import guarding, listen
+from ._sessions import listen, watching
 from ._sql import dialect_named
 from ._values import packages
 
@@ -141,9 +142,9 @@ class _Django(_DbApi):
             yield self._native
 
     @asynccontextmanager
-    async def working(self, step: str, native: Any) -> AsyncIterator[None]:
+    async def working(self, step: str, native: Any) -> AsyncIterator[list[Change]]:
         callbacks = len(native.run_on_commit)
-        yield
+        yield []
         if len(native.run_on_commit) > callbacks:
             warn_once(step, "uses on_commit, which a crash would skip; make that call a later step")
 
@@ -210,9 +211,9 @@ class _SqlAlchemy(Connection):
                 await resolved(session.commit())
 
     @asynccontextmanager
-    async def working(self, step: str, native: Any) -> AsyncIterator[None]:
-        async with guarding(step, getattr(self._native, "sync_connection", self._native)):
-            yield
+    async def working(self, step: str, native: Any) -> AsyncIterator[list[Change]]:
+        async with watching(step, getattr(self._native, "sync_connection", self._native)) as left:
+            yield left
             if self._sessions:
                 await resolved(native.flush())
 
@@ -232,8 +233,8 @@ class _Custom(Connection):
     def transaction(self) -> AbstractAsyncContextManager[Any]:
         return entered(self._adapter.transaction())
 
-    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[None]:
-        return nullcontext()  # Any session could be the adapter's own.
+    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[list[Change]]:
+        return nullcontext([])  # Any session could be the adapter's own.
 
 
 _DRIVERS: dict[str, Callable[[Any], Connection]] = {

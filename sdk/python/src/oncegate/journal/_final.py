@@ -168,6 +168,8 @@ def _form(value: object, chain: tuple[Exception, ...]) -> object:
             return {TAG: ["itself"]}
         if isinstance(part, Exception):
             return _describe(part, chain) | {TAG: ["error"]} if len(chain) < _MAX_DEPTH else None
+        if isinstance(part, str) and hasattr(part, "code") and "rest_framework" in packages(part):
+            return {"string": "".join(part), "code": part.code, TAG: ["rest_framework"]}
         if isinstance(part := flatten(part), Mapping):
             return {k: None if _PRIVATE.fullmatch(str(k)) else v for k, v in part.items()}
         try:

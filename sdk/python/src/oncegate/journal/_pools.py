@@ -8,11 +8,12 @@ import contextvars
 import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .._recovery import log
 from ._connection import Connect, Connection, run_blocking
 from ._errors import JournalError
 
@@ -51,14 +52,19 @@ class Pool:
             stack.callback(self._borrowed.discard, connection)
             yield connection
 
-    @asynccontextmanager
-    async def insist(self) -> AsyncIterator[Connection]:
+    def insist(self) -> AbstractAsyncContextManager[Connection]:
         """For an outcome that would be lost: connect beside a starved pool, or keep waiting."""
+        return self.wait(self._spare)
+
+    @asynccontextmanager
+    async def wait(self, spare: Connect | None = None) -> AsyncIterator[Connection]:
+        """Only report starvation, and leave the time limit to the pool."""
         async with AsyncExitStack() as stack:
             try:
                 connection = await stack.enter_async_context(self())
-            except StarvedError:
-                connection = await stack.enter_async_context((self._spare or self._connect)())
+            except StarvedError as advice:
+                log.warning("%s", advice)
+                connection = await stack.enter_async_context((spare or self._connect)())
             yield connection
 
     async def _acquire(self, stack: AsyncExitStack) -> Connection:

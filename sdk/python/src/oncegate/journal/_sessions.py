@@ -10,13 +10,28 @@ from importlib import import_module
 from typing import Any
 from weakref import WeakSet
 
-from ._errors import BlockedError, warn_once
+from . import _changes
+from ._changes import Change
+from ._errors import warn_once
 
+REMEDY = "write through the session or connection that the step's function receives"
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
-_REMEDY = "write through the session or connection that the step's function receives"
-# The sessions that this request has used, and the transactions in which this step has written.
+# The sessions that this request has used.
 _sessions: ContextVar[WeakSet[Any] | None] = ContextVar("oncegate_sessions", default=None)
-_writes: ContextVar[set[Any] | None] = ContextVar("oncegate_writes", default=None)
+_watch: ContextVar["_Watch | None"] = ContextVar("oncegate_watch", default=None)
+
+
+class _Watch:
+    """What a running step has changed outside the connection `own`."""
+
+    def __init__(self, own: object) -> None:
+        self.own, self.changes = own, list[Change]()
+        self._before = {id(it): dict(vars(it)) for _, it in _pending()}
+
+    def has_changed(self, instance: object) -> bool:
+        """A mere read in the step can flush what the request had changed before it."""
+        before = self._before.get(id(instance))
+        return not before or any(before.get(k) is not v for k, v in vars(instance).items())
 
 
 def listen() -> None:
@@ -32,14 +47,26 @@ def _listen() -> None:
         if not is_joined and (sessions := _sessions.get()) is not None:
             sessions.add(session)
 
+    def note_flush(_: object, connection: Any, instance: object) -> None:
+        _changes.note_flush(library.orm.object_session(instance), connection, instance)
+        if (watch := _watch.get()) and connection is not watch.own and watch.has_changed(instance):
+            watch.changes.append(_changes.on_connection(connection))
+
     def note_statement(connection: Any, cursor: object, text: str, *_: object) -> None:
-        if (writes := _writes.get()) is not None and _WRITE.match(text):
-            writes.add(connection.get_transaction())
+        if (watch := _watch.get()) and connection is not watch.own and _WRITE.match(text):
+            is_flush = any(getattr(it, "_flushing", False) for it in _sessions.get() or ())
+            if not is_flush:
+                watch.changes.append(_changes.on_connection(connection))
 
     library = import_module("sqlalchemy")
+    if not hasattr(library.engine.Connection, "get_transaction"):  # It is older than 1.4.
+        return
     for name in ("after_transaction_create", "after_attach"):
         library.event.listen(library.orm.Session, name, note_session)
+    for name in ("before_insert", "before_update", "before_delete"):
+        library.event.listen(library.orm.Mapper, name, note_flush)
     library.event.listen(library.engine.Engine, "after_cursor_execute", note_statement)
+    _changes.listen(library)
 
 
 @contextmanager
@@ -53,40 +80,27 @@ def tracking(known: WeakSet[Any] | None = None) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def guarding(step: str, own: object) -> AsyncIterator[None]:
-    """Undo and refuse what the block leaves uncommitted outside the connection `own`."""
+async def watching(step: str, own: object) -> AsyncIterator[list[Change]]:
+    """Afterwards, the list has what the block left uncommitted outside the connection `own`."""
     listen()
-    writes: set[Any] = set()
+    left: list[Change] = []
     with tracking(_sessions.get()):
-        before, token = _pending(), _writes.set(writes)
+        token = _watch.set(watch := _Watch(own))
         try:
-            yield
+            yield left
         finally:
-            _writes.reset(token)
-        after = _pending()
-    pending = [it for identity, it in after.items() if identity not in before]
-    foreign = [it for it in writes if it and it.connection is not own]
-    # A mere read in the step can flush what the request had changed before it.
-    uncommitted = [it for it in foreign if it.is_active and before.keys() <= after.keys()]
-    for session, instance in pending:
-        if instance in session:
-            session.expunge(instance)
-    for transaction in uncommitted:
-        if transaction.connection.dialect.is_async:
-            await import_module("sqlalchemy.util").greenlet_spawn(transaction.rollback)
-        else:
-            transaction.rollback()
-    if pending or uncommitted:
-        raise BlockedError(
-            f"left changes in another session, which could lose them; {_REMEDY}", step
-        )
-    if foreign:
-        warn_once(step, f"wrote in another transaction, which a crash would repeat; {_REMEDY}")
+            _watch.reset(token)
+        left += [_changes.in_session(db, it) for db, it in _pending() if watch.has_changed(it)]
+    left += [it for it in watch.changes if it.state == "open"]
+    if left:
+        warn_once(step, f"left changes in another session, so a crash would block it; {REMEDY}")
+    elif watch.changes:
+        warn_once(step, f"wrote in another transaction, which a crash would repeat; {REMEDY}")
 
 
-def _pending() -> dict[int, tuple[Any, object]]:
-    return {
-        id(it): (session, it)
+def _pending() -> list[tuple[Any, object]]:
+    return [
+        (session, it)
         for session in list(_sessions.get() or ())
         for it in (*session.new, *session.deleted, *filter(session.is_modified, session.dirty))
-    }
+    ]

@@ -24,6 +24,11 @@ class Slot:
     def is_recorded(self) -> bool:
         return self.core is not None and self.core.is_recorded
 
+    @property
+    def awaits_commit(self) -> bool:
+        """Frameworks can commit a request's session after they have handed over its response."""
+        return self.core is not None and bool(self.core.deferred.names("open"))
+
     def fill(self, core: Core) -> None:
         if self.core or self._is_over:
             raise JournalError("begin one attempt for each request, before its response starts")

@@ -11,6 +11,7 @@ from .._recovery import log
 from .._serializer import Inferred, Serializer
 from . import _final
 from ._admin import Kind, Step
+from ._changes import Change
 from ._connection import Connection, resolved
 from ._errors import BlockedError, JournalError, MigrationError, UnrecordableError
 from ._pools import Pool
@@ -42,6 +43,8 @@ class Work:
         self.name, self.key, self.rule = name, key, _final.Rule(final_on)
         self.rolled_back: Exception | None = None
         """The error that a transaction's own work raised."""
+        self.left: list[Change] = []
+        """What a transaction left uncommitted in other sessions. Its result is then deferred."""
         self._pool, self._store, self._function = pool, store, function
         self._codec = serializer or Inferred(function)
         self._is_committing = False
@@ -82,7 +85,8 @@ class Work:
     async def transact(self, is_rehearsal: bool = False) -> Step:
         """A rehearsal only finds out whether the work is still rejected, and always raises."""
         try:
-            async with self._pool() as connection:
+            # Without a journal, no later attempt would make up for a step that gave up.
+            async with self._pool() if self._store else self._pool.wait() as connection:
                 try:
                     text = await self._commit(connection, is_rehearsal)
                 finally:
@@ -107,21 +111,28 @@ class Work:
             if not is_rehearsal:
                 await self.start(connection)
             try:
-                async with connection.working(self.name, native):
-                    result = await self._invoke(native)
+                async with connection.working(self.name, native) as self.left:
+                    # The flush that follows could expire the result's attributes.
+                    encoded = self._encode(await self._invoke(native))
             except Exception as error:
                 self.rolled_back = None if isinstance(error, JournalError) else error
                 raise
             if is_rehearsal:
                 raise BlockedError("would succeed, but the request was already rejected", self.name)
-            text = self._encode(result)
+            text = encoded
             if not store:
                 # After an error that the work caught, COMMIT would roll back without saying so.
                 await connection.run("now", {})
-            elif not (await store.run("record", connection, name=self.name, result=text)).changed:
+            elif not await self._record(store, connection, text):
                 raise JournalError(f"step {self.name!r} rolled its transaction back")
             self._is_committing = True
         return text
+
+    async def _record(self, store: Store, on: Connection, text: str) -> bool:
+        """Return whether the transaction still has the step's row."""
+        if self.left:
+            return bool((await store.run("result", on, name=self.name)).rows)
+        return bool((await store.run("record", on, name=self.name, result=text)).changed)
 
     async def _invoke(self, *arguments: object) -> object:
         result = self._function(*arguments)

@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
+from types import SimpleNamespace
 from typing import Any
 
 from .._errors import JsonObject
@@ -38,6 +39,10 @@ def flatten(value: Any) -> object:
             case "Adyen", "AdyenResult":
                 fields = {it: getattr(value, it) for it in ("message", "status_code", "psp")}
                 return fields | {TAG: ["adyen"]}
+            case "sqlalchemy", "CursorResult" if not value.returns_rows:
+                return {"rowcount": value.rowcount, TAG: ["cursor"]}
+            case "psycopg" | "sqlite3", "Cursor" | "AsyncCursor" if value.description is None:
+                return {"rowcount": value.rowcount, TAG: ["cursor"]}
             case "django", "Promise":  # A lazy translation.
                 return str(value)
             case "httpx" | "requests" as library, "Response":
@@ -51,8 +56,13 @@ def revive(tag: object, fields: JsonObject) -> object:
     match tag:
         case ["stripe", account]:
             mode = {"api_mode": "V2"} if str(fields.get("object")).startswith("v2.") else {}
-            convert = import_module("stripe").convert_to_stripe_object
-            return convert(fields, stripe_account=account, **mode)
+            stripe = import_module("stripe")
+            home = stripe if hasattr(stripe, "convert_to_stripe_object") else stripe.util
+            return home.convert_to_stripe_object(fields, stripe_account=account, **mode)
+        case ["cursor"]:
+            return SimpleNamespace(**fields)
+        case ["rest_framework"]:
+            return import_module("rest_framework.exceptions").ErrorDetail(**fields)
         case ["adyen"]:
             raw = json.dumps(fields["message"])
             return import_module("Adyen.client").AdyenResult(**fields, raw_response=raw)
