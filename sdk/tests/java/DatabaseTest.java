@@ -1,6 +1,7 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -18,6 +19,7 @@ import oncegate.JournalException;
 import oncegate.OncegateClient;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
@@ -25,6 +27,7 @@ import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 /** The journal with Spring and HikariCP. ../test_journal_go_java.py provides the database. */
 final class DatabaseTest {
   private static final boolean IS_MYSQL = Database.URL.getScheme().equals("mysql");
+  private static final Optional<String> BLOCKED = Optional.of("blocked; step=\"save\"");
 
   private final String id = UUID.randomUUID().toString();
   private final String header = "\"%s\"; since=%d; digest=\"d\"; retention=9999; provider=9999"
@@ -82,29 +85,83 @@ final class DatabaseTest {
   }
 
   @Test
-  void aTransactionAroundAStepIsRefusedBeforeTheWork() {
+  void anAdapterRefusesATransactionAroundAStep() {
     db = new Database.Spring(1);
     for (String given : new String[] {header, null}) {
       Attempt attempt = db.journal().beginHeader(given);
       assertFails("@Transactional", () -> db.transactionTemplate.execute(
           status -> attempt.call("charge", int.class, key -> runs.incrementAndGet())));
     }
-    Attempt withoutAdapter = new Database().journal().beginHeader(header);
-    assertFails("@Transactional", () -> db.transactionTemplate.execute(
-        status -> withoutAdapter.transaction("save", int.class, this::save)));
     assertEquals(0, runs.get());
   }
 
   @Test
-  void aTransactionOfTheJournalsSourceIsSuspended() {
+  void anEnclosedStepSeesItsTransactionAndIsRecordedAfterTheCommit() {
     db = new Database.Template(2);
     Journal journal = new Journal(new TransactionAwareDataSourceProxy(db.dataSource));
+    Attempt attempt = journal.beginHeader(header);
+    db.transactionTemplate.execute(status -> {
+      db.insert(null, id, "outer");
+      assertEquals(2, attempt.transaction("save", int.class, it -> rows() + save(it)));
+      assertEquals(Optional.empty(), journal.inspect(id).orElseThrow().steps().get(0).result());
+      return null;
+    });
+    assertEquals(Optional.of("complete"), attempt.finish(201));
+    assertEquals(2, journal.beginHeader(header).transaction("save", int.class, it -> 0));
+    assertEquals(2, rows());
+  }
+
+  @Test
+  void aRollbackAroundAStepBlocksUnlessTheRequestIsDeclined() {
+    Journal journal = new Database().journal();
+    for (int answer : new int[] {201, 402, 409, 500}) {
+      String request = header.replace(id, id + answer);
+      Attempt attempt = journal.beginHeader(request);
+      db.transactionTemplate.execute(status -> {
+        status.setRollbackOnly();
+        attempt.transaction("save", int.class, this::save);
+        return attempt.call("charge", String.class, key -> key);
+      });
+      assertEquals(answer == 402 ? Optional.of("complete") : BLOCKED, attempt.finish(answer));
+      assertThrows(JournalException.Blocked.class,
+          () -> journal.beginHeader(request).transaction("save", int.class, this::save));
+    }
+    assertEquals(0, rows());
+  }
+
+  @Test
+  void aSilentRollbackAroundAStepBlocks() {
+    assumeFalse(IS_MYSQL);
+    Attempt attempt = new Database().journal().beginHeader(header);
+    db.transactionTemplate.execute(status -> {
+      attempt.transaction("save", int.class, this::save);
+      return swallowAnError();
+    });
+    assertEquals(List.of(BLOCKED, 0), List.of(attempt.finish(201), rows()));
+  }
+
+  @Test
+  void aRollbackWithoutWritesKeepsTheStep() {
+    assumeFalse(IS_MYSQL);
+    Journal journal = new Database().journal();
     db.transactionTemplate.execute(status -> {
       status.setRollbackOnly();
-      db.insert(null, id, "outer");
-      return journal.beginHeader(header).transaction("save", int.class, this::save);
+      return journal.beginHeader(header).transaction("read", int.class, it -> rows());
     });
-    assertEquals(1, rows());
+    assertEquals(0, journal.beginHeader(header).transaction("read", int.class, it -> 1));
+  }
+
+  @Test
+  void workMayCatchItsTemplatesErrors() {
+    db = new Database.Template(2);
+    Attempt attempt = db.journal().beginHeader(header);
+    attempt.transaction("first", int.class, it -> swallowAnError() + save(it));
+    attempt.transaction("last", int.class, it -> save(it) + swallowAnError());
+    attempt.transaction("inner", int.class, it -> save(it) + db.transactionTemplate.execute(own -> {
+      own.setRollbackOnly();
+      return save(it);
+    }));
+    assertEquals(List.of(Optional.of("complete"), 3), List.of(attempt.finish(201), rows()));
   }
 
   @Test
@@ -127,6 +184,7 @@ final class DatabaseTest {
 
   @Test
   void aStarvedPoolFailsWithTheRemedyButKeepsAKnownOutcome() throws Exception {
+    assumeFalse(IS_MYSQL, "the pool is the same for every database");
     Journal journal = db.journal();
     Attempt attempt = journal.beginHeader(header);
     List<Future<?>> others = new ArrayList<>();
@@ -146,6 +204,7 @@ final class DatabaseTest {
 
   @Test
   void aBusyPoolIsWaitedFor() throws Exception {
+    assumeFalse(IS_MYSQL, "the pool is the same for every database");
     Journal journal = db.journal();
     List<Future<Attempt>> others = new ArrayList<>();
     journal.beginHeader(header).transaction("save", int.class, it -> {
@@ -182,6 +241,11 @@ final class DatabaseTest {
   private int save(Connection connection) {
     db.insert(connection, id, "step");
     return runs.incrementAndGet();
+  }
+
+  private int swallowAnError() {
+    assertThrows(DataAccessException.class, () -> db.jdbc.execute("SELECT missing"));
+    return 0;
   }
 
   private int rows() {

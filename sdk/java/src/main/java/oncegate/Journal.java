@@ -178,15 +178,12 @@ public final class Journal {
   }
 
   /** A transaction around a step could roll back writes that the journal has recorded as done. */
-  void checkOutsideTransaction(String step, String kind) {
+  void checkOutsideTransaction(String step) {
     if (!(adapter == null ? Spring.isInTransaction() : adapter.isInTransaction())) {
       return;
     }
-    String problem = "a transaction is open around the step; move @Transactional and the writes"
-        + " into a transaction step";
-    boolean canSuspend =
-        Spring.HAS_ONLY_JDBC && Spring.sourcesInUse().equals(List.of(pool.source()));
-    if (adapter != null || kind.equals(Recorder.TRANSACTION) && !canSuspend) {
+    String problem = "a transaction is open around the step; " + OuterTransaction.REMEDY;
+    if (adapter != null) {
       throw new JournalException("step " + step + ": " + problem);
     }
     Background.warnOnce(step, problem);

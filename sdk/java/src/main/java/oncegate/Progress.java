@@ -28,6 +28,8 @@ final class Progress {
   private JournalException failure;
   /** Whether the only failure is a rollback, with nothing else started. */
   private boolean isRejected;
+  /** Set if a transaction around a step was rolled back. */
+  private Blocked loss;
   private boolean hasEnded;
   private long lastChange;
   private int waiting;
@@ -105,6 +107,14 @@ final class Progress {
     return isRejected;
   }
 
+  /** Takes back a step's result. The attempt can then end only by refusing an unpaid request. */
+  synchronized void retract(Blocked reason) {
+    if (!hasEnded) {
+      results--;
+      loss = loss == null ? reason : loss;
+    }
+  }
+
   /** Holds a new step back, because it may be a recorded one under another name. */
   synchronized void awaitRecordedSteps() {
     waiting++;
@@ -135,6 +145,10 @@ final class Progress {
     hasEnded = true;
     if (header == null) {
       return Optional.empty();
+    }
+    boolean isUnpaid = status >= 400 && isFinal(status) && (callResults == 0 || isDecline(status));
+    if (loss != null && !isUnpaid) {
+      fail("a step was rolled back", loss);
     }
     if (!running.isEmpty() || recorder == null) {
       fail("a step is still running");
@@ -184,9 +198,13 @@ final class Progress {
     return failure == null || isRejected && status >= 400;
   }
 
+  private boolean isDecline(int status) {
+    return status == 402 && (callResults == 0 || callResults == 1 && finalErrors == 0);
+  }
+
   private String completeMarker(int status) {
-    boolean isDecline = status == 402 && (callResults == 0 || callResults == 1 && finalErrors == 0);
-    return Attempt.COMPLETE + (status >= 300 && results > 0 && !isDecline ? "; effects" : "");
+    boolean hasEffects = status >= 300 && results > 0 && !isDecline(status);
+    return Attempt.COMPLETE + (hasEffects ? "; effects" : "");
   }
 
   private Set<String> recorded() {

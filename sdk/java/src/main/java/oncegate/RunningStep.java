@@ -43,7 +43,7 @@ abstract class RunningStep {
     T value = null;
     Throwable refusal = null;
     try {
-      journal.checkOutsideTransaction(name, kind);
+      journal.checkOutsideTransaction(name);
       outcome = recorder == null ? StoredOutcome.UNKNOWN : visit();
       isReplayed = outcome.isKnown();
       outcome = isReplayed ? outcome : execute();

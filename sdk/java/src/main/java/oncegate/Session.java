@@ -109,6 +109,12 @@ record Session(Connection connection) {
     return prepared;
   }
 
+  /** Returns whether PostgreSQL refused a statement because an earlier one had failed. */
+  static boolean isAborted(Throwable error) {
+    return ErrorPolicy.causes(error).stream()
+        .anyMatch(it -> it instanceof SQLException cause && "25P02".equals(cause.getSQLState()));
+  }
+
   static JournalException failed(Exception cause) {
     String problem = Schema.lacksColumns(cause) ? Schema.ADVICE : "the journal's database failed";
     return new JournalException(problem, cause);

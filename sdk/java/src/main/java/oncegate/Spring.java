@@ -19,6 +19,7 @@ final class Spring {
   private static final Class<?> MANAGER = find("jdbc.datasource.DataSourceTransactionManager");
   private static final Class<?> CONNECTIONS = find("jdbc.datasource.DataSourceUtils");
   private static final Class<?> PROXY = find("jdbc.datasource.TransactionAwareDataSourceProxy");
+  private static final int STATUS_COMMITTED = 0;
 
   /** An ORM's transaction manager refuses to work inside a transaction of plain JDBC. */
   static final boolean HAS_ORM = find("orm.ObjectRetrievalFailureException") != null;
@@ -30,11 +31,20 @@ final class Spring {
     return STATE != null && (Boolean) call(STATE, "isActualTransactionActive");
   }
 
+  /** Unlike {@link #isInTransaction}, this is false in the listeners of one that has ended. */
+  static boolean isUndecided() {
+    return isInTransaction() && (Boolean) call(STATE, "isSynchronizationActive");
+  }
+
+  /** Returns the holders of this thread's connections and sessions, by their sources. */
+  static Map<?, ?> resources() {
+    return STATE == null ? Map.of() : (Map<?, ?>) call(STATE, "getResourceMap");
+  }
+
   /** Returns the sources from which Spring holds a connection for this thread. */
   static List<?> sourcesInUse() {
-    Map<?, ?> resources = STATE == null ? Map.of() : (Map<?, ?>) call(STATE, "getResourceMap");
     // A SingleConnectionDataSource only wraps a connection, such as the step's.
-    return resources.keySet().stream()
+    return resources().keySet().stream()
         .filter(DataSource.class::isInstance)
         .filter(it -> !it.getClass().getSimpleName().equals("SingleConnectionDataSource"))
         .toList();
@@ -62,14 +72,15 @@ final class Spring {
     call(manager, "commit", status);
   }
 
-  /** Runs an action when the transaction has ended. Returns false if Spring manages none. */
-  static boolean afterTransaction(Runnable action) {
-    if (!isInTransaction()) {
-      return false;
-    }
+  /** Observes an undecided transaction. The second action learns whether it has committed. */
+  static void listen(Runnable beforeCommit, Consumer<Boolean> ended) {
     InvocationHandler listener = (proxy, method, arguments) -> switch (method.getName()) {
+      case "beforeCommit" -> {
+        beforeCommit.run();
+        yield null;
+      }
       case "afterCompletion" -> {
-        action.run();
+        ended.accept(arguments[0].equals(STATUS_COMMITTED));
         yield null;
       }
       case "getOrder", "hashCode" -> 0;
@@ -79,7 +90,6 @@ final class Spring {
     };
     call(STATE, "registerSynchronization",
         Proxy.newProxyInstance(LISTENER.getClassLoader(), new Class<?>[] {LISTENER}, listener));
-    return true;
   }
 
   private static Class<?> find(String name) {

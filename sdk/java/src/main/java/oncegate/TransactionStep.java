@@ -12,6 +12,10 @@ import oncegate.JournalException.Blocked;
 /** A step whose statements commit together with its result. */
 final class TransactionStep extends RunningStep {
   private final Work<Connection, ?, ?> work;
+  private final boolean isEnclosed = journal.adapter() == null && Spring.isUndecided();
+  /** Whether the JdbcTemplates of the journal's source join the step, without an adapter. */
+  private boolean isShared = journal.adapter() == null && Spring.HAS_ONLY_JDBC && !isEnclosed;
+  private boolean awaitsOuterCommit;
   private boolean isEntered;
   /** Set once only the commit is left. */
   private String result;
@@ -40,6 +44,9 @@ final class TransactionStep extends RunningStep {
     try (loan) {
       adapter().transact(connection -> enter(loan, connection));
     } catch (Abort abort) {
+      if (isShared && Session.isAborted(abort.reason)) {
+        return executeUnshared();
+      }
       if (abort.reason != workError) {
         throw abort.reason;
       }
@@ -47,6 +54,9 @@ final class TransactionStep extends RunningStep {
           && !(workError instanceof OncegateException);
       return settle(workError, Statements.START_WITH, null);
     } catch (Exception error) {
+      if (isShared && error.getClass().getSimpleName().equals("UnexpectedRollbackException")) {
+        return executeUnshared();
+      }
       if (result != null) {
         return settleCommit(error);
       }
@@ -61,14 +71,31 @@ final class TransactionStep extends RunningStep {
       throw new JournalException("the TransactionAdapter has not committed the step " + name
           + "; it must begin a transaction of its own, in the journal's database");
     }
+    if (awaitsOuterCommit) {
+      OuterTransaction.recordAfterCommit(this, result);
+    }
     return new StoredOutcome(result, null);
+  }
+
+  /**
+   * The work has caught an error that dooms a shared transaction, which is now rolled back. Work
+   * written for 0.4.0 may do so, because its templates had connections of their own.
+   */
+  private StoredOutcome executeUnshared() throws Exception {
+    Background.warnOnce(name, "the work catches a database error, so JdbcTemplate cannot join the"
+        + " step and a crash can repeat its writes; use finalOn, and catch it outside the step");
+    isShared = false;
+    isEntered = false;
+    result = null;
+    workError = null;
+    return execute();
   }
 
   private TransactionAdapter adapter() {
     if (journal.adapter() != null) {
       return journal.adapter();
     }
-    if (Spring.HAS_ONLY_JDBC) {
+    if (isShared) {
       return step -> Spring.transact(journal.pool().source(), step);
     }
     if (Spring.HAS_ORM) {
@@ -130,7 +157,11 @@ final class TransactionStep extends RunningStep {
     Duration idle = journal.idleTimeout();
     if (session.isMySql()) {
       Runnable restore = session.override("wait_timeout", idle);
-      restoreLimit = Spring.afterTransaction(restore) ? restoreLimit : restore;
+      if (Spring.isUndecided() && !isEnclosed) {
+        Spring.listen(() -> {}, isCommitted -> restore.run());
+      } else {
+        restoreLimit = restore;
+      }
     } else {
       session.run(Statements.LIMIT, Map.of("idle_ms", Long.toString(idle.toMillis())));
     }
@@ -153,11 +184,12 @@ final class TransactionStep extends RunningStep {
           + " with the step; give Journal.transactions the transaction manager of that source");
     }
     String encoded = encode(value);
+    awaitsOuterCommit = recorder != null && isEnclosed && !OuterTransaction.isUnchanged();
     if (unrecordable != null) {
       throw unrecordable;
     } else if (repeatsRejection) {
       throw new Blocked(name, "the request was rejected, but the step would now succeed");
-    } else if (recorder == null) {
+    } else if (recorder == null || awaitsOuterCommit) {
       // If the work swallowed an error, this fails, whereas a commit could silently roll back.
       session.checkUsable();
     } else {
