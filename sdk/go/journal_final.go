@@ -188,7 +188,7 @@ func (s *step) raise(stored json.RawMessage) error {
 		}
 	}
 	final.stored = false // A worker that returns it ends with it.
-	return &Error{Kind: ErrFinal, cause: final, isOfStep: true}
+	return &Error{Kind: ErrFinal, cause: &copiedError{final}, isOfStep: true}
 }
 
 func (s *step) guard(rule func()) {
@@ -198,6 +198,16 @@ func (s *step) guard(rule func()) {
 		}
 	}()
 	rule()
+}
+
+// copiedError lets [errors.Is] find a FinalError that the application keeps as a sentinel.
+type copiedError struct{ *FinalError }
+
+func (e *copiedError) Unwrap() error { return e.FinalError }
+
+func (e *copiedError) Is(target error) bool {
+	sentinel, _ := target.(*FinalError)
+	return sentinel != nil && sentinel.Type == e.Type && sentinel.Message == e.Message
 }
 
 // rebuiltError is both a final error and the application's own.

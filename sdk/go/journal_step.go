@@ -54,7 +54,7 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 			return value, err
 		}
 	default:
-		if err = unmarshal(stored.result, &value); err != nil {
+		if value, err = decodeResult[T](stored.result); err != nil {
 			err = errorf(ErrJournal, "the result of step %q cannot be decoded: %w", s.name, err)
 		}
 	}
@@ -101,13 +101,14 @@ func perform[T any](
 	if err != nil {
 		return nil, err
 	}
-	if result, err = marshal(&value); err == nil {
-		err = unmarshal(result, new(T))
+	stored := storedForm(&value)
+	if result, err = marshal(stored); err == nil {
+		_, err = decodeResult[T](result)
 	}
 	if err != nil {
 		const advice = "its result cannot be recorded (%v); return only the fields that you need"
 		s.unrecordable = blocked(s.name, fmt.Sprintf(advice, err))
-	} else if field := lostField(reflect.ValueOf(&value)); field != "" {
+	} else if field := lostField(reflect.ValueOf(stored)); field != "" {
 		s.warnOnce("a result is recorded without the unexported field " + field)
 	}
 	return result, nil

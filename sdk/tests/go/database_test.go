@@ -35,6 +35,12 @@ func newJournal(t *testing.T, poolSize int) *oncegate.Journal {
 	return must(j, j.CreateTables(background))
 }
 
+func needsOneDialect(t *testing.T) {
+	if dialect == "mysql" {
+		t.Skip("the pool is the same for every database")
+	}
+}
+
 func begin(t *testing.T, j *oncegate.Journal) (*oncegate.Attempt, error) {
 	const header = `%q; since=%d; digest="d"; retention=9999; provider=9999`
 	return j.BeginHeader(background, []string{fmt.Sprintf(header, t.Name(), since)})
@@ -71,6 +77,32 @@ func TestConstraintIsTheDriversErrorInEveryAttempt(t *testing.T) {
 	}
 }
 
+func TestResultOfExecIsRecorded(t *testing.T) {
+	j := newJournal(t, 1)
+	must(j.DB.Exec("CREATE TABLE orders (id serial, cents int)"))
+	for range 2 {
+		result := must(oncegate.Transaction(background, must(begin(t, j)), "save",
+			func(ctx context.Context, tx *sql.Tx) (sql.Result, error) {
+				return tx.ExecContext(ctx, "INSERT INTO orders (cents) VALUES (5), (7)")
+			}))
+		id, err := result.LastInsertId()
+		expect(t, id == 1, dialect == "mysql")
+		expect(t, err == nil, dialect == "mysql")
+		expect(t, must(result.RowsAffected()), int64(2))
+	}
+	expect(t, number(j.DB, "SELECT count(*) FROM orders"), 2)
+}
+
+func TestFinalErrorStaysASentinel(t *testing.T) {
+	j, errDeclined := newJournal(t, 1), &oncegate.FinalError{Type: "Declined"}
+	for range 2 {
+		_, err := oncegate.CallOnce(background, must(begin(t, j)), "charge",
+			func(context.Context) (int, error) { return 0, errDeclined })
+		expect(t, errors.Is(err, errDeclined), true)
+		expect(t, errors.Is(err, &oncegate.FinalError{Type: "Expired"}), false)
+	}
+}
+
 func TestCancelledOrPanickingTransactionReturnsItsConnection(t *testing.T) {
 	j := newJournal(t, 1)
 	ctx, cancel := context.WithCancel(background)
@@ -91,6 +123,7 @@ func TestCancelledOrPanickingTransactionReturnsItsConnection(t *testing.T) {
 }
 
 func TestStarvedPoolFailsWithTheRemedyButKeepsAKnownOutcome(t *testing.T) {
+	needsOneDialect(t)
 	j := newJournal(t, 1)
 	attempt := must(begin(t, j))
 	var starved error
@@ -109,6 +142,7 @@ func TestStarvedPoolFailsWithTheRemedyButKeepsAKnownOutcome(t *testing.T) {
 }
 
 func TestBusyPoolIsWaitedFor(t *testing.T) {
+	needsOneDialect(t)
 	j := newJournal(t, 1)
 	var waiter sync.WaitGroup
 	waiter.Add(1)
