@@ -22,9 +22,7 @@ await pool.query(TABLES);
 
 const db = drizzle(pool);
 const { StripeCardError, StripeInvalidRequestError } = Stripe.errors;
-const journal = new Journal(drizzleAdapter(db), {
-  errorClasses: [StripeCardError, StripeInvalidRequestError],
-});
+const journal = new Journal(drizzleAdapter(db));
 await journal.createTables();
 
 const app = express().use(express.json());

@@ -150,8 +150,8 @@ async function moreRequestsThanConnectionsFinish(it: Library): Promise<void> {
     assert.equal(await attempt.finish(201), "complete");
     await assert.rejects(attempt.transaction("late", save), JournalError);
   };
-  await Promise.all(Array.from({ length: 20 }, pay));
-  assert.equal(await rowsOf({ id }), 20);
+  await Promise.all(Array.from({ length: 2 * POOL_SIZE }, pay));
+  assert.equal(await rowsOf({ id }), 2 * POOL_SIZE);
   if (!isMysql) return;
   const limit = "SELECT 1 FROM DUAL WHERE @@SESSION.wait_timeout <> @@GLOBAL.wait_timeout";
   assert.equal((await (it.source as oncegate.Adapter<unknown>).query(limit, [])).rows.length, 0);

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import express from "express";
 import { FinalError, type Jsonified, NothingSent } from "oncegate";
@@ -60,13 +61,34 @@ test("a Stripe error keeps its fields, and the class that the step names", async
     [{ finalOn: [StripeCardError] }, StripeCardError],
     [{ finalOn: [StripeError] }, StripeError],
     [{ finalOn, errorClasses: [StripeError, StripeCardError] }, StripeCardError],
-    [{ finalOn }, FinalError],
+    [{ finalOn }, StripeCardError],
+    [{ finalOn: (it: unknown) => it instanceof StripeError && finalOn(it) }, StripeCardError],
+    [{ finalOn: (it: unknown) => it?.constructor === StripeCardError }, FinalError],
   ] as const) {
     const check = (step: Promise<unknown>): Promise<unknown> =>
       Promise.all([assert.rejects(step, kind), assert.rejects(step, fields)]);
     const warnings = await warningsOf(() => everywhere(decline, check, options));
     assert.equal(warnings.includes("add StripeCardError to errorClasses"), kind === FinalError);
   }
+  assert.ok(!Object.hasOwn(Error, Symbol.hasInstance));
+});
+
+test("an entity keeps a request that has no credentials", async () => {
+  class Delivery {
+    constructor(readonly request: object) {}
+  }
+  const request = { headers: { "idempotency-key": "1" }, body: "paid" };
+  const check = async (step: Promise<unknown>): Promise<void> =>
+    assert.deepEqual(await step, { request });
+  await everywhere(() => new Delivery(request), check);
+  await everywhere(() => new Delivery({ headers: { "x-api-key": API_KEY } }), (step) => step);
+});
+
+test("a pool that is slow to connect is not starved", async (context) => {
+  const slow = new pg.Pool({ connectionString, onConnect: () => sleep(200) });
+  context.after(() => slow.end());
+  const attempt = await new Journal(slow, { poolTimeoutMs: 25 }).beginHeader(newHeader());
+  assert.equal(await attempt.finish(201), "complete");
 });
 
 test("an HTTP client's request is not recorded, and a large error is cut", async () => {

@@ -21,7 +21,7 @@ import { decode, encodeResult } from "./values.js";
 const TRANSIENT = [307, 308, 401, 407, 408, 421, 425, 429];
 const PROVIDER_KEY = /^[ -~]{1,255}$/;
 /** How long a response waits for running steps, so that the next attempt finds their outcomes. */
-const DRAIN_MS = 10_000;
+const DRAIN_MS = 5000;
 
 export interface CallOptions extends StepOptions {
   /** The provider's key, instead of a derived one. A call that has started keeps its first key. */

@@ -22,7 +22,7 @@ export interface StepOptions {
    */
   finalOn?: ErrorRule;
   /**
-   * Classes that final errors keep, besides those that `finalOn` lists. Any other final error
+   * Classes that final errors keep, besides those that `finalOn` lists or tests. Any other one
    * becomes a `FinalError` with the same properties, also in the first attempt.
    */
   errorClasses?: readonly ErrorClass[];
@@ -73,9 +73,42 @@ export function encodeError(error: unknown, step: string, rules: StepOptions): s
 }
 
 export function decodeError(text: string, rules: StepOptions, replayed: boolean): Error {
-  const { type, message, data, classes, attributes } = decode(text) as Stored;
-  const names: unknown[] = Array.isArray(classes) ? classes : [type];
-  const known = [...listed(rules.finalOn), ...(rules.errorClasses ?? [])];
+  const { finalOn, errorClasses = [] } = rules;
+  const known = [...listed(finalOn), ...errorClasses];
+  if (typeof finalOn === "function") {
+    const draft = rebuild(text, known, replayed);
+    known.push(...testedClasses(finalOn, draft, namesOf(decode(text) as Stored)));
+  }
+  return rebuild(text, known, replayed);
+}
+
+/**
+ * Returns the classes with these names that a predicate tests with `instanceof`. A new process has
+ * no other way to find them. They inherit the hook from `Error`, only during this synchronous call.
+ */
+function testedClasses(test: (it: Error) => boolean, error: Error, names: unknown[]): ErrorClass[] {
+  const found: ErrorClass[] = [];
+  if (Object.hasOwn(Error, Symbol.hasInstance)) return found;
+  function hook(this: ErrorClass, value: unknown): boolean {
+    if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
+    const isRecorded = value === error && names.includes(this.name);
+    if (isRecorded) found.push(this);
+    return isRecorded;
+  }
+  Reflect.defineProperty(Error, Symbol.hasInstance, { value: hook, configurable: true });
+  orNothing(() => test(error));
+  Reflect.deleteProperty(Error, Symbol.hasInstance);
+  return found;
+}
+
+function namesOf({ classes, type }: Stored): unknown[] {
+  return Array.isArray(classes) ? classes : [type];
+}
+
+function rebuild(text: string, known: ErrorClass[], replayed: boolean): Error {
+  const record = decode(text) as Stored;
+  const { type, message, data, attributes } = record;
+  const names = namesOf(record);
   const candidates = attributes ? [...known, FinalError] : known;
   const [kind = FinalError] = names.flatMap((name) => candidates.filter((it) => it.name === name));
   const isOwn = kind === FinalError || kind.prototype instanceof FinalError;

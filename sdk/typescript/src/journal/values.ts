@@ -16,6 +16,7 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** The properties in which HTTP clients keep a request, with its credentials. */
 export const REQUEST = /^_?(raw_?)?(req|request|config|options)$/i;
+const CREDENTIAL = /auth|(?<!idempotency.)key|token|secret|password|cookie/i;
 
 /** Throws if the value has no JSON form. `convert` also sees each member before its `toJSON`. */
 export function encode(
@@ -47,12 +48,8 @@ export function encodeResult(value: unknown, step: string): string {
       );
     }
     if (!isObject(form) || Array.isArray(form)) return form;
-    // Plain data of this shape is the application's own, and stays whole.
     const isRequest = ([name, it]: [string, unknown]): boolean =>
-      REQUEST.test(name) &&
-      isObject(it) &&
-      "headers" in it &&
-      [original, it, it.headers].some((part) => classesOf(part).length);
+      REQUEST.test(name) && isClientsRequest(it, original);
     const members = Object.entries(form);
     if (!members.some(isRequest)) return form;
     return Object.fromEntries(members.filter((it) => !isRequest(it)));
@@ -61,6 +58,14 @@ export function encodeResult(value: unknown, step: string): string {
 
 export function isObject(value: unknown): value is object {
   return typeof value === "object" && value !== null;
+}
+
+/** The application's own data can have this shape too, even in an entity, and stays whole. */
+function isClientsRequest(request: unknown, owner: unknown): boolean {
+  if (!isObject(request) || !("headers" in request)) return false;
+  const isInstance = (it: unknown): boolean => !Array.isArray(it) && classesOf(it).length > 0;
+  if (owner instanceof Error || isInstance(request) || isInstance(request.headers)) return true;
+  return isInstance(owner) && CREDENTIAL.test(encode([Object.keys(request), request.headers]));
 }
 
 function isLossy(form: unknown): boolean {

@@ -66,21 +66,27 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
       connection.off?.("error", discard);
     }
   }
+  const releases = observe(pool, (count) => {
+    (pool as Partial<EventEmitter>).on?.("release", count);
+    // A test double keeps its own method. Handlers of 0.4.0 may write this way, so it only warns.
+    if (Object.hasOwn(pool, "query")) return;
+    intercept(pool, "query", (proceed, [query]) => {
+      const text = (query as { text?: string } | undefined)?.text ?? query;
+      if (isWrite(text)) checkStrayWrite("warn");
+      return proceed();
+    });
+  });
+  let emptyQueues = 0;
   return {
     dialect: "postgresql",
     query: (text, values, db) => db?.query(text, values) ?? borrow((it) => it.query(text, values)),
     transaction: (work) =>
       borrow((connection) => transact((it) => connection.query(it, []), connection, work)),
-    progress: observe(pool, (count) => {
-      (pool as Partial<EventEmitter>).on?.("release", count);
-      // A test double keeps its own method. Handlers of 0.4.0 may write this way, so it only warns.
-      if (Object.hasOwn(pool, "query")) return;
-      intercept(pool, "query", (proceed, [query]) => {
-        const text = (query as { text?: string } | undefined)?.text ?? query;
-        if (isWrite(text)) checkStrayWrite("warn");
-        return proceed();
-      });
-    }),
+    progress() {
+      // A pool without a queue is not starved, however long a paused database takes to connect.
+      if (Reflect.get(pool, "waitingCount") === 0) emptyQueues++;
+      return releases() + emptyQueues;
+    },
   };
 }
 
