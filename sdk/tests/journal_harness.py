@@ -64,7 +64,6 @@ COMPACT_VARIANTS = [
     # Go
     "go-gorm-mysql",
     # Java
-    "java--mariadb",
     "java-spring-mysql",
     "java-template-postgresql",
 ]

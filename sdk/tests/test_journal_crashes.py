@@ -6,6 +6,7 @@ One process holds a payment at each point for each entry, so that a single signa
 import os
 import signal
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
@@ -167,11 +168,26 @@ def each(clients, function):
             raise error
 
 
+class Stall(Run):
+    """Holds only the latest attempt, or a slow set-up's resends would use up the victim's pool."""
+
+    def reach(self, point: str) -> int | None:
+        if point != self.hold or point == "plan":
+            return super().reach(point)
+        self.latest = attempt = object()
+        self.arrived.set()
+        deadline = time.monotonic() + TIMEOUT
+        while not self.released.wait(0.5) and time.monotonic() < deadline:
+            if self.latest is not attempt:
+                return 500
+        return self.fails.get(point)
+
+
 def stall(site, entry, point, **plan):
     """Returns a client whose handler waits at a point."""
     it = Client(site, entry)
     it.point, it.plan = point, plan
-    it.default = it.stalled = Run(point, **plan)
+    it.default = it.stalled = Stall(point, **plan)
     it.original = background(it.retry, until=lambda: it.stalled.arrived.is_set() or it.is_stuck())
     return it.reaches(it.stalled) and it
 
