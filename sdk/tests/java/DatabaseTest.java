@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -28,6 +29,8 @@ import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 final class DatabaseTest {
   private static final boolean IS_MYSQL = Database.URL.getScheme().equals("mysql");
   private static final Optional<String> BLOCKED = Optional.of("blocked; step=\"save\"");
+  /** Spring loads its error codes inside the first step that fails, which can be slow. */
+  private static final Duration IDLE = Duration.ofMinutes(1);
 
   private final String id = UUID.randomUUID().toString();
   private final String header = "\"%s\"; since=%d; digest=\"d\"; retention=9999; provider=9999"
@@ -45,7 +48,7 @@ final class DatabaseTest {
     db = new Database.Spring(1);
     db.jdbc.execute("CREATE TABLE tickets (seat int UNIQUE, charge text)");
     Shop shop = new Shop(db.jdbc, new Shop.Provider(new ArrayList<>()));
-    Journal journal = db.journal();
+    Journal journal = db.journal().idleTimeout(IDLE);
     assertEquals(201, shop.checkout(journal.beginHeader(null), new Shop.Order(7)));
     for (int round = 0; round < 2; round++) {
       Attempt attempt = journal.beginHeader(header);
@@ -59,7 +62,7 @@ final class DatabaseTest {
   void aConstraintIsSpringsExceptionInEveryAttempt() {
     db = new Database.Spring(1);
     db.jdbc.execute("CREATE TABLE seats (seat int UNIQUE)");
-    Journal journal = db.journal();
+    Journal journal = db.journal().idleTimeout(IDLE);
     for (int round = 0; round < 2; round++) {
       Attempt attempt = journal.beginHeader(header).finalOn(DuplicateKeyException.class);
       var error = assertThrows(DuplicateKeyException.class, () -> attempt.transaction(
@@ -154,7 +157,7 @@ final class DatabaseTest {
   @Test
   void workMayCatchItsTemplatesErrors() {
     db = new Database.Template(2);
-    Attempt attempt = db.journal().beginHeader(header);
+    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header);
     attempt.transaction("first", int.class, it -> swallowAnError() + save(it));
     attempt.transaction("last", int.class, it -> save(it) + swallowAnError());
     attempt.transaction("inner", int.class, it -> save(it) + db.transactionTemplate.execute(own -> {
