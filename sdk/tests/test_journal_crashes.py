@@ -169,10 +169,10 @@ def each(clients, function):
 
 
 class Stall(Run):
-    """Holds only the latest attempt, or a slow set-up's resends would use up the victim's pool."""
+    """Holds one transaction at a time, or a slow set-up's resends would use up the pool."""
 
     def reach(self, point: str) -> int | None:
-        if point != self.hold or point == "plan":
+        if point != self.hold or point not in ("sending:save", "sent:save"):
             return super().reach(point)
         self.latest = attempt = object()
         self.arrived.set()
