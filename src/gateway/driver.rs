@@ -200,8 +200,11 @@ impl Driver {
             Action::Connect { fence, generation, attempt_no, fresh } => {
                 self.attempt = Some(Attempt { fence, generation, attempt_no });
                 self.job.upstream.admit(attempt_no == 1 && !fresh);
-                let step = exchange::connect(self.job.upstream.clone(), fresh);
-                self.exchange = Exchange::Step(Box::pin(step));
+                let upstream = self.job.upstream.clone();
+                self.exchange = Exchange::Step(match (&self.operation, attempt_no) {
+                    (Some(_), 1) => Box::pin(resend::connect_across_restart(upstream, fresh)),
+                    _ => Box::pin(exchange::connect(upstream, fresh)),
+                });
             }
             Action::Send => self.send(),
             Action::CloseUpstream => {

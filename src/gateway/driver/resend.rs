@@ -1,16 +1,36 @@
 //! The driver's part in resending: it reads markers and `Retry-After`, and names each attempt.
 
+use std::time::Duration;
+
 use chrono::DateTime;
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};
 use protocol::internal::execution::resend::Input;
 use protocol::internal::execution::{Disposition, Event, Upstream};
 use protocol::{HolderId, Millis, Timestamp, Token};
+use tokio::time::{Instant, sleep};
 
 use super::Driver;
-use crate::gateway::exchange::UpstreamResponse;
-use crate::gateway::{grant_proof, headers};
+use crate::gateway::exchange::{self, ExchangeEvent, UpstreamResponse};
+use crate::gateway::{grant_proof, headers, upstream};
 use crate::service::journal;
+
+/// How long a new request waits for a replica, and how often it tries to connect meanwhile.
+const RESTART_WAIT: Duration = Duration::from_secs(5);
+const RESTART_POLL: Duration = Duration::from_millis(500);
+
+/// Connects a first attempt. The resends of another request may just have crashed every replica,
+/// which must not fail this one.
+pub(super) async fn connect_across_restart(api: upstream::Upstream, fresh: bool) -> ExchangeEvent {
+    let until = Instant::now() + RESTART_WAIT;
+    loop {
+        match exchange::connect(api.clone(), fresh).await {
+            ExchangeEvent::Unsent { .. } if Instant::now() < until => {}
+            event => return event,
+        }
+        sleep(RESTART_POLL).await;
+    }
+}
 
 impl Driver {
     /// Gives the next attempt its own holder and token.

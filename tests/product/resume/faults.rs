@@ -76,10 +76,11 @@ fn missing_journal_is_known_to_other_processes_and_after_a_restart() {
 /// Connects each client to the first of `targets` that accepts, and passes nothing on while
 /// `is_frozen`.
 async fn relay(
+    address: impl tokio::net::ToSocketAddrs,
     targets: Vec<SocketAddr>,
     is_frozen: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
@@ -105,7 +106,8 @@ fn request_leaves_a_frozen_replica() {
         let (frozen, working) = (Upstream::start().await, Upstream::start().await);
         script(&working, &[(201, "complete")]);
         let watched = frozen.clone();
-        let address = relay(vec![frozen.address], move || !watched.ledger().is_empty()).await;
+        let address =
+            relay("127.0.0.1:0", vec![frozen.address], move || !watched.ledger().is_empty()).await;
         let urls = [address, working.address].map(|it| format!("http://{it}"));
         let mut cluster = Setup::single(rules(""), address).prepare();
         cluster.start_with_upstreams(0, &format!("upstream = {urls:?}\nhealth_check.path = '/'"));
@@ -117,6 +119,20 @@ fn request_leaves_a_frozen_replica() {
             !frozen.ledger().is_empty()
         })
         .await;
+    });
+}
+
+#[test]
+fn new_request_waits_for_a_restarting_api() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let address = crate::support::cluster::Node::reserve().api;
+        let (cluster, order) = (Setup::single(rules(""), address).start().await, Order::new("k"));
+        let (response, _) = tokio::join!(order.post(cluster.gateway(0)), async {
+            until("a refusal", async || cluster.log(0).contains("request not sent")).await;
+            relay(address, vec![upstream.address], || false).await
+        });
+        assert_eq!((response.status.as_u16(), upstream.executions("k")), (201, 1));
     });
 }
 
@@ -146,7 +162,8 @@ fn default_retries_of_stripe_outlast_a_killed_gateway() {
         script(&upstream, &[(201, "complete")]);
         let charge = async |name: &str| {
             let doomed = Gateway::start(&cluster, &upstream, name).await;
-            let balancer = relay(vec![doomed.listen, cluster.gateway(0)], || false).await;
+            let balancer =
+                relay("127.0.0.1:0", vec![doomed.listen, cluster.gateway(0)], || false).await;
             let (mut client, before) =
                 (Command::new(tools::python("stripe")), upstream.ledger().len());
             client.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/stripe_charge.py"));
