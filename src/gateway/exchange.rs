@@ -178,21 +178,7 @@ pub(crate) fn send(
                     None => receive(response, policy, number, &waiting, ends).await,
                 }
             }
-            Err(SendError::Unsent { pooled, source, .. }) => {
-                tracing::debug!(error = %source, pooled, "request not sent to the upstream");
-                ExchangeEvent::Unsent { pooled }
-            }
-            Err(SendError::Lost(error)) if is_certificate_rejection(&error) => {
-                tracing::warn!(
-                    ?error,
-                    "the upstream rejected the client certificate; see upstream_cert_file"
-                );
-                ExchangeEvent::Unsent { pooled: false }
-            }
-            Err(SendError::Lost(error)) => {
-                tracing::warn!(%error, "upstream connection lost before the response");
-                ExchangeEvent::Broken
-            }
+            Err(error) => failed_send(error),
         };
         if let (Some(timer), ExchangeEvent::Unsent { .. }) = (timer, &progress) {
             timer.forget();
@@ -210,6 +196,26 @@ pub(crate) fn send(
         progress
     }
     .instrument(span)
+}
+
+fn failed_send(error: SendError) -> ExchangeEvent {
+    match error {
+        SendError::Unsent { pooled, source, .. } => {
+            tracing::debug!(error = %source, pooled, "request not sent to the upstream");
+            ExchangeEvent::Unsent { pooled }
+        }
+        SendError::Lost(error) if is_certificate_rejection(&error) => {
+            tracing::warn!(
+                ?error,
+                "the upstream rejected the client certificate; see upstream_cert_file"
+            );
+            ExchangeEvent::Unsent { pooled: false }
+        }
+        SendError::Lost(error) => {
+            tracing::warn!(%error, "upstream connection lost before the response");
+            ExchangeEvent::Broken
+        }
+    }
 }
 
 /// Fetches an upstream resource with a read-only request. Returns `None` on failure.

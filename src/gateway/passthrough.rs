@@ -83,16 +83,12 @@ pub(crate) async fn pass(
         }
         Ok(client_response(reply, body))
     });
-    let mut response = match response {
-        Ok(response) => response,
-        Err(failure) => {
-            let unsent = matches!(failure, Failure::Unreachable(_) | Failure::Unsent(_));
-            if let Some(watch) = watch {
-                watch.on_failure(unsent);
-            }
-            style.render(problem(&failure, &head.method))
+    let mut response = response.unwrap_or_else(|failure| {
+        if let Some(watch) = watch {
+            watch.on_failure(matches!(failure, Failure::Unreachable(_) | Failure::Unsent(_)));
         }
-    };
+        style.render(problem(&failure, &head.method))
+    });
     if key_ignored {
         response.headers_mut().insert(STATUS, headers::IGNORED);
     }
