@@ -95,7 +95,7 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     /// Inspect, resolve and import records
     #[command(after_help = "Example:\n  oncegate records list")]
-    Records(records::RecordsArgs),
+    Records(Box<records::RecordsArgs>),
     /// List or export the audit log: who changed what, when and why
     Audit(audit::AuditArgs),
     /// Test how an API handles idempotency keys by sending real requests

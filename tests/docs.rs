@@ -224,7 +224,7 @@ fn commands(code: &str, command: &str, args: &str) -> Names {
         .filter_map(|line| line.strip_prefix("    "))
         .filter(|line| line.starts_with(char::is_uppercase))
         .flat_map(|variant| {
-            let args = variant.trim_end_matches([')', ',']).rsplit(['(', ':']).next().unwrap();
+            let args = variant.trim_end_matches([')', ',', '>']).rsplit(['(', ':']).next().unwrap();
             commands(code, &format!("{command} {}", kebab_case(variant)), args)
         })
         .collect()

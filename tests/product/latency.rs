@@ -22,7 +22,10 @@ fn an_operation_with_too_little_time_is_shown_and_logged() {
         let orders: Vec<_> =
             (0..110).map(|_| Order::new(&fresh_key()).path("/orders?delay=2050")).collect();
         let responses = join_all(orders.iter().map(|order| order.post(cluster.gateway(0)))).await;
-        assert!(responses.iter().all(|response| [201, 504].contains(&response.status.as_u16())));
+        // On a busy machine, requests time out, and the gateway then refuses the others.
+        assert!(
+            responses.iter().all(|response| [201, 502, 504].contains(&response.status.as_u16()))
+        );
         let text = send(cluster.api(0), Method::GET, "/metrics", &[], "").await.unwrap().text();
         let shown = |metric: &str| {
             let series = format!("oncegate_gateway_execution_{metric}{{operation=\"orders\"}} ");

@@ -62,7 +62,7 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
     if let Some((at, operation)) = first_deadline(&continues) {
         let (at, operation) = (printable(at), label(operation));
         eprintln!("warning: {operation} stays in quarantine, and its new keys get 409 from {at}");
-        eprint!("{REMEDY}");
+        eprintln!("{}", REMEDY.trim_end());
     }
     if args.api.json {
         println!("{response}");

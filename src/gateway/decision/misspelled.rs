@@ -14,7 +14,8 @@ impl Routed<'_> {
             return None;
         }
         let reads_fields = |it: &&OperationSettings| {
-            !(it.keys.client.is_empty() && it.keys.natural.is_empty())
+            let has_fields = !(it.keys.client.is_empty() && it.keys.natural.is_empty());
+            has_fields
                 && !it.is_exempt
                 && self.enforces(it)
                 && it.service.as_deref().is_none_or(|own| Some(own) == route.service)

@@ -160,7 +160,8 @@ fn default_retries_of_stripe_outlast_a_killed_gateway() {
         );
         let cluster = Setup::single(rules(&looked_up), upstream.address).start().await;
         script(&upstream, &[(201, "complete")]);
-        let charge = async |name: &str| {
+        let mut outputs = Vec::new();
+        for name in ["charges", "orders"] {
             let doomed = Gateway::start(&cluster, &upstream, name).await;
             let balancer =
                 relay("127.0.0.1:0", vec![doomed.listen, cluster.gateway(0)], || false).await;
@@ -171,9 +172,9 @@ fn default_retries_of_stripe_outlast_a_killed_gateway() {
             let output = tokio::task::spawn_blocking(move || client.output().unwrap());
             until("the request runs", async || upstream.ledger().len() > before).await;
             drop(doomed);
-            output
-        };
-        for output in [charge("charges").await, charge("orders").await] {
+            outputs.push(output);
+        }
+        for output in outputs {
             let output = output.await.unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
