@@ -105,6 +105,7 @@ invariants_hold! {
     own_key: OWN_KEY,
     concurrent_calls: CONCURRENT,
     payout: PAYOUT,
+    mixed_clients: MIXED_CLIENTS,
     correction: CORRECTION,
     late_rejection: LATE_REJECTION,
     late_rejection_and_restore: LATE_REJECTION_AND_RESTORE,
@@ -160,7 +161,7 @@ violation_is_found! {
     no_journal_guard: Guard, NO_JOURNAL, AT_MOST_ONCE;
     only_holder_records_errors: HolderFails, DECLINE, REJECTION;
     result_wins_over_error: ResultWins, DECLINE, REJECTION;
-    old_client_blocks_on_error: NewKindsBlock, REFUND, REJECTION;
+    old_client_blocks_on_error: NewKindsBlock, MIXED_CLIENTS, REJECTION;
     old_client_blocks_on_own_key: NewKindsBlock, OWN_KEY, AT_MOST_ONCE;
     step_keeps_its_key: StepKeepsKey, OWN_KEY, AT_MOST_ONCE;
     rollback_is_final_only_at_first: RejectionOnlyFirst, PAYOUT, REJECTION;

@@ -66,6 +66,8 @@ pub(crate) enum Event {
     ChangeKey,
     /// New attempts use the client of 0.4.0.
     RollBack,
+    /// New attempts use the current client again.
+    RollForward,
     /// Until this event, the handler keeps no journal, and the gateway has noticed that.
     AddJournal,
     /// The client retries under a policy that does not resume, so a grant runs every step.
@@ -164,3 +166,4 @@ pub(crate) const LATE_REJECTION_AND_RESTORE: Config =
     run(&[Call, Transaction], &[Backup, Restore]).with(2, &[Move::RejectLate]);
 pub(crate) const PAYOUT: Config = run(&[Transaction, Transaction], &[]);
 pub(crate) const CORRECTION: Config = run(&[Transaction], &[Correct]).with(3, &[]);
+pub(crate) const MIXED_CLIENTS: Config = Config { events: &[RollBack, RollForward], ..DECLINE };

@@ -173,7 +173,8 @@ impl World {
             && config.has(Rule::Marker)
             && (config.has(Rule::MarkerWhenRestored) || !header.is_restored);
         self.requests[request].effects_at_rejection = None;
-        let is_old_client = self.past.contains(&Event::RollBack);
+        let is_old_client =
+            self.past.contains(&Event::RollBack) && !self.past.contains(&Event::RollForward);
         let has_own_key = self.past.contains(&Event::ChangeKey) && !is_old_client;
         let handler = Handler {
             detached: None,
@@ -228,7 +229,8 @@ impl World {
     fn happen(&mut self, config: &Config, event: Event) -> Option<()> {
         let (place, now) = (self.place(config), self.cluster.now);
         match event {
-            Event::Deploy | Event::ChangeKey | Event::RollBack | Event::AddJournal => {}
+            Event::Deploy | Event::ChangeKey | Event::AddJournal => {}
+            Event::RollBack | Event::RollForward => {}
             Event::Age => self.age(place)?,
             Event::Prune => self.application.journals.retain(|_, row| {
                 (row.state == State::Open && config.has(Rule::UnfinishedKept))
