@@ -19,10 +19,13 @@ pub(crate) use self::offsets::{ClockFault, PingRound};
 pub use self::simulated::SimulatedClock;
 pub(crate) use self::timeline::TimeReport;
 
-/// The monotonic clock that includes suspended time. On macOS, that is `CLOCK_MONOTONIC`.
+/// The monotonic clock that includes suspended time.
 #[cfg(target_os = "linux")]
 const BOOT: ClockId = ClockId::CLOCK_BOOTTIME;
-#[cfg(not(target_os = "linux"))]
+/// This is `mach_continuous_time`. macOS derives `CLOCK_MONOTONIC` from the wall clock.
+#[cfg(target_os = "macos")]
+const BOOT: ClockId = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
 const BOOT: ClockId = ClockId::CLOCK_MONOTONIC;
 
 /// A time source, injected so that tests can control it.
@@ -60,12 +63,25 @@ impl Clock for SystemClock {
 
     /// `None` unless the kernel confirms the boot-time clock, which a preloaded library or a
     /// container runtime may shift differently for the next process.
+    #[cfg(target_os = "linux")]
     fn boot_id(&self) -> Option<String> {
         let read = |path| std::fs::read_to_string(path).ok();
         let uptime: f64 = read("/proc/uptime")?.split(' ').next()?.parse().ok()?;
         let is_confirmed = (uptime - self.boot().as_secs_f64()).abs() < 1.0;
         let namespace = read("/proc/self/timens_offsets").unwrap_or_default();
         read("/proc/sys/kernel/random/boot_id").filter(|_| is_confirmed).map(|id| id + &namespace)
+    }
+
+    /// Runs `sysctl` once, because the system call would need unsafe code.
+    #[cfg(target_os = "macos")]
+    fn boot_id(&self) -> Option<String> {
+        static ID: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| {
+            let mut sysctl = std::process::Command::new("/usr/sbin/sysctl");
+            let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output().ok()?;
+            let id = String::from_utf8(output.stdout).ok()?;
+            (output.status.success() && !id.trim().is_empty()).then_some(id)
+        });
+        ID.clone()
     }
 }
 
@@ -90,5 +106,12 @@ mod tests {
         let first = clock.boot();
         assert!(first > Duration::ZERO);
         assert!(clock.boot() >= first);
+    }
+
+    /// A Linux container may hide the boot, but macOS never does.
+    #[test]
+    #[cfg(target_os = "macos")]
+    fn boot_id_is_a_uuid() {
+        assert_eq!(SystemClock.boot_id().unwrap().trim().len(), 36);
     }
 }

@@ -103,11 +103,13 @@ pub(crate) async fn run_gateway(
 /// Runs the program again with the same arguments and process ID, so that nothing it has cached
 /// survives and no supervisor is needed. Returns only on failure.
 pub(crate) fn restart() -> ServerError {
-    // The file may have been replaced or deleted since the start.
-    let program = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
     let mut arguments = std::env::args_os();
-    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    let name = arguments.next().unwrap_or_default();
+    // The file may have been replaced or deleted since the start. Only Linux can still run it then.
+    let fallback = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { name.clone() };
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(program.unwrap_or_else(|| fallback.into()));
+    let error = command.arg0(name).args(arguments).exec();
     ServerError::Message(format!("cannot restart the process: {error}"))
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -147,6 +148,10 @@ async fn taken(args: &SweepArgs) -> Result<Taken, String> {
 
 /// A process's resident memory in KiB.
 fn resident_kib(pid: u32) -> Option<u64> {
+    if !cfg!(target_os = "linux") {
+        let ps = Command::new("ps").args(["-o", "rss=", "-p", &pid.to_string()]).output().ok()?;
+        return String::from_utf8_lossy(&ps.stdout).trim().parse().ok();
+    }
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.trim().strip_suffix(" kB")?.parse().ok()

@@ -116,7 +116,11 @@ impl GuardedSocket {
             Ok(_) => Expectation::None,
         };
         self.watch.expectation_ended.notify_one();
-        read.map_or(Ok(()), |_| self.tcp().set_linger(None))
+        match read.map(|_| self.tcp().set_linger(None)) {
+            // macOS refuses options once the peer has reset the socket. What was read still counts.
+            Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Asks the kernel whether the peer has closed an idle connection. The runtime only finds out
