@@ -9,6 +9,7 @@ use cluster::SubmitError;
 use protocol::internal::record::{Generation, State};
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::lease::FORGET_WAIT;
+use protocol::response::StoredBody;
 
 use super::backend::Store;
 use super::claim_input::ClaimInput;
@@ -75,7 +76,11 @@ fn is_misrouted(
     // A worker, which forwards no key, has no router.
     let path = details.path.filter(|_| details.upstream_key.is_some() && !details.has_path(sent));
     let Some(path) = path.filter(|_| header(OUTCOME.as_str()).is_none()) else { return false };
-    if first.response.status == 301 {
+    let status = first.response.status;
+    if matches!(&first.response.body, StoredBody::Whole(it) if router::names_a_cause(status, it)) {
+        return false;
+    }
+    if status == 301 {
         let location = header("location").and_then(|it| router::redirected_path(&it.value));
         return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
     }

@@ -52,6 +52,22 @@ fn only_a_routers_answer_gives_way_to_another_spelling() {
 }
 
 #[test]
+fn handlers_404_is_replayed_to_every_spelling() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = &start(1, &listing(&["match = 'POST /pay'"]), &upstream).await;
+        for (first, second) in [("/pay/", "/pay"), ("/unlisted", "/unlisted/")] {
+            upstream.on(first, |_, _| {
+                Response::builder().status(404).body(whole(r#"{"error":"no such seat"}"#)).unwrap()
+            });
+            assert_eq!(post(cluster, "k", first).await.status, 404);
+            let retry = post(cluster, "k", second).await;
+            assert!(retry.status == 404 && retry.is_replay(), "{first}: {retry:?}");
+        }
+    });
+}
+
+#[test]
 #[ignore = "needs Express"]
 fn express_runs_an_order_once_under_all_its_spellings() {
     run(async {
