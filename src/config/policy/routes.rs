@@ -7,6 +7,7 @@ use http::{HeaderMap, Method};
 use crate::config::route::{RequestPath, spelling};
 use crate::config::{Mode, OperationSettings, Policy, Protect, Route, RouteMatch, Source};
 use crate::net::listener::validate::TARGET_BYTES_MAX;
+use crate::protocols::Protocol;
 
 /// Every `match` and alias of a policy, the most specific first.
 #[derive(Clone, Debug)]
@@ -107,6 +108,13 @@ impl Policy {
             let ends_alike = has_slash == path.ends_with('/');
             (literals, suffixes, is_fixed, length, it.service.is_some(), ends_alike)
         };
+        // The route of server actions stands for all pages, which another operation's path is not.
+        let exact = exact.filter(|own| {
+            self.operations[own.operation].protocol != Protocol::ServerAction
+                || !respelled
+                    .clone()
+                    .any(|it| it.operation != own.operation && rank(it) > rank(own))
+        });
         let Some(entry) = exact.or_else(|| Routes::best(respelled, rank)) else {
             let own = (merges && !spelling::is_plain(path)).then(|| spelling::of_unlisted(path));
             let own = own.filter(|it| it != path && it.len() <= TARGET_BYTES_MAX);

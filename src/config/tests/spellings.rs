@@ -45,6 +45,16 @@ fn path_that_matches_a_route_keeps_it() {
 }
 
 #[test]
+fn server_actions_leave_other_routes_their_spellings() {
+    let pages = "match = 'POST /{*page}', profile = 'nextjs', key_from = ['form:key']";
+    let policy = parse(&format!("operation = [{{ {pages} }}, {{ match = 'POST /api/pay' }}]"));
+    let policy = policy.unwrap();
+    for (path, route) in [("/API/pay/", "POST /api/pay"), ("/cart/", "POST /{*page}")] {
+        assert_eq!(policy.matching(&Method::POST, path).name, route);
+    }
+}
+
+#[test]
 fn leftmost_literal_breaks_a_tie() {
     let cases = [
         ("/files/refund", "/files/{name}", "/files/refund"),
