@@ -16,5 +16,6 @@ mod tests;
 pub(crate) use changes::{Barrier, PolicyChange, identifies_alike};
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
 pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
+pub(crate) use paths::FoundSpellings;
 pub(crate) use precedents::{LookupReach, Precedent, Precedents};
 pub(crate) use sets::SetNames;

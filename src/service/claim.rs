@@ -115,8 +115,13 @@ impl<'a> ClaimBuilder<'a> {
     /// another key and without a journal.
     fn had_other_name(&self, store: &Store) -> bool {
         let RouteMatch { settings, listed, path, is_respelled, .. } = self.route;
-        (*is_respelled || (!listed && path.is_some() && settings.is_key_scoped))
-            && self.policy.precedents.of(settings).is_some()
+        // The first attempt may have had any spelling that the backup shows in use.
+        let was_respelled =
+            |route| self.policy.former.policies().iter().any(|it| it.was_respelled(route));
+        self.policy.precedents.of(settings).is_some()
+            && (*is_respelled
+                || (!listed && path.is_some() && settings.is_key_scoped)
+                || settings.routes().any(was_respelled))
             && self.policy.former.merged_at.map(|it| it.epoch())
                 >= store.with_quarantine(|it, _| it.epoch)
     }

@@ -67,6 +67,10 @@ pub(crate) struct FormerRules {
     /// Needs feature version 9.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) spellings: BTreeSet<String>,
+    /// How its unlisted records spell the routes that they now belong to, such as `POST /Pay/{}/`.
+    /// Needs feature version 9.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) patterns: BTreeSet<String>,
     /// The operations that may still have records. The empty name stands for all unlisted ones.
     pub(crate) operations: BTreeSet<String>,
     /// The names and routes that the successor listed, which took over some unlisted operations.

@@ -62,6 +62,8 @@ pub(crate) struct FormerPolicy {
     listed: Vec<(String, Option<Route>)>,
     /// [`FormerRules::spellings`], by their outline.
     pub(super) spellings: HashMap<String, Vec<String>>,
+    /// See [`FormerRules::patterns`].
+    pub(super) patterns: BTreeSet<String>,
 }
 
 /// Whom an API key belonged to under a former naming.
@@ -190,7 +192,7 @@ impl FormerPolicy {
         active: &Policy,
         file: &Path,
     ) -> Result<Self, String> {
-        let FormerRules { text, rest_routes, operations, listed, isolation, .. } = rules;
+        let FormerRules { text, rest_routes, operations, listed, isolation, patterns, .. } = rules;
         let mut spellings = HashMap::<_, Vec<_>>::new();
         for path in rules.spellings {
             spellings.entry(spelling::outline(&path)).or_default().push(path);
@@ -208,7 +210,7 @@ impl FormerPolicy {
         policy.naming = active.naming;
         let listed = listed.into_iter().map(|text| (text.clone(), Route::parse(&text).ok()));
         let (policy, listed) = (Arc::new(policy), listed.collect());
-        Ok(Self { id, policy, boundary, isolation, operations, listed, spellings })
+        Ok(Self { id, policy, boundary, isolation, operations, listed, spellings, patterns })
     }
 
     /// The entries of its [`FormerRules`] that a record with this operation name may need. A name

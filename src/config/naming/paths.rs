@@ -1,13 +1,19 @@
 //! The other paths under which a former policy may have stored a request.
 
+use std::collections::BTreeSet;
+
 use http::Method;
 
-use super::PolicyChange;
 use super::former::FormerPolicy;
+use super::{FormerRules, PolicyChange};
 use crate::config::{OperationSettings, Policy, Route, parse_unlisted, spelling};
 
 /// The most unusual spellings that one request looks up in one former naming.
 const LOOKUPS_MAX: usize = 16;
+
+/// Bounds the patterns, and the single paths, that a former naming lists. A record under a further
+/// one is found by a retry that spells its path in the same way.
+const SPELLINGS_BYTES_MAX: usize = 32 << 10;
 
 impl FormerPolicy {
     /// The paths, besides `sent`, at which the first attempt of a request may have arrived.
@@ -32,6 +38,17 @@ impl FormerPolicy {
             if !self.policy.routes.merges_spellings {
                 paths.extend(spelling::usual(&path).filter(is_same));
             }
+            let patterns = self.patterns_of(method);
+            for pattern in patterns
+                .filter(|it| spelling::fill(it, &path).is_some_and(|it| is_same(&it)))
+                .take(LOOKUPS_MAX)
+            {
+                paths.extend(
+                    spelling::usual(&path)
+                        .filter_map(|it| spelling::fill(pattern, &it))
+                        .filter(is_same),
+                );
+            }
             let unusual = self.spellings.get(&spelling::outline(&path)).into_iter().flatten();
             paths.extend(unusual.filter(|it| is_same(it)).take(LOOKUPS_MAX).cloned());
         }
@@ -43,12 +60,58 @@ impl FormerPolicy {
         paths
     }
 
-    /// The path in a record's operation, if [`Self::other_paths`] has to be told of it.
-    pub(crate) fn unusual_spelling(&self, active: &Policy, operation: &str) -> Option<String> {
-        let route = self.policy.of_record(operation);
-        let (method, path) = parse_unlisted(route.name_in_policy()).filter(|_| !route.listed)?;
-        let canonical = active.matching_in(route.service, &method, path).path?;
-        spelling::usual(&canonical).all(|it| it != path).then(|| path.to_owned())
+    fn patterns_of<'a>(&'a self, method: &'a Method) -> impl Iterator<Item = &'a str> {
+        self.patterns.iter().filter_map(|it| it.strip_prefix(method.as_str())?.strip_prefix(' '))
+    }
+
+    /// Whether some client sent the requests of `route` to a path that was not its own then.
+    pub(crate) fn was_respelled(&self, route: &Route) -> bool {
+        self.patterns_of(route.method()).any(|it| route.pattern_of(it).is_some())
+    }
+}
+
+/// What [`FormerPolicy::other_paths`] must be told to find a naming's records.
+#[derive(Default)]
+pub(crate) struct FoundSpellings {
+    patterns: BoundedSet,
+    paths: BoundedSet,
+}
+
+#[derive(Default)]
+struct BoundedSet {
+    texts: BTreeSet<String>,
+    bytes: usize,
+}
+
+impl BoundedSet {
+    fn insert(&mut self, text: &str) {
+        if self.bytes < SPELLINGS_BYTES_MAX && self.texts.insert(text.to_owned()) {
+            self.bytes += text.len();
+        }
+    }
+}
+
+impl FoundSpellings {
+    /// Adds the spelling in a record's `operation`. One pattern covers any number of records.
+    pub(crate) fn add(&mut self, former: &FormerPolicy, active: &Policy, operation: &str) {
+        let stored = former.policy.of_record(operation);
+        let unlisted = parse_unlisted(stored.name_in_policy()).filter(|_| !stored.listed);
+        let Some((method, path)) = unlisted else { return };
+        let route = active.matching_in(stored.service, &method, path);
+        let Some(canonical) = &route.path else { return };
+        let pattern = route.settings.routes().find_map(|it| it.pattern_of(path));
+        if let Some(pattern) = &pattern {
+            self.patterns.insert(&format!("{method} {pattern}"));
+        }
+        let filled = |usual: &str| spelling::fill(pattern.as_ref()?, usual);
+        if spelling::usual(canonical).all(|it| filled(&it).unwrap_or(it) != path) {
+            self.paths.insert(path);
+        }
+    }
+
+    pub(crate) fn note_in(&self, rules: &mut FormerRules) {
+        rules.spellings.clone_from(&self.paths.texts);
+        rules.patterns.clone_from(&self.patterns.texts);
     }
 }
 

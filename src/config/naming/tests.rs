@@ -292,3 +292,29 @@ fn precedent_compares_everything_that_identifies_a_request_to_the_api() {
         assert_eq!((found.keeps_key, found.lookup), expected, "{before}");
     }
 }
+
+#[test]
+fn one_pattern_finds_any_number_of_respelled_records() {
+    let text = operation("POST /pay/{id}:capture", "") + &operation("POST /refund/{id}", "");
+    let mut history = NamingHistory::default();
+    let mut old = policy(&text);
+    old.routes.merges_spellings = false;
+    let document = PolicyDocument { text: text.clone(), version: 1, ..Default::default() };
+    history.keep_every_operation(&old, &document);
+    history.merged_at = Some(NO_BOUNDARY);
+    let load =
+        |it: &NamingHistory| policy(&text).with_former_namings(&it.encode(), Path::new(FILE));
+    let (active, mut found) = (load(&history), FoundSpellings::default());
+    for id in 0..3000 {
+        found.add(&active.former.policies()[0], &active, &format!("POST //Pay/{id}:Capture/"));
+    }
+    found.note_in(history.namings[0].rules.as_mut().unwrap());
+
+    let active = load(&history);
+    let former = &active.former.policies()[0];
+    let paths = former.other_paths(&active, None, &http::Method::POST, "/pay/2999:capture");
+    assert!(paths.contains(&"//Pay/2999:Capture/".to_owned()), "{paths:?}");
+    for route in active.listed().flat_map(|it| it.routes()) {
+        assert_eq!(former.was_respelled(route), route.path().starts_with("/pay"), "{route}");
+    }
+}

@@ -17,6 +17,9 @@ const ENCODED: &AsciiSet =
 const IN_VALUES: &AsciiSet =
     &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
+/// Stands for a parameter's value in a pattern.
+const VALUE: &str = "{}";
+
 impl Route {
     /// Whether `path` is any spelling of a path of this route.
     pub(in crate::config) fn has_spelling(&self, path: &RequestPath<'_>) -> bool {
@@ -62,6 +65,20 @@ impl Route {
             Segment::Parameter { suffix } => Some(format!("/{}{suffix}", values.next()?)),
         });
         segments.collect()
+    }
+
+    /// How `path` spells this route's literals and slashes, with `{}` for each value; see [`fill`].
+    pub(in crate::config) fn pattern_of(&self, path: &str) -> Option<String> {
+        let mut own = self.filled();
+        let texts = path.split('/').map(|text| match (!text.is_empty()).then(|| own.next()) {
+            None | Some(Some(Segment::Literal(_))) => Some(text.to_owned()),
+            Some(Some(Segment::Parameter { suffix })) => {
+                Some([VALUE, text.get(text.len().checked_sub(suffix.len())?..)?].concat())
+            }
+            Some(None) => Some(VALUE.to_owned()),
+        });
+        let pattern = texts.collect::<Option<Vec<_>>>()?.join("/");
+        self.has_spelling(&RequestPath::new(&pattern)).then_some(pattern)
     }
 
     pub(in crate::config) fn parameter_names(&self) -> Vec<&str> {
@@ -145,6 +162,19 @@ pub(crate) fn usual(canonical: &str) -> impl Iterator<Item = String> + use<> {
     let paths: [String; 4] = [path.to_owned(), lowercase(path), lowercase(&escaped), escaped];
     let paths = paths.into_iter().chain(decode_non_ascii(path));
     paths.flat_map(|it| [it.clone(), it + "/"]).filter(|it| !it.is_empty())
+}
+
+/// Spells `path` as a [pattern](Route::pattern_of) does, if they have the same literals.
+pub(in crate::config) fn fill(pattern: &str, path: &str) -> Option<String> {
+    let mut texts = path.split('/').filter(|it| !it.is_empty());
+    let filled = pattern.split('/').map(|own| {
+        let text = if own.is_empty() { "" } else { texts.next()? };
+        match own.strip_prefix(VALUE) {
+            Some(end) => Some([text.get(..text.len().checked_sub(end.len())?)?, end].concat()),
+            None => (folded(own) == folded(text)).then(|| own.to_owned()),
+        }
+    });
+    Some(filled.collect::<Option<Vec<_>>>()?.join("/"))
 }
 
 /// Decodes only the letters outside ASCII, which some clients send as they are.

@@ -7,7 +7,7 @@ use cluster::{CensusGroup, CensusRequest, Client, RecordCount, SubmitError};
 use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
-use crate::config::naming::{FormerNaming, NO_BOUNDARY, NamingHistory};
+use crate::config::naming::{FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory};
 use crate::config::{Mode, Operation, Policy};
 use crate::service::journal;
 
@@ -16,10 +16,6 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Bounds the operations whose retention one request raises. Each unlisted path is one.
 const RAISED_MAX: usize = 2000;
-
-/// Bounds the unusual spellings that a former naming lists. A record under a further one is found
-/// by a retry that spells its path in the same way.
-const SPELLINGS_BYTES_MAX: usize = 32 << 10;
 
 /// Which records get the raised retention.
 #[derive(Clone, Copy)]
@@ -38,8 +34,8 @@ pub(super) struct Census<'a> {
     history: &'a NamingHistory,
     /// For each naming with rules: the entries that have records, and all its records.
     rules: HashMap<u64, (BTreeSet<String>, RecordCount)>,
-    /// For each naming with rules: the unusual spellings in its records' names, and their size.
-    spellings: HashMap<u64, (BTreeSet<String>, usize)>,
+    /// For each naming with rules: the unusual spellings in its records' names.
+    spellings: HashMap<u64, FoundSpellings>,
     /// For the tenants of changed API keys and homes, and for `None`: the records by boundary.
     tenants: HashMap<Option<String>, BTreeMap<Fence, RecordCount>>,
     /// The latest boundary of those tenants.
@@ -165,13 +161,11 @@ impl<'a> Census<'a> {
                 entries.extend(needed.into_iter().map(str::to_owned));
                 total.add(count);
                 is_counted = true;
-                let (paths, bytes) = self.spellings.entry(former.id).or_default();
-                if *bytes < SPELLINGS_BYTES_MAX
-                    && let Some(path) = former.unusual_spelling(self.policy, &group.operation)
-                    && paths.insert(path)
-                {
-                    *bytes += group.operation.len();
-                }
+                self.spellings.entry(former.id).or_default().add(
+                    former,
+                    self.policy,
+                    &group.operation,
+                );
             }
         }
         for tenant in [Some(group.tenant.clone()), None] {
@@ -238,7 +232,7 @@ impl<'a> Census<'a> {
         for naming in &mut history.namings {
             if let Some((rules, found)) = naming.rules.as_mut().zip(self.spellings.get(&naming.id))
             {
-                rules.spellings.clone_from(&found.0);
+                found.note_in(rules);
             }
         }
     }
