@@ -3,6 +3,23 @@
 //! The steps are [`Client::plan_sets`], [`Client::start_sets`], and then, behind a naming barrier,
 //! [`Client::admit_sets`] and [`Client::use_sets`]. Requests are unaffected until the last one, and
 //! sets that never get there are dropped.
+//!
+//! # Rules
+//!
+//! - A new shard gets the epoch and the quarantine of the others. *Prevents:* after a restore, a
+//!   key that the backup lacks executes again.
+//! - It passes the barrier, and its counter is raised to the boundary, before it is used.
+//!   *Prevents:* as for any shard: a stale claim, or a new generation that passes for an old one.
+//! - The active set changes in the metadata entry that activates the naming version. *Prevents:*
+//!   two gateways with one version name a request differently.
+//! - A starting set's replicas do not move. *Prevents:* two nodes start one Raft group with
+//!   different members.
+//! - Retire a set only after a count of zero, with counters aligned and no policy change or restore
+//!   since. *Prevents:* a retry executes again, or a key's fence decreases.
+//! - A retired set serves for five more seconds. *Prevents:* a request fails because its process
+//!   has not yet learned of the retirement.
+//! - A node that is rolled back fences the shards that it learns of while its metadata catches up.
+//!   *Prevents:* it forgets a vote in a group that its old metadata lacks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,6 +6,16 @@
 //! right for a retention or a lease to hold: a shard [distrusts](protocol::machine::ShardClock)
 //! every change of era. This module decides when to follow the wall clocks, so that timestamps are
 //! true and records are not kept longer than necessary.
+//!
+//! Followers reject a leader's new entries if they are stamped more than 2 × `skew` ahead of their
+//! own cluster time, in case a leader's boot-time clock jumps. They do not compare an entry of
+//! another era, because cluster time may have been set back since it was stamped.
+//!
+//! While no majority of the nodes responds, the median of a shard's replicas takes the place of the
+//! cluster's, for that shard only. An era that they begin alone ranks below every other, so they
+//! return to the cluster's. They follow no step of their wall clocks. Two replicas cannot outvote
+//! each other, so they realign only to a time that their wall clocks confirm, and stamp nothing
+//! that is more than 2 × `skew` ahead of the wall clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! The file is unlinked and never synced. The records hold the effects of its entries, so after a
 //! restart the follower is sent a snapshot instead.
+//!
+//! A leader gives the file up and sends a snapshot if the follower is silent for 60 seconds, or if
+//! the leader changes. The files of one node share 4 GiB, or half of its free space above the
+//! reserve if that is less.
 
 use std::fs::{self, File};
 use std::io;

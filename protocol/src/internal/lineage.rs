@@ -4,6 +4,21 @@
 //! handler may still commit. The next generation of the same request therefore takes the released
 //! one's identity, by which those systems recognize it. Every generation also takes the earlier
 //! attempts, for operators. A record whose only attempt completes has no lineage.
+//!
+//! # Rules
+//!
+//! - A claim with the fingerprint of a released request takes its identity. *Prevents:* the
+//!   provider sees a new key and charges again.
+//! - Any other claim gets a new identity, and the record keeps the released one. *Prevents:* the
+//!   provider answers with another request's payment, or the first request loses its key.
+//! - A holder's release returns the record to its released state. *Prevents:* a 429 or a refused
+//!   connection ends the lineage.
+//! - A released record occupies its name for the retention, and its next generation counts as
+//!   having started with the first. *Prevents:* after a renaming or resharding, the retry gets
+//!   another name, and so another key.
+//! - A restored record under a former name grants nothing if another name of the request has a
+//!   later generation. If it is released, it gives up its name. *Prevents:* the backup also holds
+//!   the completed retry, and the request runs again.
 
 use serde::{Deserialize, Serialize};
 

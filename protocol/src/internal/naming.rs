@@ -7,6 +7,71 @@
 //!
 //! Records are never renamed. Before a request claims its current name, it looks up the names that
 //! former namings give it, and a generation from before their boundary decides it instead.
+//!
+//! # The barrier
+//!
+//! One boundary serves all shards, so a backup can be restored into another shard count. If the
+//! coordinator fails before it activates the policy, the metadata leader keeps the old one under a
+//! version above the staged one.
+//!
+//! A change that only revokes or replaces API keys can become active before its barrier, while a
+//! shard is down. Gateways refuse those keys until the metadata leader has run the barrier, so no
+//! record starts under a new name before the barrier.
+//!
+//! - A shard rejects claims and imports of another naming version. *Prevents:* a stale gateway
+//!   starts a generation that lookups have already reported absent.
+//! - Raise every counter to the boundary. *Prevents:* a new generation on a quiet shard passes for
+//!   an old one, and is replayed to the name's previous owner.
+//! - A replica serves no replay to a claim of an older naming version. *Prevents:* a stale gateway
+//!   gets the response of the name's next owner.
+//!
+//! # Lookups
+//!
+//! A **hit** is a stored generation whose ID is at most the naming's boundary. No such generation
+//! can start after the barrier, so a miss is permanent, and even a stale replica may report it. If
+//! every lookup misses, the claim or import goes to the current name. After a hit, it goes to the
+//! former name with the `FormerName` qualifier. If that generation has ended by then, the result is
+//! `OtherNaming`, and the gateway repeats its lookups through the log.
+//!
+//! - Claims and imports look up every former naming. *Prevents:* a retry executes again.
+//! - Read only a replica that has the gateway's naming version and is not being restored.
+//!   *Prevents:* a miss that is not permanent.
+//! - Ignore generations after the boundary. *Prevents:* a caller gets the response of the name's
+//!   next owner.
+//! - An expired generation is a hit until a log entry removes it. *Prevents:* a stale replica
+//!   reports a miss after the retention was raised.
+//! - A lookup through the log first expires the record. *Prevents:* the gateway repeats the same
+//!   hit until the leader expires it.
+//! - The hit of the oldest naming wins, whatever the generation IDs, and even if boundaries are
+//!   equal. This includes a naming that gives the current name. *Prevents:* after two callers'
+//!   names are merged, one gets the other's response instead of its own.
+//! - `FormerName` admits only a generation from before the boundary, in the log and on a replica.
+//!   *Prevents:* a new generation under a former name, which later lookups ignore; or the next
+//!   owner's response.
+//! - A grant's fence exceeds the last fence of every lookup, also on a takeover. *Prevents:* the
+//!   upstream sees the key's fence decrease.
+//!
+//! Equal boundaries are ordered by the age of their namings. An API key can also move to another
+//! tenant or credential name. If it moved after a naming ended, a hit under its new owner ranks
+//! last, because another API key may have created that record. The property test covers this rule;
+//! the model does not.
+//!
+//! # Retirement and restore
+//!
+//! - Retire a naming only when no shard stores a generation up to its boundary, including those of
+//!   older namings. *Prevents:* a retry executes again.
+//! - Count a record for every operation that may have named it, and for all if its name cannot be
+//!   interpreted. Tests cover this rule; the model does not. *Prevents:* a retry executes again.
+//! - Scan only a replica that has the active naming version and is not being restored. *Prevents:*
+//!   the scan misses records.
+//! - Raise all counters to the highest again before retiring. *Prevents:* without the lookup, a
+//!   grant's fence is below that of an earlier takeover.
+//! - A backup carries the former namings, and fails if the naming changes while it is taken.
+//!   *Prevents:* restored records are not found.
+//! - A restore installs them behind a barrier, before it loads records. *Prevents:* a gateway uses
+//!   the new cluster's initial naming.
+//! - The new cluster's initial naming does not become a former one. *Prevents:* its boundary is
+//!   above every restored ID, so it can match another caller's record.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,6 +6,18 @@
 //! late completion, an operator or a second reconciler that gets there first wins.
 //!
 //! The state is not replicated. Losing it in a leader change only delays a release.
+//!
+//! # Rules
+//!
+//! - Count a miss or a decline only if a read through the log, before the lookup, shows that the
+//!   drain period has ended. *Prevents:* the request succeeds after the lookup and before the
+//!   verdict.
+//! - Submit an unforced `Resolve` with the fence of that read. *Prevents:* overwriting a late
+//!   completion, an operator or another leader's verdict.
+//! - Count only explicit, consecutive misses. *Prevents:* an outage of the API releases executed
+//!   keys.
+//! - Release a held key, or a fence of an earlier restore epoch, only by a lookup that finds every
+//!   generation. *Prevents:* the key executed in a generation that the backup lacks.
 
 use crate::internal::ReleaseEvidence;
 use crate::internal::command::{ShardPosition, Verdict};

@@ -17,6 +17,12 @@
 //!
 //! Each [variant](config::Variant) removes one rule. [`runs::detecting`] returns the run that must
 //! then violate an invariant.
+//!
+//! The model has two concurrent attempts and three policies that move, revert, reuse, split or
+//! merge names across two shards. Its events are stale gateways and replicas, releases, takeovers,
+//! expiry, imports, retirement, crashes of gateways and coordinators, and a restore into one or
+//! three shards. Each run combines some of them, and allows any number of retries but at most three
+//! grants.
 
 pub(crate) mod config;
 pub(crate) mod coordinator;

@@ -2,6 +2,26 @@
 //!
 //! Such a claim is *held*: it becomes an indeterminate generation without a holder, which an
 //! operator, an import or the reconciler decides. Time alone never frees it.
+//!
+//! The claim says whether to hold it or whether its tenant or operation is exempt, so shards keep
+//! no list of scopes.
+//!
+//! # Rules
+//!
+//! - A held key drains from the restore, and ages from the backup. *Prevents:* the lost request
+//!   executes after "not found", or the API has forgotten it.
+//! - A miss counts only if every policy since the backup forwarded what is looked up. *Prevents:*
+//!   the API knows the request by a derived key.
+//! - A release frees the key only for the same request, also after its holder releases it.
+//!   *Prevents:* a lookup by reference clears another request with that key.
+//! - An import over a held key keeps its generation ID. *Prevents:* under a former name, lookups
+//!   ignore the outcome.
+//! - A held key outlasts the automatic end, and an operator's end while a lookup is due.
+//!   *Prevents:* a request that nobody has accounted for executes again.
+//! - A takeover needs the same forwarded key under every policy since the backup. *Prevents:* the
+//!   downstream sees a new key.
+//! - The end of the quarantine keeps a held key whose last answer was inconclusive. *Prevents:* a
+//!   pending payment executes again.
 
 use crate::cause::Cause;
 use crate::internal::annex::QuarantineRule::{Exempt, ExemptUnlessHeld, Hold, HoldUntilDecided};

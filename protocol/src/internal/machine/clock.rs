@@ -4,6 +4,21 @@
 //! the era changes, shard time *steps* to the new clock, forward or back. The shard remembers each
 //! step and how much of it no monotonic clock has measured. A record that is older than a step is
 //! corrected when a command next touches it, so a step costs nothing per record.
+//!
+//! # Corrections
+//!
+//! - `Done`: retention excludes the unmeasured time. After a step back, at most one full retention
+//!   remains.
+//! - `InFlight`, `Over`, `Indeterminate`: the grant moves to the step. The lease keeps the time
+//!   that it had left, and the drain period restarts, unless it ended over a day ago or the step is
+//!   the upgrade to feature version 7.
+//! - With takeover: becomes fail-closed after a step back, or when the wall clocks get ahead of
+//!   cluster time. More time may have passed at the downstream than shard time shows. The same ends
+//!   takeover in a quarantine.
+//! - `Forgotten`: its lifetime restarts.
+//!
+//! A step back also sets a watermark for the whole shard, and the leader scans for records that are
+//! stamped in the future. The first entry of a restore is a step with no measured time at all.
 
 use serde::{Deserialize, Serialize};
 
