@@ -178,3 +178,9 @@ fn a_seed_gives_the_same_history_twice() {
         assert_ne!(one.steps, run::simulate(seed + 100).steps, "seeds differ");
     }
 }
+
+#[test]
+fn a_run_frees_its_memory() {
+    let allocations = allocation_counter::measure(|| drop(run::simulate(1)));
+    assert!(allocations.bytes_current < 64 << 10, "{allocations:?}");
+}

@@ -218,6 +218,14 @@ impl Host {
     }
 }
 
+impl Drop for Host {
+    /// The network and a node that is still on it hold each other.
+    fn drop(&mut self) {
+        self.end();
+        self.network.0.leave(self.config.id);
+    }
+}
+
 /// A bit that was flipped.
 pub struct Flip {
     /// The file.
