@@ -105,6 +105,8 @@ invariants_hold! {
     own_key: OWN_KEY,
     concurrent_calls: CONCURRENT,
     payout: PAYOUT,
+    early_response: EARLY,
+    early_response_and_late_retry: EARLY_AND_LATE,
     mixed_clients: MIXED_CLIENTS,
     correction: CORRECTION,
     late_rejection: LATE_REJECTION,
@@ -128,6 +130,7 @@ macro_rules! violation_is_found {
 }
 
 violation_is_found! {
+    marker_for_an_early_response: EarlyOnlyComplete, EARLY, SUCCESS;
     one_since_per_request: OneRequest, PAYMENT, AT_MOST_ONCE;
     journal_kept_after_release: KeptAfterRelease, OPERATOR, AT_MOST_ONCE;
     new_journal_for_later_since: NewRequest, FORGET, SUCCESS;

@@ -12,8 +12,12 @@ use crate::support::cluster::{Cluster, Node, Setup};
 use crate::support::console::Scenario;
 use crate::support::http::Order;
 use crate::support::policy::policy;
-use crate::support::upstream::{Upstream, whole};
+use crate::support::upstream::{Reply, Upstream, whole};
 use crate::support::{run, until};
+
+fn paid() -> Reply {
+    Response::builder().header("idempotency-journal", "complete").body(whole("paid")).unwrap()
+}
 
 /// Sends an order whose completion cannot be written until the returned file is dropped.
 async fn early_response(cluster: &Cluster, upstream: &Upstream, key: &str) -> File {
@@ -21,7 +25,7 @@ async fn early_response(cluster: &Cluster, upstream: &Upstream, key: &str) -> Fi
     let held = Arc::clone(&gate);
     upstream.on("/orders", move |_, _| {
         block_in_place(|| held.wait());
-        Response::new(whole("paid"))
+        paid()
     });
     let (order, gateway) = (Order::new(key), cluster.gateway(0));
     let response = tokio::spawn(async move { order.deliver(gateway).await });
@@ -61,6 +65,26 @@ fn early_response_survives_a_shutdown_and_is_indeterminate_after_a_crash() {
         })
         .await;
         assert_eq!(upstream.ledger().len(), 2);
+    });
+}
+
+#[test]
+fn early_response_of_a_finished_journal_is_rebuilt_after_a_crash() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let orders = "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\n\
+                      respond = 'early'\n";
+        let mut cluster = Setup::single(policy(&["a"], orders), upstream.address).start().await;
+        let hung = early_response(&cluster, &upstream, "k").await;
+        cluster.kill(0);
+        drop(hung);
+        upstream.on("/orders", |_, _| paid());
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        let retry = async || Order::new("k").deliver(cluster.gateway(0)).await;
+        until("a retry resumes", async || retry().await.text() == "paid").await;
+        assert!(retry().await.is_replay());
+        assert_eq!(upstream.executions("k"), 2);
     });
 }
 

@@ -222,6 +222,12 @@ pub enum Progress {
 }
 
 impl Progress {
+    /// Whether a later attempt would make this response again from the journal, without an effect.
+    /// Only such a response may reach the client before it is stored.
+    pub const fn can_be_rebuilt(&self) -> bool {
+        matches!(self, Self::Marked(Marker::Complete))
+    }
+
     /// Classifies a response. See [`Journal::may_have_begun`] for `is_continued`.
     pub fn of(status: u16, marker: Option<Marker>, is_continued: bool) -> Self {
         match (marker, status) {

@@ -47,6 +47,7 @@ pub(crate) enum Rule {
     KeptAfterEffects,
     RevivedOnce,
     CorrectionTakesFence,
+    EarlyOnlyComplete,
 }
 
 /// The kind of a handler's step.
@@ -90,6 +91,8 @@ pub(crate) enum Event {
     NotSent,
     /// The gateway blames the request for a crash, although its attempt may still run.
     Crashing,
+    /// The client gets the first attempt's success, which the gateway may never store.
+    RespondEarly,
     Rename,
     Reshard,
 }
@@ -164,6 +167,9 @@ pub(crate) const LATE_REJECTION: Config =
     run(&[Transaction, Transaction], &[RollBack]).with(3, &[Move::RejectLate]);
 pub(crate) const LATE_REJECTION_AND_RESTORE: Config =
     run(&[Call, Transaction], &[Backup, Restore]).with(2, &[Move::RejectLate]);
+pub(crate) const EARLY: Config = run(&[Call, Transaction], &[RespondEarly, Deploy, Cancel]);
+pub(crate) const EARLY_AND_LATE: Config =
+    run(&[Call], &[RespondEarly, Release, Age, Prune]).with(2, &[]);
 pub(crate) const PAYOUT: Config = run(&[Transaction, Transaction], &[]);
 pub(crate) const CORRECTION: Config = run(&[Transaction], &[Correct]).with(3, &[]);
 pub(crate) const MIXED_CLIENTS: Config = Config { events: &[RollBack, RollForward], ..DECLINE };

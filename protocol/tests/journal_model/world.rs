@@ -279,6 +279,14 @@ impl World {
                 let (name, grant) = (name(place), self.attempts.last()?.grant);
                 self.cluster.apply(&Command::Unknown { name, grant, cause: Cause::Crashing });
             }
+            Event::RespondEarly => {
+                let phase = &self.attempts.first()?.handler.as_ref()?.phase;
+                // A handler that swallows a step's error sends a success in the place of its 500.
+                let Phase::Responding(201 | 500, marker) = phase else { return None };
+                let is_allowed = Progress::of(201, marker.clone(), false).can_be_rebuilt();
+                (is_allowed || !config.has(Rule::EarlyOnlyComplete)).then_some(())?;
+                self.requests[0].has_succeeded = true;
+            }
             Event::Rename => self.is_renamed_since_backup = self.past.contains(&Event::Backup),
             Event::Reshard => self.cluster.wait(Millis::new(2)),
         }

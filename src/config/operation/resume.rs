@@ -64,13 +64,6 @@ pub(super) fn read(section: &Section<'_>, operation: &OperationSettings) -> Opti
              false",
         );
     }
-    if operation.timing.early {
-        refuse(
-            "resume-early",
-            "could send a request again after its client has the response; set \"respond\" = \
-             \"durable\"",
-        );
-    }
     let shortest = downstream(section)?.iter().map(|it| it.retention).min();
     Some(Resume { provider: shortest.unwrap_or(DOWNSTREAM_RETENTION) })
 }

@@ -99,7 +99,12 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
         rows.push(("streaming", "sent as it is produced; durable once it ends normally".into()));
     }
     if operation.respond.is_some() {
-        rows.push(("early response", "after a crash, a retry may get an unknown outcome".into()));
+        let retry = if unknown.on_unknown == "resume" {
+            "a rebuilt response"
+        } else {
+            "an unknown outcome"
+        };
+        rows.push(("early response", format!("after a crash, a retry may get {retry}")));
     }
     rows.extend(response_rows(operation));
     rows

@@ -17,13 +17,10 @@ fn resume_takes_the_shortest_provider_retention_or_a_day() {
 }
 
 #[test]
-fn resume_is_refused_in_defaults_and_with_responses_before_the_commit() {
+fn resume_is_refused_in_defaults_and_with_streams() {
     assert_refused(&format!("[defaults]\n{RESUME}"), "resume-in-defaults");
-    for (line, rule) in [("stream = true", "resume-stream"), ("respond = 'early'", "resume-early")]
-    {
-        assert_refused(&operation(&format!("{RESUME}{line}")), rule);
-        assert_refused(&format!("[defaults]\n{line}\n{}", operation(RESUME)), rule);
-    }
+    assert_refused(&operation(&format!("{RESUME}stream = true")), "resume-stream");
+    assert_refused(&format!("[defaults]\nstream = true\n{}", operation(RESUME)), "resume-stream");
 }
 
 #[test]

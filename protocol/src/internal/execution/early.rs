@@ -28,7 +28,8 @@ impl Execution {
     /// continues until the shard has decided the completion.
     ///
     /// This has no effect unless the record fails closed, so that a lost completion cannot lead to
-    /// another execution.
+    /// another execution. A record with a journal resumes, so call this only for a response that
+    /// [can be rebuilt](crate::internal::journal::Progress::can_be_rebuilt).
     pub fn allow_early_response(&mut self) {
         if self.claim.terms.on_unknown == OnUnknown::FailClosed {
             self.early = Early::Allowed;

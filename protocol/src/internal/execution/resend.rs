@@ -131,7 +131,7 @@ impl Resender {
         let within = deadline.map_or(schedule.answer_within, |_| NO_TIMEOUT);
         let (mut execution, actions) = Execution::begin(claim, within, now);
         execution.has_heartbeat = execution.claim.outlives_holder();
-        if schedule.responds_early {
+        if schedule.responds_early && execution.claim.journal.is_none() {
             execution.allow_early_response();
         }
         let resender = Self {
@@ -164,6 +164,12 @@ impl Resender {
             (Stage::Attempting, Input::Attempt(event)) => self.advance(now, event, operation),
             (Stage::Attempting, Input::Response { response, progress, retry_after }) => {
                 operation.note_response(&progress);
+                if self.schedule.responds_early
+                    && self.deadline.is_some()
+                    && progress.can_be_rebuilt()
+                {
+                    self.execution.allow_early_response();
+                }
                 (self.attempt.progress, self.not_before) = (Some(progress), now.plus(retry_after));
                 self.advance(now, Event::Upstream(response), operation)
             }

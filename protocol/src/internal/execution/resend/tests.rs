@@ -29,6 +29,7 @@ enum Api {
 struct World {
     now: u64,
     serial: u64,
+    responds_early: bool,
     operation: OperationState,
     records: BTreeMap<u64, Record>,
     /// The key and machine of each client request.
@@ -93,7 +94,12 @@ impl World {
         };
         claim.print.set_details(vec![1]).unwrap();
         let (answer_within, seed) = (Millis::from_secs(30), self.serial ^ self.now);
-        let schedule = Schedule { answer_within, resend_for: minute, responds_early: false, seed };
+        let schedule = Schedule {
+            answer_within,
+            resend_for: minute,
+            responds_early: self.responds_early,
+            seed,
+        };
         let (resender, outputs) = Resender::begin(claim, schedule, Millis::new(self.now));
         self.requests.push((key, resender));
         outputs.into_iter().for_each(|it| self.perform(self.requests.len() - 1, it, api));
@@ -178,6 +184,24 @@ impl World {
 
     fn is_completed(&self, key: u64) -> bool {
         matches!(self.records[&key].generation().unwrap().state, crate::record::State::Done { .. })
+    }
+}
+
+#[test]
+fn only_a_response_with_a_complete_marker_is_early() {
+    for (marker, answers) in [(Some(Marker::Complete), 1), (None, 0)] {
+        let mut world = World { responds_early: true, ..World::default() };
+        let api = |_, _| Api::SucceedsAfter(100);
+        world.request(1, &api);
+        world.run_until(50, &api);
+        for (_, input) in world.events.values_mut() {
+            if let Input::Response { progress, .. } = input {
+                *progress = Progress::of(201, marker.clone(), false);
+            }
+        }
+        // The completion takes another millisecond.
+        world.run_until(world.sends[0].1 + 100, &api);
+        assert_eq!(world.answers.len(), answers);
     }
 }
 
