@@ -16,6 +16,7 @@ pub mod machine;
 pub mod naming;
 pub mod reconcile;
 pub mod record;
+pub mod steps;
 
 pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ReleaseEvidence};
 pub use decide::decide;

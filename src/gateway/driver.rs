@@ -22,6 +22,7 @@ use protocol::internal::execution::resend::{Input, OperationState, Output, Resen
 use protocol::internal::execution::{
     Action, ClientResponse, Disposition, Event, Upstream as UpstreamEvent,
 };
+use protocol::internal::steps::Report;
 use protocol::internal::{Outcome, RequestDigest};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -95,6 +96,8 @@ struct Driver {
     refusal: Option<SubmitError>,
     /// Whether a reply showed that an earlier attempt of this request may have executed.
     is_retry: bool,
+    /// The report in the latest marker.
+    steps: Option<Box<Report>>,
     exchange: Exchange,
     /// The current upstream attempt.
     attempt: Option<Attempt>,
@@ -146,6 +149,7 @@ impl Job {
             replies: FuturesUnordered::new(),
             refusal: None,
             is_retry: false,
+            steps: None,
             exchange: Exchange::Idle,
             attempt: None,
             upstream_reply: None,

@@ -14,6 +14,7 @@ use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
 use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
 use protocol::internal::journal::{Marker, Progress};
+use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
 use protocol::policy::{Effect, ResponseSource};
 use protocol::response::StoredBody;
@@ -263,6 +264,7 @@ pub(crate) struct Finished<'a> {
     pub(crate) continues_journal: Option<bool>,
     /// What the attempt showed about its journal.
     pub(crate) progress: Option<Progress>,
+    pub(crate) steps: Option<Box<Report>>,
 }
 
 /// What the client receives after an execution.
@@ -281,7 +283,12 @@ impl Finished<'_> {
         memory: BodyMemory,
     ) {
         self.progress = match &self.response {
-            Some((head, body)) => self.store_policy(memory).progress(head, body.as_deref()),
+            Some((head, body)) => {
+                let policy = self.store_policy(memory);
+                self.steps =
+                    self.continues_journal.and_then(|_| policy.steps(head, body.as_deref()));
+                policy.progress(head, body.as_deref())
+            }
             None => self.continues_journal.and(reported).map(Progress::Marked),
         };
         if let (Some(_), Some(progress)) = (self.route.settings.resume, &self.progress) {
@@ -311,7 +318,7 @@ impl Finished<'_> {
             },
             Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
         };
-        journal::reported(store, command, self.progress.as_ref())
+        journal::reported(store, command, self.progress.as_ref(), self.steps.as_deref())
     }
 
     fn store_policy(&self, memory: BodyMemory) -> StorePolicy {

@@ -21,6 +21,7 @@ use crate::config::{AuthSettings, Policy};
 use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
+use crate::service::journal::wire;
 pub(crate) use crate::service::naming::ForwardedKey;
 use crate::service::replay::{EXPIRES, REPLAYED, STALE};
 
@@ -179,7 +180,7 @@ fn replace_key(headers: &mut HeaderMap, brought_in: &[HeaderName], key: &str) {
 
 /// Tells the handler which journal the attempt belongs to, if it has one.
 pub(super) fn set_journal(headers: &mut HeaderMap, journal: Option<&Journal>) {
-    let value = |it: &Journal| HeaderValue::try_from(it.to_string()).expect("the value is ASCII");
+    let value = |it: &Journal| HeaderValue::try_from(wire::header(it)).expect("the value is ASCII");
     match journal {
         Some(journal) => headers.insert(JOURNAL, value(journal)),
         None => headers.remove(JOURNAL),

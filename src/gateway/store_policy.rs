@@ -7,6 +7,7 @@ use http::{HeaderName, response};
 use protocol::Millis;
 use protocol::internal::execution::Disposition;
 use protocol::internal::journal::Progress;
+use protocol::internal::steps::Report;
 use protocol::policy::Effect;
 use protocol::response::{BodySummary, StoredBody, StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
@@ -19,6 +20,7 @@ use crate::config::{Operation, is_stored_header};
 use crate::net::body::budget::BodyMemory;
 use crate::protocols::RequestShape;
 use crate::protocols::effect::{EffectRules, ResponseParts, router};
+use crate::service::journal::wire;
 use crate::service::latency::LatencyTracker;
 
 /// How long to buffer a storable body after its head arrives. A slower body is treated as a stream
@@ -115,6 +117,13 @@ impl StorePolicy {
         let (status, headers) = (head.status.as_u16(), &head.headers);
         let response = ResponseParts { status, headers, body, attempt_no: 1 };
         Some(self.rules.journaled(&response, self.continues_journal?).0)
+    }
+
+    /// What the response's marker reports about the steps.
+    pub(crate) fn steps(&self, head: &response::Parts, body: Option<&[u8]>) -> Option<Box<Report>> {
+        let (status, headers) = (head.status.as_u16(), &head.headers);
+        self.rules
+            .read_marker(&ResponseParts { status, headers, body, attempt_no: 1 }, wire::report)
     }
 
     /// Classifies a complete response. An RPC library fails running calls when it closes their

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::SubmitError;
 use protocol::internal::command::Verdict;
+use protocol::internal::steps::Steering;
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::record::State;
 use protocol::{Fence, RecordName};
@@ -140,18 +141,18 @@ impl Encryption {
         Ok(name)
     }
 
-    /// Converts a lookup's answer to its stored form and returns the stored name.
-    fn encrypt_answer(
+    /// Converts opaque values to their stored form and returns the stored name.
+    fn encrypt_values<'a>(
         &self,
         name: &mut RecordName,
-        answer: &mut Vec<u8>,
+        values: impl IntoIterator<Item = &'a mut Vec<u8>>,
     ) -> Result<RecordName, SubmitError> {
         if self.mismatch(self.policy).is_some() {
             return Err(SubmitError::ConfigMismatch);
         }
         *name = self.stored_name(name)?;
         if let Some(keys) = self.encrypting() {
-            encrypt_value(keys.primary(), name, answer);
+            values.into_iter().for_each(|value| encrypt_value(keys.primary(), name, value));
         }
         Ok(name.clone())
     }
@@ -167,7 +168,14 @@ impl Encryption {
             | Command::Resolve { name, verdict: Verdict::Completed(response), .. } => {
                 (name, Some(response))
             }
+            Command::Report { name, steps: Some(report), .. } => {
+                return self.encrypt_values(name, report.opaque_values_mut());
+            }
+            Command::Steer { name, action: Steering::Decide(decision), .. } => {
+                return self.encrypt_values(name, [&mut decision.result]);
+            }
             Command::Resolve { name, verdict: Verdict::Released(_), .. }
+            | Command::Steer { name, .. }
             | Command::Renew { name, .. }
             | Command::Release { name, .. }
             | Command::Report { name, .. }
@@ -177,7 +185,7 @@ impl Encryption {
             | Command::Expire { name } => (name, None),
             // The name comes from a scan of the store, and may predate key digests.
             Command::Erase { name, .. } => return Ok(name.clone()),
-            Command::NoteAnswer { name, answer, .. } => return self.encrypt_answer(name, answer),
+            Command::NoteAnswer { name, answer, .. } => return self.encrypt_values(name, [answer]),
             // A backup is in stored form already.
             Command::Restore { name, .. } => return Ok(name.clone()),
         };
@@ -207,10 +215,24 @@ impl Encryption {
                         .map_err(|it| report(name, &it))?;
                 }
             }
+            Outcome::Granted { journal: Some(journal), .. } => {
+                self.decrypt_values(
+                    name,
+                    journal.steps.decision.iter_mut().map(|it| &mut it.result),
+                );
+            }
             Outcome::Stale { record: Some(record) } => self.decrypt_record(name, record)?,
             _ => {}
         }
         Ok(output)
+    }
+
+    fn decrypt_values<'a>(&self, name: &RecordName, values: impl Iterator<Item = &'a mut Vec<u8>>) {
+        for value in values {
+            if let Err(error) = decrypt_value(self.keyring().as_deref(), name, value) {
+                report(name, &error);
+            }
+        }
     }
 
     /// Details that cannot be decrypted stay opaque, so that the record can still be resolved.
@@ -224,11 +246,9 @@ impl Encryption {
         if let Err(error) = decrypt_details(keys.as_deref(), name, &mut generation.print) {
             report(name, &error);
         }
-        for value in generation.lineage.iter_mut().flat_map(|it| it.opaque_values_mut()) {
-            if let Err(error) = decrypt_value(keys.as_deref(), name, value) {
-                report(name, &error);
-            }
-        }
+        let earlier = generation.lineage.iter_mut().flat_map(|it| it.opaque_values_mut());
+        let steps = generation.journal.iter_mut().flat_map(|it| it.steps.opaque_values_mut());
+        self.decrypt_values(name, earlier.chain(steps));
         let State::Done { revisions, .. } = &mut generation.state else { return Ok(()) };
         revisions.iter_mut().try_for_each(|revision| {
             decrypt_response(keys.as_deref(), name, &mut revision.response)

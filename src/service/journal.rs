@@ -1,11 +1,13 @@
 //! What every entry point does for an operation with `on_unknown = "resume"`.
 
 mod operation;
+pub(crate) mod wire;
 
 use cluster::features::{ENVELOPES, RELEASE_0_5};
 use metrics::counter;
 use protocol::internal::Command;
 use protocol::internal::journal::{JournalClaim, Marker, Progress};
+use protocol::internal::steps::Report;
 use protocol::{Millis, RecordName, Timestamp};
 
 pub(crate) use self::operation::ResumingOperation;
@@ -66,15 +68,21 @@ pub(crate) fn observe(store: &Store, operation: &str, progress: &Progress) {
     ResumingOperation::named(operation).observe(store, progress);
 }
 
-/// Adds the handler's marker to a command that ends an attempt without storing a response.
-pub(crate) fn reported(store: &Store, command: Command, progress: Option<&Progress>) -> Command {
+/// Adds the marker and its `steps` to a command that ends an attempt without storing a response.
+pub(crate) fn reported(
+    store: &Store,
+    command: Command,
+    progress: Option<&Progress>,
+    steps: Option<&Report>,
+) -> Command {
     let Some(marker) = progress.and_then(Progress::marker) else { return command };
     match (command, marker) {
         (Command::Release { name, grant, .. }, _)
         | (Command::Unknown { name, grant, .. }, Marker::Incomplete | Marker::Blocked(_)) => {
             let keeps_journal =
                 progress == Some(&Progress::RejectedAfterEffects) && store.supports(RELEASE_0_5);
-            Command::Report { name, grant, marker: marker.clone(), keeps_journal }
+            let steps = steps.filter(|_| store.supports(RELEASE_0_5)).cloned().map(Box::new);
+            Command::Report { name, grant, marker: marker.clone(), keeps_journal, steps }
         }
         (command, _) => command,
     }

@@ -48,10 +48,10 @@ async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
     assert_eq!(Order::new("marked").post(cluster.gateway(0)).await.status, 201);
 }
 
-/// The request header of each attempt with this key.
+/// The request header of each attempt with this key, without the flag that all of them have.
 fn journals(upstream: &Upstream, key: &str) -> Vec<String> {
     let attempts = upstream.ledger().into_iter().filter(|it| it.key == key);
-    attempts.map(|it| it.headers[JOURNAL].to_str().unwrap().to_owned()).collect()
+    attempts.map(|it| it.headers[JOURNAL].to_str().unwrap().replace("; report", "")).collect()
 }
 
 fn key_and_since(journal: &str) -> (&str, u64) {

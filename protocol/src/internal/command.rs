@@ -9,6 +9,7 @@ pub use crate::internal::evidence::ReleaseEvidence;
 use crate::internal::journal::{Journal, JournalClaim, Marker};
 use crate::internal::lineage::Handover;
 use crate::internal::record::{Generation, Record, RecordPolicy, State};
+use crate::internal::steps::{Report, Steering};
 use crate::lease::{Fence, HolderId, Token};
 use crate::response::StoredResponse;
 use crate::scope::RecordName;
@@ -199,6 +200,17 @@ pub enum Command {
         marker: Marker,
         /// Whether an identical retry continues the complete journal, because it has effects.
         keeps_journal: bool,
+        /// What the marker says about the steps.
+        steps: Option<Box<Report>>,
+    },
+    /// Resumes, pauses or repairs a request with a journal. The outcome is `Resolved`.
+    Steer {
+        /// The record.
+        name: RecordName,
+        /// The fence that the operator has seen.
+        fence: Fence,
+        /// What the operator asks for.
+        action: Steering,
     },
     /// Replaces a stored outcome under a new fence. The key is never free meanwhile.
     Correct {
@@ -227,6 +239,7 @@ impl Command {
             | Self::Erase { name, .. }
             | Self::Unknown { name, .. }
             | Self::Report { name, .. }
+            | Self::Steer { name, .. }
             | Self::Resolve { name, .. }
             | Self::Forget { name, .. }
             | Self::Correct { name, .. }
@@ -261,6 +274,8 @@ impl Command {
             }
             Self::Restore { record, .. } => record.content_bytes(),
             Self::NoteAnswer { answer, .. } => answer.len(),
+            Self::Report { steps: Some(report), .. } => report.bytes(),
+            Self::Steer { action: Steering::Decide(decision), .. } => decision.result.len(),
             _ => 0,
         }
     }

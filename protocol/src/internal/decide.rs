@@ -60,7 +60,7 @@
 //!
 //! A generation with a [journal](crate::internal::journal) is *over* at first and *indeterminate*
 //! later, and an admitted claim resumes it in either row. A [report](Command::Report) frees its
-//! key, leaves it to be resumed, or blocks it.
+//! key, leaves it to be resumed, or blocks it. An operator can [steer](Command::Steer) it.
 //!
 //! # Operator commands
 //!
@@ -96,6 +96,7 @@ mod restore;
 mod resume;
 mod row;
 mod status;
+mod steer;
 
 use crate::internal::annex::Release;
 use crate::internal::command::{Command, Outcome};
@@ -110,6 +111,7 @@ use row::Row;
 
 pub use applied::answer_applied;
 pub use status::{RecordStatus, standing};
+pub use steer::steerable;
 
 /// The shard state available to a decision.
 #[derive(Clone, Copy, Debug)]
@@ -160,9 +162,10 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
-        Command::Report { grant, marker, keeps_journal, .. } => {
-            resume::report(context, row, grant, marker, *keeps_journal)
+        Command::Report { grant, marker, keeps_journal, steps, .. } => {
+            resume::report(context, row, grant, marker, *keeps_journal, steps.as_deref())
         }
+        Command::Steer { fence, action, .. } => steer::steer(context, record, *fence, action),
         Command::Resolve { fence, verdict, by, reason, force, handover, .. } => {
             let decree = operator::OperatorDecision {
                 verdict,

@@ -42,6 +42,7 @@ envelope! { struct Journal {
     6 @ 9 => rejected_at,
     7 @ 9 => is_revived,
     8 @ 9 => crashes,
+    13 @ 9 => steps,
 }}
 
 envelope! { struct JournalClaim {
@@ -85,8 +86,9 @@ envelope! { enum Command {
     11 @ 8 => Erase { name, generation },
     12 @ 8 => Withdraw { name, token },
     13 @ 8 => NoteAnswer { name, fence, answer },
-    14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal },
+    14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal, 2 @ 9 => steps },
     15 @ 9 => Correct { name, fence, response, by, reason },
+    20 @ 9 => Steer { name, fence, action },
 }}
 
 envelope! { enum Outcome {

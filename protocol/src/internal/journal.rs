@@ -10,6 +10,7 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::internal::record::{Retention, Watermark};
+use crate::internal::steps::Steps;
 use crate::lease::Fence;
 use crate::scope::RecordName;
 use crate::time::{Millis, Timestamp};
@@ -71,7 +72,7 @@ impl JournalClaim {
     }
 }
 
-/// The journal of a request. It is displayed as the value of the `Idempotency-Journal` header.
+/// The journal of a request. It is displayed as the `Idempotency-Journal` header, without steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Journal {
     /// The journal key.
@@ -100,6 +101,8 @@ pub struct Journal {
     pub(crate) rejected_at: Option<Timestamp>,
     /// Whether this request retries such a rejection, and continues its steps.
     pub is_revived: bool,
+    /// The handler's reports and the operators' decisions.
+    pub steps: Steps,
 }
 
 /// Why a request with a journal waits for an operator.
@@ -199,8 +202,13 @@ fn step(parameters: &str) -> Option<&str> {
     let starts_parameter = |at: usize| at == 0 || parameters[..at].ends_with([';', ' ']);
     let (at, prefix) = parameters.match_indices("step=\"").find(|it| starts_parameter(it.0))?;
     let (name, _) = parameters[at + prefix.len()..].split_once('"')?;
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
-    (is_plain && (1..=STEP_BYTES_MAX).contains(&name.len())).then_some(name)
+    is_step_name(name).then_some(name)
+}
+
+/// Whether `name` can name a step, and stand in a header's string as it is.
+pub fn is_step_name(name: &str) -> bool {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));
+    is_plain && (1..=STEP_BYTES_MAX).contains(&name.len())
 }
 
 /// What a response shows about a request that has a journal.

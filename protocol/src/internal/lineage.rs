@@ -28,6 +28,7 @@ use super::record::{Generation, Record, State};
 use crate::cause::Cause;
 use crate::envelope;
 use crate::internal::journal::Journal;
+use crate::internal::steps::{Report, Steps};
 use crate::lease::Fence;
 use crate::time::Timestamp;
 
@@ -78,6 +79,10 @@ pub struct Attempt {
     pub details: Vec<u8>,
     /// Its claim's search terms.
     pub search_terms: Vec<u64>,
+    /// See [`Report::step`].
+    pub step: Option<String>,
+    /// See [`Report::error`].
+    pub error: Option<String>,
 }
 
 /// How an attempt ended. The variant order is part of the record format.
@@ -103,6 +108,10 @@ pub enum Handover {
     SameKey,
     /// The same without the derived key.
     NewKey,
+    /// Like `SameKey`, but a request that [may have steps](Generation::may_have_steps) keeps its
+    /// key, and stays in the indeterminate queue until a retry has finished it.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<9, _>")]
+    Queued,
 }
 
 envelope! { struct Lineage {
@@ -115,7 +124,11 @@ envelope! { struct Lineage {
 
 envelope! { struct Identity { digest, operation, key_fence; 1 @ 8 => journal } }
 
-envelope! { struct Attempt { number, fence, key_fence, at, outcome, details, search_terms } }
+envelope! { struct Attempt {
+    number, fence, key_fence, at, outcome, details, search_terms;
+    1 @ 9 => step,
+    2 @ 9 => error,
+}}
 
 impl Lineage {
     /// The values that only the edge interprets, and may have encrypted.
@@ -137,7 +150,9 @@ impl Lineage {
     /// Removes what describes the requests. Their identities stay.
     pub(crate) fn erase(&mut self) {
         self.opaque_values_mut().for_each(Vec::clear);
-        self.attempts.iter_mut().for_each(|it| it.search_terms.clear());
+        for it in &mut self.attempts {
+            (it.search_terms, it.step, it.error) = (Vec::new(), None, None);
+        }
     }
 
     /// A released request that `claim` may repeat, although their fingerprints cannot be compared.
@@ -230,7 +245,7 @@ impl Generation {
         let last = self.attempt(self.attempts, self.cause());
         let details = self.print.details().unwrap_or_default().to_vec();
         let search_terms = self.search_terms.clone();
-        let first = Attempt { number: 1, fence: self.id, details, search_terms, ..last };
+        let first = Attempt { number: 1, fence: self.id, details, search_terms, ..last.clone() };
         if self.attempts == 1 || self.fence == self.id {
             return vec![first];
         }
@@ -247,6 +262,8 @@ impl Generation {
             outcome: AttemptOutcome::Unknown(cause),
             details: Vec::new(),
             search_terms: Vec::new(),
+            step: None,
+            error: None,
         }
     }
 
@@ -284,6 +301,16 @@ impl Generation {
         self
     }
 
+    /// Notes where the current grant has failed, if its handler reported that.
+    pub(crate) fn with_failure(mut self, report: Option<&Report>) -> Self {
+        if let Some(report) = report
+            && let Some(last) = self.start_lineage().attempts.last_mut()
+        {
+            (last.step, last.error) = (report.step.clone(), report.error.clone());
+        }
+        self
+    }
+
     /// Adds the search terms of every attempt to the generation's.
     fn indexed(mut self) -> Self {
         let attempts = self.lineage.iter().flat_map(|it| &it.attempts);
@@ -306,7 +333,10 @@ impl Generation {
             digest: self.print.erased(),
             operation: self.operation.clone(),
             key_fence: (handover != Handover::NewKey).then(|| self.key_fence()),
-            journal: self.journal.clone(),
+            journal: self
+                .journal
+                .clone()
+                .map(|it| Box::new(Journal { steps: Steps::default(), ..*it })),
         };
         let root = self.named_at();
         let lineage = self.start_lineage();

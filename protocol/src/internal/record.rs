@@ -160,6 +160,7 @@ impl Generation {
             + self.operation.as_ref().map_or(0, String::len)
             + size_of_val(&self.search_terms[..])
             + self.lineage.as_deref().map_or(0, Lineage::bytes)
+            + self.journal.as_ref().map_or(0, |it| it.steps.bytes())
             + responses
     }
 

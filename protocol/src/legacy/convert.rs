@@ -296,6 +296,7 @@ impl TryFrom<new::Command> for old::Command {
                 _ => Self::unknown_because(name, grant, cause),
             },
             new::Command::Report { .. } | new::Command::Correct { .. } => return Err(NoLegacyForm),
+            new::Command::Steer { .. } => return Err(NoLegacyForm),
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
             new::Command::NoteAnswer { .. } => return Err(NoLegacyForm),

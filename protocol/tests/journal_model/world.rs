@@ -204,7 +204,9 @@ impl World {
             progress if progress.is_outcome() && stores => {
                 Command::Complete { name, grant, response: response(status) }
             }
-            Progress::Marked(marker) => Command::Report { name, grant, marker, keeps_journal },
+            Progress::Marked(marker) => {
+                Command::Report { name, grant, marker, keeps_journal, steps: None }
+            }
             progress if progress.is_outcome() => {
                 Command::Release { name, grant, evidence: ReleaseEvidence::NotSent }
             }

@@ -61,6 +61,7 @@ impl Naive {
             Command::Withdraw { .. }
             | Command::Erase { .. }
             | Command::NoteAnswer { .. }
+            | Command::Steer { .. }
             | Command::Report { .. } => {
                 unreachable!("never generated")
             }

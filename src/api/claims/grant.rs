@@ -25,7 +25,7 @@ use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
-use crate::service::journal::{observe, reported};
+use crate::service::journal::{observe, reported, wire};
 use crate::service::naming::{self, Located};
 use crate::service::submit;
 
@@ -74,14 +74,14 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
 pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'static>, Problem> {
     let (policy, body) = (Arc::clone(&api.policy), call.body.clone());
     let parsed = offload::run(body.len(), move || completion(&policy, &body));
-    let Completion { named, grant, response, marker } = parsed.await?;
+    let Completion { named, grant, response, journal: field } = parsed.await?;
     let target = Target::of(api, &call, named).await?;
     let Some(response) = response else {
-        return end_attempt(api, &call, target, grant, marker).await;
+        return end_attempt(api, &call, target, grant, field.as_deref()).await;
     };
     if target.matched.settings.resume.is_some() {
         let status = journal::status(&response);
-        let progress = match marker {
+        let progress = match journal::marker(field.as_deref())? {
             Some(marker) => Some(Progress::of(status, Some(marker), true)),
             None => {
                 journal::unmarked(&target.store, &target.name, grant, status, call.deadline).await?
@@ -112,7 +112,8 @@ struct Completion {
     grant: Grant,
     /// `None` if the marker says that the journal is unfinished.
     response: Option<StoredResponse>,
-    marker: Option<Marker>,
+    /// The marker as it was sent.
+    journal: Option<String>,
 }
 
 /// Parses and validates a completion.
@@ -122,7 +123,7 @@ fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
     if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
-        return Ok(Completion { named, grant, response: None, marker });
+        return Ok(Completion { named, grant, response: None, journal: body.journal });
     }
     let response = match (body.response, body.json) {
         (Some(response), None) => response,
@@ -137,7 +138,7 @@ fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
         _ => return Err(Problem::invalid("set one of \"response\" and \"json\"")),
     };
     let response = response::stored(&named.settings(policy)?, &response)?;
-    Ok(Completion { named, grant, response: Some(response), marker })
+    Ok(Completion { named, grant, response: Some(response), journal: body.journal })
 }
 
 /// `POST /v1/claims/release`: frees the key because nothing was executed.
@@ -154,12 +155,13 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
     if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
-        return Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, marker).await?));
+        let ended = end_attempt(&api, &call, target, grant, body.journal.as_deref()).await?;
+        return Ok(outcome::rendered(&ended));
     }
     api.lease_stats.forget(&grant.token);
     let progress = target.observed(marker);
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
-    let command = reported(&target.store, command, progress.as_ref());
+    let command = reported(&target.store, command, progress.as_ref(), None);
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
@@ -179,8 +181,7 @@ pub(super) async fn unknown(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let body: GrantBody<'_> = extract::body(&call.body)?;
     let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
-    let marker = journal::marker(body.journal.as_deref())?;
-    Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, marker).await?))
+    Ok(outcome::rendered(&end_attempt(&api, &call, target, grant, body.journal.as_deref()).await?))
 }
 
 /// Ends an attempt whose outcome is unknown.
@@ -189,12 +190,13 @@ async fn end_attempt(
     call: &Call,
     target: Target<'_>,
     grant: Grant,
-    marker: Option<Marker>,
+    marker: Option<&str>,
 ) -> Result<StateResponse<'static>, Problem> {
+    let (marker, steps) = (journal::marker(marker)?, marker.and_then(wire::report));
     api.lease_stats.forget(&grant.token);
     let progress = target.observed(marker);
     let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
-    let command = reported(&target.store, command, progress.as_ref());
+    let command = reported(&target.store, command, progress.as_ref(), steps.as_deref());
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Unknown { takeover: true } => Ok(StateResponse { state: "claimable" }),

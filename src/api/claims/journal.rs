@@ -23,7 +23,7 @@ pub(super) fn status(response: &StoredResponse) -> u16 {
 }
 
 /// Whether a gateway in front of the middleware expects a marker. This needs no proof, because the
-/// marker only describes the sender's own request.
+/// marker only describes the sender's own request, and is relayed without its report.
 pub(super) fn is_expected(request: &HeaderMap) -> bool {
     request.contains_key(JOURNAL) && request.contains_key(GRANT)
 }

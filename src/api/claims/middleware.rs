@@ -27,7 +27,7 @@ use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
-use crate::service::journal::blocked;
+use crate::service::journal::{blocked, wire};
 use crate::service::policy::retry::Next;
 use host::Interpretation;
 use messages::{
@@ -213,6 +213,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         response,
         continues_journal,
         progress: None,
+        steps: marker.as_deref().and_then(wire::report),
     };
     finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
@@ -291,7 +292,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
 
 /// Tells the middleware to use the application's own response.
 fn pass(headers: &HeaderMap, journal: Option<&Journal>) -> Response {
-    let journal = journal.map(Journal::to_string);
+    let journal = journal.map(wire::header);
     rendered(&HttpDecision::Pass { headers: HeaderLines::of(headers), journal })
 }
 

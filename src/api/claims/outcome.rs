@@ -13,6 +13,7 @@ use super::response::ResponseView;
 use crate::api::json;
 use crate::config::ReplayMode;
 use crate::problem::{Code, Executed, Problem};
+use crate::service::journal::wire;
 use crate::service::replay::{self, EXPIRES, ReplayResponse};
 
 /// The right to execute.
@@ -85,7 +86,7 @@ pub(super) fn granted(
         attempt_no,
         lease_expires_in_ms: rest.get(),
         lease_ms: lease.get(),
-        journal: journal.map(Journal::to_string),
+        journal: journal.map(wire::header),
     }
 }
 

@@ -55,7 +55,7 @@ impl Driver {
     }
 
     /// Converts a response to an event, with what it shows about the journal.
-    pub(super) fn read_response(&self, reply: &UpstreamResponse) -> Input {
+    pub(super) fn read_response(&mut self, reply: &UpstreamResponse) -> Input {
         let (policy, store) = (&self.job.store_policy, &self.job.backend);
         let (status, disposition) = (policy.status(reply), policy.disposition(reply));
         if let Disposition::Store(stored) = &disposition {
@@ -67,6 +67,9 @@ impl Driver {
             return Input::Attempt(Event::Upstream(response));
         };
         operation.observe(store, &progress);
+        if !progress.is_outcome() {
+            self.steps = policy.steps(&reply.head, reply.body.whole());
+        }
         let asked =
             progress.invites_resend().then(|| retry_after(&reply.head.headers, store.wall()));
         Input::Response { response, progress, retry_after: asked.flatten().unwrap_or_default() }

@@ -32,7 +32,12 @@ const CLAIM_WAIT_MIN: Millis = Millis::new(10);
 
 impl Driver {
     pub(super) fn submit(&mut self, number: u32, command: Command) {
-        let command = journal::reported(&self.job.backend, command, self.resender.progress());
+        let command = journal::reported(
+            &self.job.backend,
+            command,
+            self.resender.progress(),
+            self.steps.as_deref(),
+        );
         let backend = self.job.backend.clone();
         let started = Instant::now();
         let claims = matches!(command, Command::Claim(_));

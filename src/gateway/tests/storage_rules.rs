@@ -83,6 +83,7 @@ async fn effects(caller: &Caller, settings: &str, reply: Reply) -> [Effect; 3] {
     let finished = Finished {
         continues_journal: None,
         progress: None,
+        steps: None,
         shape: Default::default(),
         route: policy.matching(&http::Method::POST, "/x"),
         name: backend.name().unwrap(),

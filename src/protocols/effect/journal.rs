@@ -50,6 +50,16 @@ impl EffectRules {
         (progress, if is_outcome { effect } else { Effect::Unknown })
     }
 
+    /// The first line of the response's marker that `read` accepts.
+    pub(crate) fn read_marker<T>(
+        &self,
+        response: &ResponseParts<'_>,
+        read: fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        let metadata = self.rpc_status(response).map(|it| it.metadata);
+        lines(metadata.as_ref().unwrap_or(response.headers)).find_map(read)
+    }
+
     /// Whether a `store` rule of the policy releases the response, as opposed to a default.
     fn asks_for_release(&self, response: &ResponseParts<'_>, status: u16) -> bool {
         // Where only successes can be stored, the rules for classes are the defaults.

@@ -124,7 +124,9 @@ pub(super) fn verify_record(
     record: &Record,
 ) -> Vec<Result<KeyId, DecryptError>> {
     let Record::Live(generation) = record else { return Vec::new() };
+    let mut steps = generation.journal.as_ref().map(|it| it.steps.clone()).unwrap_or_default();
     let earlier = generation.lineage.iter().flat_map(|it| it.opaque_values());
+    let earlier = earlier.chain(steps.opaque_values_mut().map(|it| &it[..]));
     let details = earlier.chain(generation.print.details()).filter(|it| it.starts_with(&[FORMAT]));
     let mut envelopes = Vec::from_iter(details.map(|envelope| (DETAILS, envelope)));
     if let State::Done { revisions, .. } = &generation.state {

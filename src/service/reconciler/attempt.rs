@@ -127,6 +127,8 @@ impl Worker<'_> {
         let api_time = read.time.plus(clock.latest().since(clock.time));
         let release = match (progress.spans_restore(read.epoch), &values) {
             _ if !self.is_young(generation, api_time) => None,
+            // The API may know a request only by its last step.
+            _ if generation.may_have_steps() => None,
             (false, _) => self.target.settings.release,
             (true, Ok(values)) if values.spans_generations => {
                 self.release_after_restore(name, generation)

@@ -6,6 +6,7 @@ use crate::internal::lineage::Handover;
 use crate::internal::record::{
     Generation, HISTORY_MAX, REVISIONS_MAX, Resolution, Revision, State,
 };
+use crate::internal::steps::Steps;
 use crate::lease::{FORGET_WAIT, Fence};
 use crate::response::{StoredBody, StoredResponse};
 
@@ -56,6 +57,12 @@ pub(super) fn resolve(
     );
     let outcome = Outcome::Resolved { fence };
     let decision = match decree.verdict {
+        Verdict::Released(_)
+            if decree.handover == Handover::Queued && generation.may_have_steps() =>
+        {
+            let queued = generation.clone().refenced(context).unblocked();
+            Decision::put(Generation { history, ..queued }, outcome)
+        }
         Verdict::Released(_) => match generation.to_tombstone_with(context, history) {
             tombstone if generation.trail().is_none() && generation.journal.is_none() => {
                 Decision::put(tombstone, outcome)
@@ -201,6 +208,7 @@ pub(super) fn without_details(mut generation: Generation) -> Generation {
     if let Some(lineage) = &mut generation.lineage {
         lineage.erase();
     }
+    let generation = generation.with_journal(|it| it.steps = Steps::default());
     let (print, search_terms) = (generation.print.erased(), Vec::new());
     Generation { print, search_terms, provisional: false, cause: None, trail: None, ..generation }
 }

@@ -5,6 +5,7 @@ use crate::internal::command::{Claim, Grant, Outcome};
 use crate::internal::journal::{Journal, Marker, Stop, crash_pause};
 use crate::internal::lineage::{AttemptOutcome, Handover};
 use crate::internal::record::{Generation, State, Watermark};
+use crate::internal::steps::{Report, Steps};
 use crate::time::Timestamp;
 
 use super::row::Row;
@@ -35,6 +36,7 @@ pub(super) fn new_journal(
         watermark: None,
         rejected_at: None,
         is_revived: false,
+        steps: Steps::default(),
     }))
 }
 
@@ -49,7 +51,7 @@ impl Journal {
             stop: claimed.is_suspended.then_some(Stop::Unjournaled),
             restored_until: claimed.restored_until,
             watermark: None,
-            ..*self
+            ..self.clone()
         }))
     }
 
@@ -62,6 +64,8 @@ impl Journal {
     /// Notes that a lost cluster may have made further attempts.
     pub(super) fn restore(&mut self) {
         (self.is_restored, self.is_continued, self.watermark) = (true, true, None);
+        // An operator of the lost cluster may have corrected it.
+        self.steps.decision = None;
     }
 }
 
@@ -93,7 +97,7 @@ impl Generation {
 
     /// Whether a retry resumes this request while it has neither an outcome nor a lease.
     pub fn is_resumable(&self) -> bool {
-        self.journal.as_ref().is_some_and(|journal| journal.stop.is_none())
+        self.journal.as_ref().is_some_and(|it| it.stop.is_none() && it.steps.paused_by.is_none())
     }
 
     /// Whether the handler may have a journal that a lost cluster began under this key. A freed key
@@ -144,6 +148,7 @@ pub(super) fn report(
     grant: &Grant,
     marker: &Marker,
     keeps_journal: bool,
+    steps: Option<&Report>,
 ) -> Option<Decision> {
     let generation = hold::unfinished(row, grant)?;
     let (stop, cause) = match marker {
@@ -167,6 +172,7 @@ pub(super) fn report(
     };
     let mut ended = generation.clone().provisional(false).caused_by(cause);
     ended = ended.with_journal(|journal| (journal.stop, journal.watermark) = (stop, None));
+    ended = ended.with_journal(|it| it.steps.note(grant.fence, steps)).with_failure(steps);
     if !matches!(ended.state, State::Indeterminate { .. }) {
         ended.state = ended.state_after_lease(context);
     }

@@ -1,0 +1,89 @@
+//! The parameters of `Idempotency-Journal` that only handlers and operators may see.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use protocol::Millis;
+use protocol::internal::journal::{Journal, is_step_name};
+use protocol::internal::steps::{DecisionStatus, Report, Step};
+use serde_json::Value;
+
+/// The length of a report's 1,500 bytes in Base64.
+const REPORT_BYTES_MAX: usize = 2000;
+
+/// The characters that are kept of a word or an error's type, and of other text.
+const WORD_MAX: usize = 64;
+const TEXT_MAX: usize = 255;
+
+/// The request header of an attempt.
+pub(crate) fn header(journal: &Journal) -> String {
+    let decision = journal.steps.pending_decision();
+    let mut value = if decision.is_some() {
+        // A client that predates decisions then blocks on the step, and does not repeat its call.
+        let mut unrepeatable = journal.clone();
+        unrepeatable.provider = Millis::ZERO;
+        format!("{unrepeatable}; report")
+    } else {
+        format!("{journal}; report")
+    };
+    if let finished @ 1.. = journal.steps.finished() {
+        value += &format!("; finished={finished}");
+    }
+    // A result that this process could not decrypt is not text.
+    if let Some(it) = decision.filter(|it| str::from_utf8(&it.result).is_ok()) {
+        let (verdict, step, start) = (it.verdict.name(), &it.step, &it.start);
+        value += &format!("; decision={verdict}; step=\"{step}\"; start=\"{start}\"");
+        if !it.result.is_empty() {
+            value += &format!("; result=\"{}\"", URL_SAFE_NO_PAD.encode(&it.result));
+        }
+        value += &format!("; remembered={}", journal.provider.get() / 1000);
+    }
+    value
+}
+
+/// The report in a marker. One that is unreadable or too long counts as empty.
+pub(crate) fn report(marker: &str) -> Option<Box<Report>> {
+    // No string has a quote, so these pieces alternate between syntax and strings.
+    let pieces = marker.split('"');
+    let mut pairs = pieces.clone().zip(pieces.skip(1)).step_by(2);
+    let (_, encoded) = pairs.find(|it| it.0.rsplit([';', ' ']).next() == Some("report="))?;
+    Some(Box::new(decode(encoded).unwrap_or_default()))
+}
+
+fn decode(encoded: &str) -> Option<Report> {
+    let encoded = Some(encoded).filter(|it| it.len() <= REPORT_BYTES_MAX)?;
+    let json: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
+    let count = |it: &Value| it.as_u64().and_then(|it| u32::try_from(it).ok()).unwrap_or(0);
+    let name = |it: &Value| it.as_str().filter(|it| is_step_name(it)).map(str::to_owned);
+    let cut = |it: &Value, max| it.as_str().map(|it| String::from_iter(it.chars().take(max)));
+    let text = |it: &Value| cut(it, TEXT_MAX).unwrap_or_default().into_bytes();
+    let step = |it: &Value| {
+        Some(Step {
+            name: name(&it["name"])?,
+            state: cut(&it["state"], WORD_MAX)?,
+            kind: cut(&it["kind"], WORD_MAX),
+            start: name(&it["start"]),
+            key: text(&it["key"]),
+            error: cut(&it["error"], WORD_MAX),
+            message: text(&it["message"]),
+            result: text(&it["result"]),
+        })
+    };
+    Some(Report {
+        steps: match json["steps"].as_array() {
+            Some(steps) => Some(steps.iter().map(step).collect::<Option<_>>()?),
+            None => None,
+        },
+        finished: count(&json["finished"]),
+        omitted: count(&json["omitted"]),
+        step: name(&json["step"]),
+        error: cut(&json["error"], WORD_MAX),
+        message: text(&json["message"]),
+        reason: cut(&json["reason"], WORD_MAX),
+        decision: match json["decision"].as_str() {
+            Some("applied") => Some(DecisionStatus::Applied),
+            Some("stale") => Some(DecisionStatus::Stale),
+            Some("refused") => Some(DecisionStatus::Refused),
+            _ => None,
+        },
+    })
+}
