@@ -40,8 +40,8 @@ fn files(dir: impl AsRef<Path>, extension: &str) -> Vec<PathBuf> {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root().join(name));
-    files("docs", "md").into_iter().chain(top).collect()
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
+    files("docs", "md").into_iter().chain(top.map(|name| root().join(name))).collect()
 }
 
 /// A Rust file without comment lines and its inline test module.
@@ -70,9 +70,10 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// The code spans that start the table rows of a reference page.
+/// The code spans in the first column of the tables of a reference page.
 fn row_names(page: &str) -> Names {
-    between(&prose(format!("docs/reference/{page}")), "\n| `", "`").map(str::to_owned).collect()
+    let page = prose(format!("docs/reference/{page}"));
+    between(&page, "\n| ", " |").flat_map(code_spans).map(str::to_owned).collect()
 }
 
 /// The anchors that GitHub generates for a page's headings.

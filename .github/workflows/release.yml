@@ -127,6 +127,8 @@ jobs:
         with: { path: release, merge-multiple: true }
       - name: Tag the Go module
         run: git push origin "HEAD:refs/tags/sdk/go/$GITHUB_REF_NAME"
-      - run: gh release create "$GITHUB_REF_NAME" --notes-file "docs/releases/${GITHUB_REF_NAME#v}.md" release/*
+      - name: Take the notes from the changelog
+        run: awk -v version="${GITHUB_REF_NAME#v}" '/^## / { found = $2 == version; next } found' CHANGELOG.md > notes.md
+      - run: gh release create "$GITHUB_REF_NAME" --notes-file notes.md release/*
         env:
           GH_TOKEN: ${{ github.token }}

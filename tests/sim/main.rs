@@ -1,5 +1,5 @@
 //! Deterministic simulation: whole clusters on one thread, with simulated time, network and disks.
-//! Each seed produces a history that is checked. See docs/internals/simulation.md.
+//! Each seed produces a history that is checked. See docs/internals/testing.md.
 
 #![allow(
     clippy::unwrap_used,

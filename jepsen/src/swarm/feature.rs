@@ -237,7 +237,7 @@ impl FromStr for Feature {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::all().find(|feature| feature.to_string() == text);
-        found.ok_or_else(|| format!("unknown feature {text:?}; see docs/internals/swarm.md"))
+        found.ok_or_else(|| format!("unknown feature {text:?}; see docs/internals/testing.md"))
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn every_feature_has_a_unique_documented_name() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/swarm.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/testing.md");
         let page = std::fs::read_to_string(page).unwrap();
         for feature in Feature::all() {
             assert_eq!(feature.to_string().parse(), Ok(feature));
