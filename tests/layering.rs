@@ -412,7 +412,7 @@ fn every_dependency_has_its_reason_in_the_architecture() {
 #[test]
 fn the_readmes_commands_exist() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    for command in ["cargo run --release -- dev", "cargo test --workspace"] {
+    for command in ["cargo install --locked --path .", "cargo test --workspace"] {
         assert!(readme.contains(command), "the README does not name `{command}`");
     }
     for word in readme.split(|c: char| c.is_whitespace() || matches!(c, '`' | '(' | ')' | ',')) {
