@@ -12,6 +12,7 @@ pub(crate) mod report;
 mod scan_limiter;
 pub mod stats;
 mod status;
+pub(crate) mod stored;
 
 use std::sync::Arc;
 

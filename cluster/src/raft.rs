@@ -126,7 +126,7 @@ impl IndeterminateRecord {
     /// Returns `None` unless the record is indeterminate.
     fn new(name: RecordName, record: Record) -> Option<Self> {
         let since = record.indeterminate_since()?;
-        Some(Self { since, name, record })
+        Some(Self { since, name, record: record.without_request() })
     }
 }
 

@@ -16,7 +16,9 @@ pub mod machine;
 pub mod naming;
 pub mod reconcile;
 pub mod record;
+mod replay;
 pub mod steps;
+pub mod stored;
 
 pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ReleaseEvidence};
 pub use decide::decide;

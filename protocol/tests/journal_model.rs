@@ -10,6 +10,8 @@ mod cluster;
 mod config;
 #[path = "journal_model/handler.rs"]
 mod handler;
+#[path = "journal_model/stored.rs"]
+mod stored;
 #[path = "journal_model/world.rs"]
 mod world;
 

@@ -184,7 +184,7 @@ impl Encryption {
             | Command::Forget { name, .. }
             | Command::Expire { name } => (name, None),
             // The name comes from a scan of the store, and may predate key digests.
-            Command::Erase { name, .. } => return Ok(name.clone()),
+            Command::Erase { name, .. } | Command::Postpone { name, .. } => return Ok(name.clone()),
             Command::NoteAnswer { name, answer, .. } => return self.encrypt_values(name, [answer]),
             // A backup is in stored form already.
             Command::Restore { name, .. } => return Ok(name.clone()),

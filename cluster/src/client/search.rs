@@ -8,9 +8,11 @@ use protocol::RecordName;
 
 use super::RecordClient;
 use crate::control::queries::{Answer, Query};
+use crate::control::stored::StoredQuery;
 use crate::error::SubmitError;
 use crate::raft::SearchPage;
 use crate::raft::recent::RecentQuery;
+use crate::types::ShardId;
 
 impl RecordClient<'_> {
     /// See [`Client::search`](super::Client::search).
@@ -41,6 +43,27 @@ impl RecordClient<'_> {
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
         self.search_all(&Query::Recent(RecentQuery { tenants, limit }), deadline).await
+    }
+
+    /// The shards that hold records, including those that are draining.
+    pub fn shards(self) -> Vec<ShardId> {
+        self.0.shards().collect()
+    }
+
+    /// A page of the stored requests in `shard` that a gateway in `region` should resend, reduced
+    /// to their schedules. Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
+    pub async fn scheduled(
+        self,
+        shard: ShardId,
+        region: &str,
+        after: Option<RecordName>,
+        deadline: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        let query = Query::Stored(StoredQuery { region: region.to_owned(), after });
+        match self.0.inner.control.queries.ask_once(shard, &query, deadline).await? {
+            Answer::Search(page) => Ok(page),
+            _ => Err(SubmitError::Lost),
+        }
     }
 
     async fn search_all(self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {

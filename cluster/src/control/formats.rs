@@ -8,6 +8,7 @@ use super::metadata::{ChangeResult, OperationsResult};
 use super::queries::{Answer, Query};
 use crate::codec;
 use crate::meta::{AnnexChange, Change, LayoutProposal, NamingsChange};
+use crate::raft::recent::RecentQuery;
 use crate::testing::formats::Format;
 use crate::testing::formats::old::Response;
 use crate::testing::formats::old::metadata::{OldCommand, OldForward};
@@ -28,8 +29,10 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
         Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
-        Format::of::<(Query<Unreleased>, u64), { codec::QUERY }>("query"),
-        Format::of::<(Query, u64), { codec::QUERY }>("query of feature version 8"),
+        Format::of::<(Query<Unreleased, Unreleased>, u64), { codec::QUERY }>("query"),
+        Format::of::<(Query<RecentQuery, Unreleased>, u64), { codec::QUERY }>(
+            "query of feature version 8",
+        ),
         Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),
     ]
 }

@@ -6,11 +6,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use protocol::RecordName;
+use protocol::internal::stored::SCHEDULED;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
 use super::report::BackupStatus;
 use super::scan_limiter::ScanLimiter;
+use super::stored::{Regions, StoredQuery};
 use crate::clock;
 use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
@@ -26,9 +28,12 @@ use crate::types::ShardId;
 /// The most records in a page of a search by term.
 const FOUND_MAX: usize = 100;
 
+/// The most records in a page of stored requests.
+const STORED_MAX: usize = 500;
+
 /// The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Query<R = RecentQuery> {
+pub(crate) enum Query<R = RecentQuery, S = StoredQuery> {
     Changes(Option<ChangeCursor>),
     /// Refused by a replica that has not applied the index `applied`.
     Records {
@@ -46,6 +51,8 @@ pub(crate) enum Query<R = RecentQuery> {
     BackupStatus,
     /// Requires [`ENVELOPES`](crate::features::ENVELOPES).
     Recent(R),
+    /// Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
+    Stored(S),
 }
 
 /// Likewise.
@@ -65,6 +72,7 @@ pub(crate) struct Queries {
     /// A node runs one search of each kind at a time.
     index_searches: ScanLimiter,
     scans: ScanLimiter,
+    regions: Mutex<Regions>,
     /// What this node last knew of the continuous backup.
     pub(crate) backup: Mutex<Option<BackupStatus>>,
 }
@@ -72,7 +80,7 @@ pub(crate) struct Queries {
 impl Queries {
     pub(super) fn new(router: Arc<Router>) -> Self {
         let (index_searches, scans) = (ScanLimiter::new(), ScanLimiter::new());
-        Self { router, index_searches, scans, backup: Mutex::default() }
+        Self { router, index_searches, scans, regions: Mutex::default(), backup: Mutex::default() }
     }
 
     /// Queries the leader of a group, and waits for one until `until`.
@@ -138,6 +146,14 @@ impl Queries {
             Query::Recent(query) => {
                 let _permit = self.index_searches.acquire().await?;
                 replica.recent(query).await.map(Answer::Search)
+            }
+            Query::Stored(StoredQuery { region, after }) => {
+                let _permit = self.index_searches.acquire().await?;
+                replica.with_terms(vec![SCHEDULED], after, STORED_MAX).await.map(|mut page| {
+                    let mut regions = self.regions.lock().expect("no holder panics");
+                    regions.select(&region, &mut page, clock::now());
+                    Answer::Search(page)
+                })
             }
             Query::BackupStatus => {
                 Ok(Answer::BackupStatus(self.backup.lock().expect("no holder panics").clone()))

@@ -211,7 +211,9 @@ fn index_entries(record: &Record) -> impl Iterator<Item = (Index, u64)> {
     let times =
         [(Index::Due, record.due_at()), (Index::Indeterminate, record.indeterminate_since())];
     let times = times.into_iter().filter_map(|(index, time)| Some((index, time?.as_millis())));
-    times.chain(record.search_terms().iter().map(|term| (Index::Term, *term)))
+    let scheduled = record.awaits_attempt().then_some(protocol::internal::stored::SCHEDULED);
+    let terms = record.search_terms().iter().copied().chain(scheduled);
+    times.chain(terms.map(|term| (Index::Term, term)))
 }
 
 /// Rebuilds a record's index entries and tally share when installing a snapshot.

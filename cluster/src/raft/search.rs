@@ -98,5 +98,5 @@ pub(super) fn without_content(mut record: Record) -> Record {
             (response.headers, response.body) = (Vec::new(), StoredBody::Omitted);
         }
     }
-    record
+    record.without_request()
 }

@@ -8,8 +8,10 @@ use crate::internal::annex::QuarantineRule;
 pub use crate::internal::evidence::ReleaseEvidence;
 use crate::internal::journal::{Journal, JournalClaim, Marker};
 use crate::internal::lineage::Handover;
-use crate::internal::record::{Generation, Record, RecordPolicy, State};
+use crate::internal::record::{Record, RecordPolicy};
+pub use crate::internal::replay::Replay;
 use crate::internal::steps::{Report, Steering};
+use crate::internal::stored::Obstacle;
 use crate::lease::{Fence, HolderId, Token};
 use crate::response::StoredResponse;
 use crate::scope::RecordName;
@@ -175,6 +177,17 @@ pub enum Command {
         /// A summary for operators, which the shard does not interpret.
         answer: Vec<u8>,
     },
+    /// Puts off the next attempt of a [stored request](super::stored). The outcome is `Nothing`.
+    Postpone {
+        /// The record.
+        name: RecordName,
+        /// The grant that the attempt would succeed.
+        fence: Fence,
+        /// What prevents the attempt; `None` if the API has asked for a pause.
+        obstacle: Option<Obstacle>,
+        /// When to try again; `None` leaves that to a client or an operator.
+        retry_at: Option<Timestamp>,
+    },
     /// Applies a time-based transition. Proposed by the leader when the record is due.
     Expire {
         /// The record.
@@ -237,6 +250,7 @@ impl Command {
             | Self::Release { name, .. }
             | Self::Withdraw { name, .. }
             | Self::Erase { name, .. }
+            | Self::Postpone { name, .. }
             | Self::Unknown { name, .. }
             | Self::Report { name, .. }
             | Self::Steer { name, .. }
@@ -257,6 +271,7 @@ impl Command {
         match self {
             Self::Claim(claim) => {
                 claim.print.bytes()
+                    + claim.stored_request().map_or(0, |it| it.sealed.0.len())
                     + size_of_val(&claim.search_terms[..])
                     + claim.operation.as_ref().map_or(0, String::len)
             }
@@ -291,7 +306,7 @@ pub struct Import {
     /// The digest that retries must match, or [`Fingerprint::UNKNOWN`](crate::Fingerprint::UNKNOWN)
     /// if the source store has none.
     pub print: RequestDigest,
-    /// See [`Generation::search_terms`].
+    /// See [`super::record::Generation::search_terms`].
     pub search_terms: Vec<u64>,
     /// The policy of the imported record.
     pub terms: RecordPolicy,
@@ -317,7 +332,7 @@ pub struct Claim {
     pub seen: ShardPosition,
     /// The digest used to compare requests.
     pub print: RequestDigest,
-    /// See [`Generation::search_terms`].
+    /// See [`super::record::Generation::search_terms`].
     pub search_terms: Vec<u64>,
     /// Whether the sender may [withdraw](Command::Withdraw) the grant. Needs feature version 7.
     pub provisional: bool,
@@ -385,7 +400,7 @@ pub enum Outcome {
     Granted {
         /// The proof that the holder must present in later commands.
         grant: Grant,
-        /// The [fence of the derived key](Generation::key_fence), which all attempts share.
+        /// The [fence of the derived key](super::record::Generation::key_fence) of all attempts.
         generation: Fence,
         /// 1 for the first grant of the generation, 2 for the first takeover, …
         attempt_no: u32,
@@ -477,38 +492,4 @@ pub enum Outcome {
     Nothing,
     /// A time-based transition was applied.
     Expired,
-}
-
-/// The stored outcome returned to a retry.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Replay {
-    /// The stored response: the first outcome.
-    pub response: StoredResponse,
-    /// The latest revision, if the outcome was revised.
-    pub newest: Option<StoredResponse>,
-    /// The generation that was completed.
-    pub generation: Fence,
-    /// When it was completed.
-    pub completed_at: Timestamp,
-    /// When retention ends, or `None` if it never does.
-    pub retain_until: Option<Timestamp>,
-}
-
-impl Replay {
-    /// Returns the replay for `generation`, or `None` if it has no outcome. The caller must check
-    /// retention.
-    #[doc(hidden)]
-    pub fn stored_in(generation: &Generation) -> Option<Self> {
-        let State::Done { completed_at, retain_until, revisions, .. } = &generation.state else {
-            return None;
-        };
-        let (first, later) = revisions.split_first()?;
-        Some(Self {
-            response: first.response.clone(),
-            newest: later.last().map(|newest| newest.response.clone()),
-            generation: generation.id,
-            completed_at: *completed_at,
-            retain_until: *retain_until,
-        })
-    }
 }

@@ -188,6 +188,9 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::NoteAnswer { fence, answer, .. } => {
             Some(operator::note_answer(row, *fence, answer))
         }
+        Command::Postpone { fence, obstacle, retry_at, .. } => {
+            Some(resume::postpone(context, row, *fence, *obstacle, *retry_at))
+        }
         Command::Expire { .. } => Some(expire::expire(context, row, record)),
         Command::Import(import) => Some(restore::import(context, row, import)),
         Command::Restore { record: backed_up, .. } => {
@@ -225,8 +228,9 @@ impl Decision {
 
 impl Generation {
     /// Copies this generation with a new state. Avoids cloning the old state, which may hold large
-    /// bodies.
+    /// bodies. Any outcome deletes the stored request.
     fn in_state(&self, state: State) -> Self {
+        let has_ended = matches!(state, State::Done { .. } | State::Forgotten { .. });
         Self {
             id: self.id,
             fence: self.fence,
@@ -249,6 +253,7 @@ impl Generation {
             state,
             history: self.history.clone(),
             journal: self.journal.clone(),
+            stored: self.stored.as_ref().filter(|_| !has_ended).cloned(),
         }
     }
 

@@ -21,6 +21,7 @@ envelope! { struct Generation {
     8 @ 8 => release,
     9 @ 8 => lineage,
     10 @ 8 => journal,
+    11 @ 9 => stored,
 }}
 
 envelope! { struct Tombstone { watermark, keep_until; 1 @ 8 => history } }
@@ -52,6 +53,8 @@ envelope! { struct JournalClaim {
     3 @ 8 => restored_until,
     4 @ 8 => resends,
     5 @ 9 => limits_crashes,
+    6 @ 9 => request,
+    7 @ 9 => is_background,
 }}
 
 envelope! { struct Claim {
@@ -88,6 +91,7 @@ envelope! { enum Command {
     13 @ 8 => NoteAnswer { name, fence, answer },
     14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal, 2 @ 9 => steps },
     15 @ 9 => Correct { name, fence, response, by, reason },
+    16 @ 9 => Postpone { name, fence, obstacle, retry_at },
     20 @ 9 => Steer { name, fence, action },
 }}
 

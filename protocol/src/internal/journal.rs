@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::internal::record::{Retention, Watermark};
 use crate::internal::steps::Steps;
+use crate::internal::stored::StoredRequest;
 use crate::lease::Fence;
 use crate::scope::RecordName;
 use crate::time::{Millis, Timestamp};
@@ -34,7 +35,7 @@ const FOREVER: Millis = Millis::from_secs(3_153_600_000);
 const STEP_BYTES_MAX: usize = 128;
 
 /// What a claim says about its operation's journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct JournalClaim {
     /// The journal key of a new request.
     pub key: [u8; 16],
@@ -50,6 +51,10 @@ pub struct JournalClaim {
     pub resends: Option<Fence>,
     /// Whether the request slows down if it keeps crashing its handler.
     pub limits_crashes: bool,
+    /// The request, if the cluster is to finish it without its client.
+    pub request: Option<StoredRequest>,
+    /// Whether this resend comes from the stored request, which must still be scheduled.
+    pub is_background: bool,
 }
 
 impl JournalClaim {
@@ -68,6 +73,8 @@ impl JournalClaim {
             restored_until: Timestamp::ZERO,
             resends: None,
             limits_crashes: false,
+            request: None,
+            is_background: false,
         }
     }
 }

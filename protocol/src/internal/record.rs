@@ -7,6 +7,7 @@ use crate::internal::RequestDigest;
 use crate::internal::annex::{Release, Trail};
 use crate::internal::journal::{Journal, QUEUED_AFTER};
 use crate::internal::lineage::Lineage;
+use crate::internal::stored::StoredRequest;
 use crate::lease::{DRAIN_MARGIN, Fence, HolderId, Token};
 use crate::response::StoredResponse;
 use crate::time::{Millis, Timestamp};
@@ -39,7 +40,10 @@ impl Record {
     /// This is the earliest time at which that command changes the record.
     pub fn due_at(&self) -> Option<Timestamp> {
         match self {
-            Self::Live(generation) => generation.due_at(),
+            Self::Live(generation) => {
+                let stored = generation.stored_expiry().map(|(at, _)| at);
+                generation.due_at().into_iter().chain(stored).min()
+            }
             Self::Tombstone(tombstone) => tombstone.keep_until.following(),
         }
     }
@@ -126,6 +130,8 @@ pub struct Generation {
     pub history: Vec<Resolution>,
     /// The handler's journal, if the operation resumes.
     pub journal: Option<Box<Journal>>,
+    /// The request itself, until it has an outcome, if the operation has `resume_for`.
+    pub stored: Option<Box<StoredRequest>>,
 }
 
 impl Generation {
@@ -161,6 +167,7 @@ impl Generation {
             + size_of_val(&self.search_terms[..])
             + self.lineage.as_deref().map_or(0, Lineage::bytes)
             + self.journal.as_ref().map_or(0, |it| it.steps.bytes())
+            + self.stored.as_ref().map_or(0, |it| it.sealed.0.len())
             + responses
     }
 

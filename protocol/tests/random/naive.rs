@@ -60,6 +60,7 @@ impl Naive {
             Command::Complete { grant, response, .. } => self.complete(&mut key, grant, response),
             Command::Withdraw { .. }
             | Command::Erase { .. }
+            | Command::Postpone { .. }
             | Command::NoteAnswer { .. }
             | Command::Steer { .. }
             | Command::Report { .. } => {

@@ -143,6 +143,7 @@ impl Case<'_> {
             trail: None,
             release: None,
             lineage: None,
+            stored: None,
             journal: None,
             terms: fixture::claimed_terms(),
             first_granted_at: at(NOW),

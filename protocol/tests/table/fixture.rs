@@ -98,6 +98,7 @@ fn generation(facts: &Facts, state: State) -> Generation {
         trail: None,
         release: None,
         lineage: None,
+        stored: None,
         journal: None,
         terms: RecordPolicy {
             retention: retention(facts),

@@ -175,6 +175,7 @@ impl Stored {
             trail: None,
             release: None,
             lineage: None,
+            stored: None,
             journal: None,
             terms: operation.record_policy(),
             first_granted_at: Timestamp::ZERO,

@@ -96,7 +96,7 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
     if first.journal.is_none() && first.released_journal().is_some() {
         return resume::refuse_without_journal(context, first);
     }
-    let first = first.with_attempt(claim);
+    let first = first.with_attempt(claim).storing(claim, context.now);
     grant(match lost_since {
         Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first }
             .with_journal(Journal::restore),
@@ -120,6 +120,7 @@ impl Generation {
             trail: None,
             release: None,
             lineage: None,
+            stored: None,
             terms: claim.terms,
             first_granted_at: context.now,
             granted_at: context.now,
@@ -161,7 +162,8 @@ fn over(
     if let Some(refusal) = another(generation, claim).or_else(|| spent(generation, claim)) {
         return Decision::keep(refusal);
     }
-    if generation.journal.is_some() && !resume::resumes(context, generation, claim) {
+    let needs_journal = generation.journal.is_some() || claim.is_background();
+    if needs_journal && !resume::resumes(context, generation, claim) {
         return Decision::keep(Outcome::Indeterminate);
     }
     // The gateway that saw the crash times its own resend.
@@ -205,6 +207,7 @@ fn over(
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)
     };
+    let taken_over = taken_over.storing(claim, context.now);
     let crashes = if claim.limits_crashes() { generation.crashes() } else { 0 };
     grant(taken_over.with_journal(|it| it.crashes = crashes).with_attempt(claim))
 }

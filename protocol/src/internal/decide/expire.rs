@@ -13,6 +13,12 @@ pub(super) fn expire(context: &Context, row: Row<'_>, record: Option<&Record>) -
     match row {
         Row::Absent if record.is_some() => Decision::remove(Outcome::Expired),
         Row::Lapsed(generation) => Decision::put(generation.lapsed(context), Outcome::Expired),
+        Row::Over(generation, _) | Row::Indeterminate(generation)
+            if let Some((at, obstacle)) = generation.stored_expiry()
+                && at <= context.now =>
+        {
+            Decision::put(generation.clone().postponed(Some(obstacle), None), Outcome::Expired)
+        }
         Row::Over(_, Some(_)) => nothing,
         Row::Indeterminate(held) if context.quarantine.is_none() && held.ends_with_quarantine() => {
             Decision::put(held.freed(context), Outcome::Expired)

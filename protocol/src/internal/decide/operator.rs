@@ -7,6 +7,7 @@ use crate::internal::record::{
     Generation, HISTORY_MAX, REVISIONS_MAX, Resolution, Revision, State,
 };
 use crate::internal::steps::Steps;
+use crate::internal::stored::Obstacle;
 use crate::lease::{FORGET_WAIT, Fence};
 use crate::response::{StoredBody, StoredResponse};
 
@@ -61,7 +62,7 @@ pub(super) fn resolve(
             if decree.handover == Handover::Queued && generation.may_have_steps() =>
         {
             let queued = generation.clone().refenced(context).unblocked();
-            Decision::put(Generation { history, ..queued }, outcome)
+            Decision::put(Generation { history, stored: None, ..queued }, outcome)
         }
         Verdict::Released(_) => match generation.to_tombstone_with(context, history) {
             tombstone if generation.trail().is_none() && generation.journal.is_none() => {
@@ -176,10 +177,16 @@ pub(super) fn revise(
 
 /// Removes the content of a completed generation. The fingerprint stays, so retries are still
 /// recognised and never execute. Of a released generation, only the tombstone stays, and what its
-/// retry inherits.
+/// retry inherits. An unfinished one loses its stored request.
 pub(super) fn erase(row: Row<'_>, id: Fence) -> Decision {
     let (generation, done) = match row {
         Row::Done(generation, done) if generation.id == id => (generation, done),
+        Row::Leased(generation, _) | Row::Over(generation, _) | Row::Indeterminate(generation)
+            if generation.id == id && generation.stored.is_some() =>
+        {
+            let erased = generation.clone().postponed(Some(Obstacle::Deleted), None);
+            return Decision::put(erased, Outcome::Nothing);
+        }
         Row::Released(generation, _)
             if let Some(tombstone) = generation.tombstone().filter(|_| generation.id == id) =>
         {

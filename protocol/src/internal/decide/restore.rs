@@ -15,6 +15,7 @@ use crate::internal::journal::Journal;
 use crate::internal::record::{
     Generation, OnUnknown, Record, Revision, State, Tombstone, Watermark,
 };
+use crate::internal::stored::Obstacle;
 use crate::time::Millis;
 
 use super::operator::without_details;
@@ -75,6 +76,7 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
         trail: None,
         release: None,
         lineage: None,
+        stored: None,
         terms: import.terms,
         first_granted_at: now,
         granted_at: now,
@@ -113,7 +115,8 @@ impl Generation {
             _ => State::Indeterminate { since: context.now },
         };
         let restored = Self { granted_at: context.now, tainted: true, ..self.in_state(state) };
-        let mut restored = restored.with_journal(Journal::restore);
+        let mut restored =
+            restored.with_journal(Journal::restore).postponed(Some(Obstacle::Restored), None);
         // The holder may take its attempt for the only one, and store a rejection without a marker.
         restored.holder = restored.holder.filter(|_| self.journal.is_none());
         match self.state {

@@ -6,6 +6,8 @@ use crate::internal::journal::{Journal, Marker, Stop, crash_pause};
 use crate::internal::lineage::{AttemptOutcome, Handover};
 use crate::internal::record::{Generation, State, Watermark};
 use crate::internal::steps::{Report, Steps};
+use crate::internal::stored::Obstacle;
+use crate::lease::Fence;
 use crate::time::Timestamp;
 
 use super::row::Row;
@@ -128,8 +130,27 @@ pub(super) fn resumes(context: &Context, generation: &Generation, claim: &Claim)
         && claim.journal.as_ref().is_some_and(|claimed| {
             !claimed.is_suspended
                 && claimed.resends.is_none_or(|fence| fence == generation.fence)
+                && (!claimed.is_background || generation.is_scheduled(context.now))
                 && (claimed.spans_restore || !is_of_backup)
         })
+}
+
+/// Puts off a stored request, unless it has had another attempt or is no longer scheduled.
+pub(super) fn postpone(
+    context: &Context,
+    row: Row<'_>,
+    fence: Fence,
+    obstacle: Option<Obstacle>,
+    retry_at: Option<Timestamp>,
+) -> Decision {
+    match row {
+        Row::Over(generation, _) | Row::Indeterminate(generation)
+            if generation.fence == fence && generation.is_scheduled(context.now) =>
+        {
+            Decision::put(generation.clone().postponed(obstacle, retry_at), Outcome::Nothing)
+        }
+        _ => Decision::keep(Outcome::Nothing),
+    }
 }
 
 /// Returns a released request to the indeterminate queue, because its operation has stopped

@@ -82,7 +82,8 @@ pub(super) fn steer(
 
 impl Generation {
     /// Asks for the next attempt.
-    fn woken(self, _context: &Context) -> Self {
+    fn woken(mut self, context: &Context) -> Self {
+        self.wake_stored(context.now);
         self.unblocked()
     }
 

@@ -135,6 +135,7 @@ fn generation(state: State, history: Vec<Resolution>) -> Generation {
         trail: None,
         release: None,
         lineage: None,
+        stored: None,
         journal: None,
         terms: RecordPolicy {
             retention: Retention::Forever,

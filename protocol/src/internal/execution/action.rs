@@ -82,7 +82,8 @@ pub enum ClientResponse {
         /// Whether an earlier attempt at the same key may have run.
         earlier_may_have_run: bool,
     },
-    /// The claim could not be decided in time. This request did not run and never will.
+    /// The claim could not be decided in time. This request did not run, and never will unless the
+    /// claim has stored it.
     ShardUnavailable,
     /// The client's deadline passed and the execution is still running.
     OutcomePending,

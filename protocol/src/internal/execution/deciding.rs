@@ -22,6 +22,8 @@ pub(super) struct Deciding {
     retry: RetryLoop,
     /// The connection that may deliver a late response. Set only after [`Decision::Unknown`].
     open: Option<OpenUpstream>,
+    /// Whether the cluster has the request, and would send it if a release were lost.
+    is_stored: bool,
 }
 
 /// A terminal decision about a grant.
@@ -74,16 +76,23 @@ impl Deciding {
         match &self.decision {
             Decision::Complete(_) => ClientResponse::OutcomeUnknown(UnknownCause::NotDurable),
             Decision::Unknown(doubt) => ClientResponse::OutcomeUnknown(*doubt),
+            Decision::Release(Release::Unreachable { .. }) if self.is_stored => {
+                ClientResponse::Unreachable { earlier_may_have_run: true }
+            }
+            Decision::Release(Release::PassThrough) if self.is_stored => {
+                ClientResponse::OutcomeUnknown(UnknownCause::NotDurable)
+            }
             Decision::Release(release) => release.response(),
         }
     }
 
     /// Returns the response to send after a failed submission, if any. An outcome must be durable
-    /// first, and a claim that can be retried has not failed yet. Other responses are correct
-    /// whether or not the shard has recorded the decision.
+    /// first, as must the release of a stored request, and a claim that can be retried has not
+    /// failed yet. Other responses are correct whether or not the shard has recorded the decision.
     fn response_when_failed(&self) -> Option<ClientResponse> {
         match &self.decision {
             Decision::Complete(_) | Decision::Release(Release::Unused) => None,
+            Decision::Release(_) if self.is_stored => None,
             _ => Some(self.response_when_overdue()),
         }
     }
@@ -138,8 +147,8 @@ impl Execution {
     ) {
         let number = self.take_number();
         let command = self.command_of(grant, &decision);
-        let retry = RetryLoop::sent(number);
-        self.phase = Phase::Deciding(Deciding { grant, decision, retry, open });
+        let (retry, is_stored) = (RetryLoop::sent(number), self.claim.stored_request().is_some());
+        self.phase = Phase::Deciding(Deciding { grant, decision, retry, open, is_stored });
         actions.push(Action::Submit { number, command });
     }
 

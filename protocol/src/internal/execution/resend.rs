@@ -22,6 +22,7 @@ use super::{
 use crate::cause::Cause;
 use crate::internal::command::{Claim, Command, Outcome, ShardPosition};
 use crate::internal::journal::{CRASHES_MAX, Journal, Marker, Progress, crash_pause};
+use crate::internal::stored::Sealed;
 use crate::lease::{Fence, HolderId, Token};
 use crate::time::Millis;
 
@@ -360,7 +361,13 @@ impl Resender {
             self.pause(now, state, outputs);
         }
         if let Stage::PausedUntil(at) = self.stage {
-            if Some(at) >= self.until || (at <= now && !self.may_resend(state)) {
+            // Once its client has a response, a stored request is left to background attempts.
+            let is_left = self.execution.claim.stored_request().is_some()
+                && self.deadline.is_none_or(|deadline| deadline <= now);
+            if is_left {
+                self.respond(ClientResponse::OutcomePending, outputs);
+            }
+            if is_left || Some(at) >= self.until || (at <= now && !self.may_resend(state)) {
                 self.finish(state, outputs);
             } else if at <= now && (self.is_paid || state.withdraw(now)) {
                 (self.stage, self.is_paid) = (Stage::Preparing, true);
@@ -379,6 +386,7 @@ impl Resender {
         (claim.seen, claim.holder, claim.token) = identity;
         if let Some(journal) = &mut claim.journal {
             (journal.resends, journal.is_suspended) = (self.fence, false);
+            journal.request.iter_mut().for_each(|it| it.sealed = Sealed::default());
         }
         // The numbers continue, so that late replies to earlier attempts are obsolete.
         let number = self.execution.next_number;
@@ -432,7 +440,7 @@ impl Resender {
     }
 
     fn finish(&mut self, operation: &mut OperationState, outputs: &mut Vec<Output>) {
-        if self.is_resend() && self.is_paid {
+        if self.is_resend() && self.is_paid && !self.execution.claim.is_background() {
             operation.deposit(1);
         }
         self.respond_withheld(outputs);

@@ -7,6 +7,7 @@ use crate::internal::decide::{Context, Next};
 use crate::internal::execution::Disposition;
 use crate::internal::journal::JournalClaim;
 use crate::internal::record::{OnUnknown, Retention};
+use crate::internal::stored::StoredRequest;
 use crate::internal::{CommandOutput, Record, RecordPolicy, decide};
 use crate::response::{StoredBody, StoredResponse};
 use crate::{Fingerprint, RecordName, Timestamp};
@@ -30,6 +31,9 @@ struct World {
     now: u64,
     serial: u64,
     responds_early: bool,
+    stores: bool,
+    /// Releases fail until this time.
+    releases_from: u64,
     operation: OperationState,
     records: BTreeMap<u64, Record>,
     /// The key and machine of each client request.
@@ -73,7 +77,10 @@ impl World {
         let (name, minute) =
             (RecordName::from_bytes(key.to_be_bytes().into()), Millis::new(MINUTE));
         let (seen, holder, token) = self.identity();
-        let journal = JournalClaim { limits_crashes: true, ..JournalClaim::new(&name, minute) };
+        let request =
+            self.stores.then(|| StoredRequest { resume_for: minute, ..Default::default() });
+        let journal =
+            JournalClaim { limits_crashes: true, request, ..JournalClaim::new(&name, minute) };
         let (retention, on_unknown) = (Retention::Forever, OnUnknown::FailClosed);
         let mut claim = Claim {
             name,
@@ -133,6 +140,11 @@ impl World {
         };
         self.sends.extend((action == Action::Send).then_some((key, self.now)));
         let input = match (action, api(key, self.now)) {
+            (Action::Submit { number, command: Command::Release { .. } }, _)
+                if self.now < self.releases_from =>
+            {
+                Input::Attempt(Event::Reply { number, reply: Err(Failure::Indefinite) })
+            }
             (Action::Submit { number, command }, _) => {
                 Input::Attempt(Event::Reply { number, reply: Ok(self.apply(id, command)) })
             }
@@ -274,4 +286,26 @@ fn operation_without_a_marker_resends_once_and_only_after_a_crash() {
         _ => Api::SucceedsAfter(1),
     };
     assert_eq!(run(None, &[(0, 0)], restarts).answers[0].2, ClientResponse::Own);
+}
+
+#[test]
+fn stored_request_is_reported_as_unsent_only_after_its_release() {
+    let unsent = ClientResponse::Unreachable { earlier_may_have_run: false };
+    for (releases_from, expected) in [(5000, unsent), (MINUTE, ClientResponse::OutcomePending)] {
+        let mut world = World { stores: true, releases_from, ..World::default() };
+        world.request(1, &|_, _| Api::Refuses);
+        world.run_until(2 * MINUTE, &|_, _| Api::Refuses);
+        assert!(matches!(&world.answers[..], [(1, 5000.., answer)] if *answer == expected));
+    }
+}
+
+#[test]
+fn stored_request_leaves_the_gateway_with_its_client() {
+    let mut world = World { stores: true, ..World::default() };
+    world.operation.has_journal = Some(true);
+    world.request(1, &|_, _| Api::Fails(503, 0));
+    world.run_until(31_000, &|_, _| Api::Fails(503, 0));
+    assert_eq!(world.answers, [(1, 30_000, ClientResponse::OutcomePending)]);
+    assert_eq!(world.requests[0].1.stage, Stage::Finished);
+    assert!(world.records[&1].awaits_attempt());
 }

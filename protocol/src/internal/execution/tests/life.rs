@@ -297,6 +297,7 @@ pub(super) fn generation(first: u64, current: u64, state: State) -> Record {
         trail: None,
         release: None,
         lineage: None,
+        stored: None,
         journal: None,
         terms: terms(),
         first_granted_at: leader_time(BEGUN),
