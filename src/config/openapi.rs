@@ -1,11 +1,14 @@
 //! Reads a user's OpenAPI document, to generate a policy from it or to check one against it.
 
+mod body;
 mod check;
 mod document;
+mod files;
 mod generate;
 mod keys;
 mod paths;
 mod security;
+mod syntax;
 #[cfg(test)]
 mod tests;
 
@@ -49,18 +52,18 @@ struct Endpoint {
 impl Api {
     /// Reads a document. `base_path` replaces the path of its servers.
     pub(crate) fn load(file: &Path, base_path: Option<&str>) -> Result<Self, Diagnostic> {
-        Self::parse(file, &document::read(file)?, base_path)
+        Self::parse(file, &files::read(file)?, base_path)
     }
 
     fn parse(file: &Path, text: &str, base_path: Option<&str>) -> Result<Self, Diagnostic> {
         let error = |message| Diagnostic::of_file(file, "openapi", message);
-        let document = &Document::parse(text).map_err(error)?;
+        let document = &Document::parse(file, text).map_err(error)?;
         let (security, doubts) = Default::default();
         let mut reader = Reader { document, base_path, security, doubts };
         let endpoints = reader.endpoints().map_err(error)?;
         let warning = |message| Diagnostic { severity: Severity::Warning, ..error(message) };
         Ok(Self {
-            title: document.root["info"]["title"].as_str().unwrap_or("an API").to_owned(),
+            title: document.root()["info"]["title"].as_str().unwrap_or("an API").to_owned(),
             endpoints,
             security: reader.security,
             warnings: reader.doubts.into_iter().map(warning).collect(),
@@ -79,10 +82,10 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn endpoints(&mut self) -> Result<Vec<Endpoint>, String> {
         let (document, mut endpoints) = (self.document, Vec::new());
-        for (name, scheme) in members(&document.root["components"]["securitySchemes"]) {
+        for (name, scheme) in members(document.security_schemes()?) {
             self.security.add_scheme(name, document.resolve(scheme)?);
         }
-        for (path, own) in members(&document.root["paths"]).filter(|it| !it.0.starts_with("x-")) {
+        for (path, own) in document.paths()? {
             let item = PathItem { own, target: document.resolve(own)? };
             if !path.starts_with('/') || !(item.target.is_object() || item.target.is_null()) {
                 return Err(format!("the path {path:?} must start with \"/\" and hold an object"));
@@ -105,20 +108,21 @@ impl<'a> Reader<'a> {
         path: &str,
         item: PathItem<'a>,
     ) -> Result<Option<Endpoint>, String> {
-        let (document, root) = (self.document, &self.document.root);
+        let (document, root) = (self.document, self.document.root());
         let Some(operation) = item.get(method) else { return Ok(None) };
         let operation = document.resolve(operation)?;
         if !operation.is_object() {
             return Err("an operation must be an object; check its indentation".to_owned());
         }
         let parameters = document.parameters(item.get("parameters"), operation)?;
-        let key = Key::read(document, &parameters, &operation["requestBody"], &mut self.doubts);
+        let key = Key::read(document, method, &parameters, operation, &mut self.doubts);
         let lists = [operation.get("servers"), item.get("servers"), root.get("servers")];
         let mut lists = lists.into_iter().flatten().filter_map(Value::as_array);
         let server = self.server(lists.find(|it| !it.is_empty()).map_or(&[], Vec::as_slice));
         let path = server.path + path;
         let route = match method {
-            "POST" | "PATCH" => paths::route(method, &path).ok_or("no \"match\" can express it"),
+            "POST" | "PATCH" => paths::route(method, &paths::expand(&path, &parameters))
+                .ok_or("no \"match\" can express it"),
             _ if key.is_declared() => Err("oncegate protects only POST and PATCH"),
             _ => return Ok(None),
         };
@@ -132,7 +136,8 @@ impl<'a> Reader<'a> {
 
     /// The first of these servers, with the base path that the user chose.
     fn server(&mut self, servers: &[Value]) -> Server {
-        let mut servers = servers.iter().map(Server::read);
+        let swagger = self.document.is_swagger().then(|| Server::of_swagger(self.document.root()));
+        let mut servers = swagger.into_iter().chain(servers.iter().map(Server::read));
         let first = servers.next().unwrap_or_default();
         if let Some(path) = self.base_path {
             return Server { path: paths::prefix(path), ..first };

@@ -31,6 +31,7 @@ mod event_recipes;
 mod expect;
 mod files;
 mod fingerprint_rules;
+mod from_openapi;
 mod full_disk;
 mod graphql;
 mod grpc;

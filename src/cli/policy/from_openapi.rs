@@ -10,7 +10,7 @@ use crate::config::{ConfigError, Diagnostic, Severity};
 
 #[derive(Debug, Args)]
 pub(super) struct FromOpenapiArgs {
-    /// OpenAPI 3.0 or 3.1 document, in JSON or YAML
+    /// OpenAPI 3 or Swagger 2.0 document, in JSON or YAML
     file: PathBuf,
     /// The prefix of the routes at the gateway [default: the path of the document's first server]
     #[arg(long, value_name = "PATH")]
@@ -21,8 +21,8 @@ pub(super) fn run(args: &FromOpenapiArgs) -> Result<(), CliError> {
     let api = Api::load(&args.file, args.base_path.as_deref()).map_err(ConfigError::from)?;
     print_warnings(&api.warnings);
     let error = |message| Diagnostic::of_file(&args.file, "openapi", message);
-    let (policy, omitted) = api.policy().map_err(|it| ConfigError::from(error(it)))?;
-    for message in omitted {
+    let (policy, warnings) = api.policy().map_err(|it| ConfigError::from(error(it)))?;
+    for message in warnings {
         eprintln!("{}", Diagnostic { severity: Severity::Warning, ..error(message) });
     }
     print!("{policy}");

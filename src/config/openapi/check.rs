@@ -7,6 +7,7 @@ use http::HeaderMap;
 use http::header::HOST;
 use toml::de::DeTable;
 
+use super::keys::advice;
 use super::{Api, Endpoint};
 use crate::config::policy::route_lists;
 use crate::config::syntax::diagnostic::Diagnostics;
@@ -29,11 +30,31 @@ pub(crate) fn check(apis: &[Api], file: &Path, text: &str, policy: &Policy) -> V
     let mut findings = diagnostics.conclude(Some(())).map_or_else(|it| it.findings, |it| it.1);
     for endpoint in endpoints().filter(|it| it.key.is_declared()) {
         let Some((severity, why)) = gap(policy, endpoint) else { continue };
-        let message = format!("\"{}\" takes an idempotency key, but {why}", endpoint.label);
+        let (severity, takes) = match endpoint.key.is_inferred {
+            true => (Severity::Warning, "seems to take"),
+            false => (severity, "takes"),
+        };
+        let message = format!("\"{}\" {takes} an idempotency key, but {why}", endpoint.label);
         let finding = Diagnostic::of_file(file, "unprotected-route", message);
         findings.push(Diagnostic { severity, ..finding });
     }
+    for message in endpoints().filter_map(|it| unread_suggestion(policy, it)) {
+        let finding = Diagnostic::of_file(file, "unprotected-route", message);
+        findings.push(Diagnostic { severity: Severity::Warning, ..finding });
+    }
     findings
+}
+
+/// Points out a possible key, unless the policy has decided where the endpoint's key is.
+fn unread_suggestion(policy: &Policy, endpoint: &Endpoint) -> Option<String> {
+    let (route, sources) = (endpoint.route.as_ref().ok()?, &endpoint.key.suggestions);
+    let (first, settings) = (sources.first()?, operation(policy, route, &endpoint.host).settings);
+    let mut headers = sources.iter().filter_map(|it| it.strip_prefix("header:"));
+    let is_decided = settings.required
+        || settings.is_exempt
+        || !(settings.keys.client.is_empty() && settings.keys.natural.is_empty())
+        || headers.any(|name| settings.headers.iter().any(|own| own == name));
+    (!is_decided).then(|| format!("{}: {}", endpoint.label, advice(first)))
 }
 
 /// Every route of a valid policy, with its source span.

@@ -1,98 +1,100 @@
-//! Parses an OpenAPI document in JSON or YAML, and follows the references within it.
+//! An OpenAPI or Swagger document, and the references within it.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use serde_saphyr::{NonFiniteFloatPolicy, UserMessageFormatter};
 
-use crate::config::Diagnostic;
-use crate::config::syntax::pasted;
-use crate::net::text_file;
-
-/// About five times the size of GitHub's document.
-const BYTES_MAX: usize = 64 << 20;
-
-/// The most values in a YAML document.
-const NODES_MAX: usize = 5_000_000;
+use super::files::{self, FILE_INDEX, File};
+use super::syntax::EXPECTED;
 
 /// The longest chain of references.
 const HOPS_MAX: usize = 32;
 
-/// The values of a parameter's `in`. The last three are those of other versions of OpenAPI.
+/// The values of a parameter's `in`. The last two are those of Swagger.
 const PLACES: [&str; 7] = ["header", "query", "cookie", "path", "querystring", "body", "formData"];
 
 pub(super) struct Document {
-    pub(super) root: Value,
+    /// The first is the document itself.
+    files: Vec<File>,
 }
 
 /// A parameter of an operation.
 pub(super) struct Parameter<'a> {
-    /// `header`, `query`, `cookie` or `path`.
+    /// One of [`PLACES`].
     pub(super) place: &'a str,
     pub(super) name: &'a str,
     pub(super) is_required: bool,
-}
-
-pub(super) fn read(file: &Path) -> Result<String, Diagnostic> {
-    let is_url = file.starts_with("http:") || file.starts_with("https:");
-    text_file::read(file, BYTES_MAX).map_err(|error| match error.kind() {
-        ErrorKind::FileTooLarge => {
-            let message = format!(
-                "the document exceeds the limit of {} MiB; use a version whose \"$ref\"s are not \
-                 expanded, or split it",
-                BYTES_MAX >> 20
-            );
-            Diagnostic::of_file(file, "too-large", message)
-        }
-        _ if is_url => {
-            Diagnostic::of_file(file, "unreadable", "URLs are not fetched; download the file first")
-        }
-        _ => Diagnostic::of_file(file, "unreadable", error.to_string()),
-    })
+    pub(super) definition: &'a Value,
 }
 
 impl Document {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        const EXPECTED: &str = "expected an OpenAPI 3.0 or 3.1 document in JSON or YAML";
-        let root = match text.trim_start().chars().next() {
-            None => return Err(format!("the file is empty; {EXPECTED}")),
-            Some('<') => return Err(format!("the file is HTML or XML; {EXPECTED}")),
-            Some('/') => return Err("JSON allows no comments; remove the first line".to_owned()),
-            Some('{') => serde_json::from_str(text)
-                .map_err(|it| syntax_error(text, it.line(), format!("invalid JSON: {it}")))?,
-            Some(_) => yaml(text)?,
-        };
+    pub(super) fn parse(file: &Path, text: &str) -> Result<Self, String> {
+        let document = Self { files: files::load(file, text)? };
+        let root = document.root();
+        let (field, major) =
+            if document.is_swagger() { ("swagger", "2") } else { ("openapi", "3") };
         // YAML reads an unquoted `3.1` as a number.
-        let version = root.get("openapi").map(|it| it.to_string().replace('"', ""));
-        match version {
-            Some(version) if version.split('.').next() != Some("3") => {
-                Err(format!("\"openapi\" is {version:.20}; {EXPECTED}"))
+        match root.get(field).map(|it| it.to_string().replace('"', "")) {
+            Some(version) if version.split('.').next() != Some(major) => {
+                Err(format!("\"{field}\" is {version:.20}; {EXPECTED}"))
             }
-            Some(_) if root["paths"].is_object() => Ok(Self { root }),
+            Some(_) if root["paths"].is_object() => Ok(document),
             Some(_) => Err("the document has no \"paths\", so it describes no route".to_owned()),
-            None if root.get("swagger").is_some() => {
-                Err("this is a Swagger 2.0 document; convert it to OpenAPI 3 first".to_owned())
-            }
             None => Err(format!("the file has no \"openapi\" field; {EXPECTED}")),
         }
     }
 
+    pub(super) fn root(&self) -> &Value {
+        self.files[0].as_ref().unwrap_or(&Value::Null)
+    }
+
+    pub(super) fn is_swagger(&self) -> bool {
+        self.root().get("swagger").is_some() && self.root().get("openapi").is_none()
+    }
+
     /// The target of a reference, or the value itself if it is none.
-    pub(super) fn resolve<'a>(&'a self, start: &'a Value) -> Result<&'a Value, String> {
-        let mut value = start;
-        for _ in 0..HOPS_MAX {
-            let Some(target) = value.get("$ref") else { return Ok(value) };
-            let target = target.as_str().ok_or("a \"$ref\" must be a string in quotes")?;
-            let pointer = target.strip_prefix('#').ok_or_else(|| {
-                format!("{target:?} is in another file; bundle the document into one file first")
-            })?;
-            let found = self.root.pointer(&percent_decode_str(pointer).decode_utf8_lossy());
-            value = found.ok_or_else(|| format!("the reference {target:?} points to nothing"))?;
+    pub(super) fn resolve<'a>(&'a self, value: &'a Value) -> Result<&'a Value, String> {
+        self.follow(value, &mut 0)
+    }
+
+    fn follow<'a>(&'a self, value: &'a Value, hops: &mut usize) -> Result<&'a Value, String> {
+        let Some(target) = value.get("$ref") else { return Ok(value) };
+        let linked = target.as_str().zip(value[FILE_INDEX].as_u64());
+        let (target, index) = linked.ok_or("a \"$ref\" must be a string in quotes")?;
+        *hops += 1;
+        if *hops > HOPS_MAX {
+            return Err(format!("the reference {target:?} is circular"));
         }
-        Err(format!("the reference {} is circular", start["$ref"]))
+        let (name, pointer) = target.split_once('#').unwrap_or((target, ""));
+        let file = self.files[index as usize].as_ref();
+        let mut found = file.map_err(|why| format!("cannot read {name:?}: {why}"))?;
+        let pointer = percent_decode_str(pointer).decode_utf8_lossy();
+        for step in pointer.split('/').filter(|it| !it.is_empty()).map(|it| format!("/{it}")) {
+            // A whole section, such as `schemas`, may itself be a reference.
+            if found.pointer(&step).is_none() {
+                found = self.follow(found, hops)?;
+            }
+            let next = found.pointer(&step);
+            found = next.ok_or_else(|| format!("the reference {target:?} points to nothing"))?;
+        }
+        self.follow(found, hops)
+    }
+
+    pub(super) fn security_schemes(&self) -> Result<&Value, String> {
+        self.resolve(match self.is_swagger() {
+            true => &self.root()["securityDefinitions"],
+            false => &self.resolve(&self.root()["components"])?["securitySchemes"],
+        })
+    }
+
+    /// The paths, including those of a file that `paths` refers to.
+    pub(super) fn paths(&self) -> Result<BTreeMap<&String, &Value>, String> {
+        let own = &self.root()["paths"];
+        let all = members(self.resolve(own)?).chain(members(own));
+        let is_path = |name: &str| !name.starts_with("x-") && !["$ref", FILE_INDEX].contains(&name);
+        Ok(all.filter(|it| is_path(it.0)).collect())
     }
 
     /// The parameters of an operation, and those `of_path` that it does not override.
@@ -116,53 +118,11 @@ impl Document {
                 let is_required = value.get("required").map_or(Some(false), Value::as_bool);
                 let is_required = is_required
                     .ok_or_else(|| format!("\"required\" of {name:?} must be true or false"))?;
-                all.insert((place, name.to_lowercase()), Parameter { place, name, is_required });
+                let parameter = Parameter { place, name, is_required, definition: value };
+                all.insert((place, name.to_lowercase()), parameter);
             }
         }
         Ok(all.into_values().collect())
-    }
-}
-
-fn yaml(text: &str) -> Result<Value, String> {
-    let options = serde_saphyr::options! {
-        // In YAML 1.2, which OpenAPI uses, a parameter can be called `y` or `on`.
-        strict_booleans: true,
-        strict_indentation: false,
-        non_finite_float_policy: NonFiniteFloatPolicy::AsString,
-        with_snippet: false,
-        budget: serde_saphyr::budget! {
-            max_nodes: NODES_MAX,
-            max_events: 2 * NODES_MAX,
-            // Every route may use one anchor. The other limits still bound what aliases expand to.
-            enforce_alias_anchor_ratio: false,
-        },
-    };
-    let root = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let line = error.location().map_or(0, |it| it.line() as usize);
-        let message = error.render_with_formatter(&UserMessageFormatter);
-        syntax_error(text, line, format!("invalid YAML: {message}"))
-    })?;
-    // YAML takes such indentation for part of a name, and would silently misplace a route.
-    match indented_name(&root) {
-        Some(name) => Err(format!("{name:?} is indented with non-breaking spaces; replace them")),
-        None => Ok(root),
-    }
-}
-
-fn indented_name(value: &Value) -> Option<&str> {
-    members(value).find_map(|(name, value)| match name.starts_with('\u{a0}') {
-        true => Some(name.trim()),
-        false => indented_name(value),
-    })
-}
-
-/// Adds the likely cause to the message of an error on this 1-based line.
-fn syntax_error(text: &str, line: usize, message: String) -> String {
-    // A YAML parser may notice the error only on the next line.
-    let mut lines = text.lines().zip(1_usize..).take(line).skip(line.saturating_sub(2));
-    match lines.find_map(|(text, number)| pasted::explain(text).zip(Some(number))) {
-        Some(((_, cause), number)) => format!("{message}; see line {number}: {cause}"),
-        None => message,
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use super::keys::advice;
 use super::security::Security;
 use super::{Api, Endpoint};
 use crate::config::{Kind, Policy, Route};
@@ -75,9 +76,10 @@ struct Group<'a> {
 }
 
 impl Api {
-    /// The text of a valid policy, and a warning for each route that it does not list.
+    /// The text of a valid policy, and warnings about the routes, keys and cookies in doubt.
     pub(crate) fn policy(&self) -> Result<(String, Vec<String>), String> {
-        let (groups, omitted) = self.groups();
+        let (groups, mut warnings) = self.groups();
+        warnings.extend(self.key_warnings());
         if groups.is_empty() {
             return Err("the document has no POST or PATCH route that a policy can list".into());
         }
@@ -87,13 +89,35 @@ impl Api {
         text += &passthrough(&self.security);
         text += &self.defaults();
         text += MONEY;
-        text.extend(omitted.iter().map(|it| comment(&format!("DECIDE: {it}."))));
+        text.extend(warnings.iter().map(|it| comment(&format!("DECIDE: {it}."))));
         text.extend(groups.iter().map(|(group, routes)| operation(group, routes)));
         if let Err(refused) = Policy::parse(Path::new(""), &text) {
             let reasons: Vec<_> = refused.findings.into_iter().map(|it| it.message).collect();
             return Err(format!("the document gives no valid policy: {}", reasons.join("; ")));
         }
-        Ok((text, omitted))
+        warnings.extend(self.security.cookie_warnings());
+        Ok((text, warnings))
+    }
+
+    /// One warning for each uncertain key, with the routes that have it.
+    fn key_warnings(&self) -> Vec<String> {
+        let mut routes = BTreeMap::<_, Vec<&str>>::new();
+        for Endpoint { label, key, .. } in self.endpoints.iter().filter(|it| it.route.is_ok()) {
+            let inferred = key.fields.iter().filter(|_| key.is_inferred).map(|field| {
+                format!(
+                    "\"{field}\" is taken for the idempotency key; remove it from \"key_from\" if \
+                     different requests can share its value"
+                )
+            });
+            for text in inferred.chain(key.suggestions.iter().map(|it| advice(it))) {
+                routes.entry(text).or_default().push(label);
+            }
+        }
+        let warnings = routes.into_iter().map(|(text, labels)| match labels.len() {
+            ..=3 => format!("{}: {text}", labels.join(", ")),
+            count => format!("{} and {} other routes: {text}", labels[0], count - 1),
+        });
+        warnings.collect()
     }
 
     /// Whether the document says which routes need a credential. If it says so of none, it has
@@ -156,6 +180,7 @@ fn passthrough(security: &Security) -> String {
         text += &comment(&format!("DECIDE: the scheme {scheme:?} uses no header or cookie."));
         text += &comment("Let a proxy name its callers, with [auth.trusted_header].");
     }
+    text.extend(security.cookie_warnings().map(|it| comment(&format!("DECIDE: {it}."))));
     text += &format!("from = {}\n", list(security.sources()));
     text += if security.is_stable() { STABLE } else { ROTATING };
     text + if security.has_tokens { TOKENS } else { "" }

@@ -3,6 +3,7 @@
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
+use super::document::Parameter;
 use crate::config::{Route, normalize_path};
 
 /// What clients encode in a path, apart from non-ASCII text.
@@ -19,6 +20,18 @@ pub(super) struct Server {
 }
 
 impl Server {
+    pub(super) fn of_swagger(root: &Value) -> Self {
+        let text = |field: &str| root[field].as_str().unwrap_or_default().trim();
+        // Some documents put a part of the path in the host.
+        let url = format!("{}{}", text("host"), prefix(text("basePath")));
+        let (host, path) = url
+            .rsplit("://")
+            .next()
+            .and_then(|it| it.split_once('/'))
+            .unwrap_or((url.as_str(), ""));
+        Self { host: host.to_owned(), path: prefix(path) }
+    }
+
     /// Reads a server object. Its variables take their defaults.
     pub(super) fn read(server: &Value) -> Self {
         let mut url = String::new();
@@ -53,6 +66,31 @@ pub(super) fn prefix(path: &str) -> String {
 /// Some documents add a query or a fragment to tell two operations on one path apart.
 fn without_query(path: &str) -> &str {
     path.split(['?', '#']).next().unwrap_or_default()
+}
+
+/// Spells out the parameters that span segments. grpc-gateway writes one as `{name=shops/*}`, or as
+/// `{name}` with the pattern `shops/[^/]+`.
+pub(super) fn expand(template: &str, parameters: &[Parameter<'_>]) -> String {
+    let pattern = |name: &str| {
+        let own = parameters.iter().find(|it| it.place == "path" && it.name == name)?.definition;
+        let pattern = own["pattern"].as_str().or(own["schema"]["pattern"].as_str())?;
+        let pattern = pattern.trim_matches(['^', '$']).replace("[^/]+", "*").replace(".+", "**");
+        pattern.contains('/').then_some(pattern)
+    };
+    let expanded = |part: &str| {
+        let (before, name) = part.strip_suffix('}')?.split_once('{')?;
+        let (name, pattern) = match name.split_once('=') {
+            Some((name, pattern)) => (name, pattern.to_owned()),
+            None => (name, pattern(name)?),
+        };
+        let is_literal = |it: char| it.is_alphanumeric() || "-_".contains(it);
+        let segments = pattern.split('/').enumerate().map(|(index, text)| match text {
+            "*" | "**" => Some(format!("{{{}{name}_{index}}}", &text[1..])),
+            _ => (!text.is_empty() && text.chars().all(is_literal)).then(|| text.to_owned()),
+        });
+        Some(before.to_owned() + &segments.collect::<Option<Vec<_>>>()?.join("/"))
+    };
+    template.split_inclusive('}').map(|it| expanded(it).unwrap_or_else(|| it.to_owned())).collect()
 }
 
 /// The narrowest route that matches every request to this path template.

@@ -15,6 +15,11 @@ const CREDENTIAL_WORDS: [&str; 5] = ["apikey", "auth", "secret", "session", "tok
 /// How the name of a header that selects an account ends, apart from `-Id`.
 const ACCOUNT_WORDS: [&str; 5] = ["account", "org", "organization", "tenant", "workspace"];
 
+/// The cookies of Google, Meta, Microsoft, Hotjar, HubSpot, Segment and Matomo analytics. A final
+/// `*` matches the rest of a name. Any other cookie may be a session.
+const ANALYTICS_COOKIES: &str = "_ga _ga_* _gat _gat_* _gid _gcl_* __utm* _fbc _fbp _clck _clsk \
+    _uetsid _uetvid _hjSession* __hssc __hstc hubspotutk ajs_anonymous_id _pk_id.* _pk_ses.*";
+
 /// What the security schemes and parameters of a document say about its callers.
 #[derive(Debug, Default)]
 pub(super) struct Security {
@@ -23,6 +28,8 @@ pub(super) struct Security {
     /// Whether a security scheme names one of them.
     pub(super) is_declared: bool,
     may_rotate: bool,
+    /// The cookies that count as credentials, although the document does not say that they are.
+    doubtful_cookies: BTreeSet<String>,
     /// Whether callers have tokens that `[auth.jwt]` may be able to verify.
     pub(super) has_tokens: bool,
     /// The schemes whose credential is neither a header nor a cookie.
@@ -37,6 +44,7 @@ impl Security {
         let word = |field: &str| text(field).to_ascii_lowercase();
         let (source, is_stable) = match (text("type"), text("in")) {
             ("http", _) => (AUTHORIZATION.to_owned(), word("scheme") == "basic"),
+            ("basic", _) => (AUTHORIZATION.to_owned(), true),
             ("oauth2" | "openIdConnect", _) => (AUTHORIZATION.to_owned(), false),
             // Documents also declare tokens in this way, so only a name like "Api-Key" is stable.
             ("apiKey", place @ ("header" | "cookie")) => {
@@ -53,7 +61,8 @@ impl Security {
     }
 
     /// Frameworks list a credential that the handler reads by itself as an ordinary parameter.
-    pub(super) fn add_parameter(&mut self, Parameter { place, name, .. }: &Parameter<'_>) {
+    pub(super) fn add_parameter(&mut self, parameter: &Parameter<'_>) {
+        let Parameter { place, name, is_required, .. } = parameter;
         let letters = name.to_ascii_lowercase().replace(['-', '_'], "");
         let has = |words: &[&str]| words.iter().any(|word| letters.contains(word));
         if is_key_name(name) || has(&["csrf", "xsrf"]) {
@@ -71,9 +80,33 @@ impl Security {
             {
                 _ = self.accounts.insert(format!("header:{name}"))
             }
-            "cookie" => self.may_rotate |= self.sources.insert(format!("cookie:{name}")),
+            "cookie" if is_analytics(name) => {
+                self.doubtful_cookies.extend((!self.is_declared).then(|| (*name).to_owned()));
+            }
+            "cookie" => {
+                let is_new = self.sources.insert(format!("cookie:{name}"));
+                self.may_rotate |= is_new;
+                if is_new && !(*is_required && has(&CREDENTIAL_WORDS)) {
+                    self.doubtful_cookies.insert((*name).to_owned());
+                }
+            }
             _ => {}
         }
+    }
+
+    pub(super) fn cookie_warnings(&self) -> impl Iterator<Item = String> {
+        self.doubtful_cookies.iter().map(|name| {
+            let remedy = match self.is_declared {
+                true => format!("remove \"cookie:{name}\" from \"from\""),
+                false => {
+                    "list only the cookies that do in \"from\", without \"header:Cookie\"".into()
+                }
+            };
+            format!(
+                "the cookie \"{name}\" counts as a credential on every route, so a retry in which \
+                 it has changed gets 422; unless it identifies a user, {remedy}"
+            )
+        })
     }
 
     /// The value of `from`. Without a scheme, it includes the usual places.
@@ -88,4 +121,9 @@ impl Security {
     pub(super) fn is_stable(&self) -> bool {
         self.is_declared && !self.may_rotate
     }
+}
+
+fn is_analytics(cookie: &str) -> bool {
+    let mut names = ANALYTICS_COOKIES.split(' ');
+    names.any(|name| name.strip_suffix('*').map_or(name == cookie, |it| cookie.starts_with(it)))
 }

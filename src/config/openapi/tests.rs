@@ -139,10 +139,10 @@ fn bad_documents_get_their_cause() {
         ("openapi:\u{a0}3.1.0\npaths: {}", "non-breaking"),
         ("// exported\n{}", "no comments"),
         ("openapi: 3.1.0\npaths: {/a: {post: {parameters: [{name: a, in: head}]}}}", "\"in\" of"),
-        ("swagger: '2.0'", "Swagger 2.0"),
+        ("swagger: '1.2'", "is 1.2"),
         ("openapi: 4.0.0", "is 4.0.0"),
         ("openapi: 3.1.0", "no \"paths\""),
-        (&reference("a.yaml"), "another file"),
+        (&reference("a.yaml"), "in no folder"),
         (&reference("#/b"), "points to nothing"),
         (&reference("#/paths/~1a"), "circular"),
     ] {
