@@ -36,7 +36,9 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
     let browser = Scenario::find("pages.cjs");
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::single(console_policy(), upstream.address).start().await;
+        let idle: Vec<_> = (0..30).map(|number| format!("POST /idle/{number}")).collect();
+        let rules = format!("{}\n[[operation]]\nmatch = {idle:?}\n", console_policy());
+        let cluster = Setup::single(rules, upstream.address).start().await;
         let (gateway, ops) = (cluster.gateway(0), Admin("ops", cluster.api(0)));
         ops.features_active().await;
         let note = json!("<img src=x>\"\u{202e}\u{9b}");

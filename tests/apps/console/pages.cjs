@@ -3,6 +3,30 @@
 const assert = require("node:assert/strict");
 const { check, click, run, see } = require("./browser.cjs");
 
+async function operations(page, press) {
+  // Real counts expire after a minute, so the order is checked with fixed ones.
+  await page.route("**/v1/admin/stats*", async (route) => {
+    const json = await (await route.fetch()).json();
+    json.operations["POST /idle/29"] = { requests: { executed: 900 }, errors: {} };
+    json.operations["POST /idle/28"] = { requests: {}, errors: { "key-reused": 800 } };
+    await route.fulfill({ json });
+  });
+  const links = page.getByRole("region", { name: "Operations" }).getByRole("link");
+  await check(page, "key-reused");
+  const names = await links.allInnerTexts();
+  assert.deepEqual([names.length, names[0], names[1]], [25, "POST /idle/29", "POST /idle/28"]);
+  await page.unrouteAll({ behavior: "wait" });
+  await click(page, "Show more");
+  assert.equal(await links.count(), 33);
+  await press("f");
+  await page.keyboard.insertText("SHADOW /refunds");
+  assert.deepEqual(await links.allInnerTexts(), ["<img src=x> refunds"]);
+  await press("Tab", "j", "Enter");
+  await check(page, /would execute|could not be checked/);
+  await page.goBack();
+  await see(page, /^1 operation$/);
+}
+
 run(async (signIn, [address]) => {
   const page = await signIn(address, "wrong");
   const press = async (...keys) => {
@@ -13,8 +37,7 @@ run(async (signIn, [address]) => {
   await press("Enter");
   await check(page, "Requests per second");
   await press("4");
-  await check(page, /would execute|could not be checked/);
-  await see(page, "<img src=x> refunds");
+  await operations(page, press);
   await page.emulateMedia({ colorScheme: "dark" });
   await press("5");
   await check(page, "Traffic sources");

@@ -4,51 +4,45 @@ import { card, cells, code, table } from "./components.js";
 import { h } from "./dom.js";
 import { integer, percent, sum } from "./format.js";
 
-const COLUMNS = [
-  "Operation",
-  "Executed",
-  "Replayed",
-  "Released",
-  "Passed",
-  "Errors",
-  "Error codes",
-];
+export const COUNT_COLUMNS = ["Executed", "Replayed", "Released", "Passed", "Errors"];
 
 /** @param {Record<string, number>} counts */
 const total = (counts) => sum(Object.values(counts));
 
-/** @type {(stats: Stats, limit?: number) => Element} */
-export function trafficCard({ operations }, limit = Infinity) {
-  const active = Object.entries(operations)
-    .map(([name, { requests = {}, errors = {} }]) => ({
-      name,
-      requests,
-      errors,
-      count: total(requests) + total(errors),
-    }))
-    .filter((it) => it.count > 0)
-    .sort((a, b) => b.count - a.count);
-  const rows = active.slice(0, limit).map(({ name, requests, errors, count }) => {
-    const counts = ["executed", "replayed", "released", "passed"].map((outcome) =>
+/** @param {OperationStats} stats */
+export const requestCount = ({ requests = {}, errors = {} }) => total(requests) + total(errors);
+
+/** @type {(stats: OperationStats) => Child[]} The values of `COUNT_COLUMNS`. */
+export function counts(stats) {
+  const { requests = {}, errors = {} } = stats;
+  const failed = total(errors);
+  return [
+    ...["executed", "replayed", "released", "passed"].map((outcome) =>
       requests[outcome] ? integer(requests[outcome]) : h("span.muted", {}, 0),
-    );
-    const failed = total(errors);
-    const codes = Object.entries(errors)
-      .sort(([, a], [, b]) => b - a)
-      .map(([problem, times]) => h("span", {}, code(problem), h("span.muted", {}, integer(times))));
-    return h(
-      "tr",
-      { "data-key": name },
-      cells([
-        name || h("span.muted", {}, "All other routes"),
-        ...counts,
-        failed
-          ? h("span.toned.bad", {}, `${integer(failed)} (${percent(failed, count)})`)
-          : h("span.muted", {}, 0),
-        h("div.row", {}, codes),
-      ]),
-    );
+    ),
+    failed
+      ? h("span.toned.bad", {}, `${integer(failed)} (${percent(failed, requestCount(stats))})`)
+      : h("span.muted", {}, 0),
+  ];
+}
+
+/** @param {OperationStats} stats */
+export const errorCodes = ({ errors = {} }) =>
+  Object.entries(errors)
+    .sort(([, a], [, b]) => b - a)
+    .map(([problem, times]) => h("span", {}, code(problem), h("span.muted", {}, integer(times))));
+
+/** @type {(stats: Stats, limit: number) => Element} */
+export function trafficCard({ operations }, limit) {
+  const active = Object.entries(operations)
+    .filter(([, stats]) => requestCount(stats) > 0)
+    .sort(([, a], [, b]) => requestCount(b) - requestCount(a));
+  const rows = active.slice(0, limit).map(([name, stats]) => {
+    const label = name || h("span.muted", {}, "All other routes");
+    const codes = h("div.row", {}, errorCodes(stats));
+    return h("tr", { "data-key": name }, cells([label, ...counts(stats), codes]));
   });
+  const columns = ["Operation", ...COUNT_COLUMNS, "Error codes"];
   return card(
     "Traffic by operation",
     [
@@ -56,7 +50,7 @@ export function trafficCard({ operations }, limit = Infinity) {
       active.length > limit && h("a", { href: "#/operations" }, `All ${active.length}`),
     ],
     rows.length
-      ? h("div.traffic", {}, table("Traffic by operation", COLUMNS, rows))
+      ? h("div.traffic", {}, table("Traffic by operation", columns, rows))
       : h("p.muted", {}, "No requests."),
   );
 }

@@ -1,4 +1,4 @@
-// The policy's operations, with their terms and shadow mode results.
+// A table of the policy's operations, and each one's terms and shadow mode results.
 
 import * as api from "../api.js";
 import {
@@ -6,6 +6,7 @@ import {
   block,
   breakdown,
   card,
+  cells,
   code,
   coverage,
   empty,
@@ -13,12 +14,22 @@ import {
   input,
   notice,
   pageHeader,
+  table,
 } from "../components.js";
 import { h, withValues } from "../dom.js";
-import { duration } from "../format.js";
-import { trafficCard } from "../traffic.js";
+import { duration, integer, plural, withQuery } from "../format.js";
+import { COUNT_COLUMNS, counts, errorCodes, requestCount } from "../traffic.js";
 
-const SHOWN_MAX = 50;
+const PATH = "#/operations";
+const ROWS_AT_FIRST = 25;
+const MORE_ROWS = 100;
+
+/**
+ * @typedef {object} Row
+ * @property {string} name
+ * @property {OperationSummary} [operation] Missing if only the traffic has this name.
+ * @property {OperationStats | null} stats Null for an admin who is limited to tenants.
+ */
 
 /** @type {OperationStats} */
 const UNMEASURED = {
@@ -40,54 +51,121 @@ const VERDICTS = {
 };
 
 /** @type {(context: PageContext) => PageLoader} */
-export function operationsPage({ admin, redraw }) {
-  let query = "";
+export function operationsPage({ admin, params, redraw }) {
+  let [query, shown] = [params.q ?? "", ROWS_AT_FIRST];
   const filter = withValues((values) => {
-    query = values.query.toLowerCase();
+    [query, shown] = [values.query, ROWS_AT_FIRST];
     redraw();
+    // The browser's Back button then returns from an operation to the same search.
+    history.replaceState(null, "", withQuery(PATH, { q: query }));
   });
+  const showMore = () => {
+    shown += MORE_ROWS;
+    redraw();
+  };
   return async () => {
     const [{ operations }, stats] = await Promise.all([
       api.operations(),
       admin.tenants ? null : api.stats(),
     ]);
-    const measured = new Map(Object.entries(stats?.operations ?? {}));
-    /** @param {OperationSummary} operation */
-    const results = ({ name }) => stats && (measured.get(name) ?? UNMEASURED);
+    const rows = busiestFirst(operations, stats);
+    /** @param {Element} action */
+    const header = (action) => {
+      const source = stats && [", with results from the whole cluster · ", coverage(stats)];
+      return pageHeader("Operations", ["Terms of the active policy", source], action);
+    };
+    if ("name" in params) {
+      const row = rows.find((it) => it.name === params.name);
+      return () => [
+        header(h("a.button", { href: PATH }, "All operations")),
+        row?.operation
+          ? h("div.operation", {}, operationCard(row.operation, row.stats))
+          : empty("routes", "No such operation", "The active policy does not list it."),
+      ];
+    }
     return () => {
-      const matches = operations.filter((it) =>
-        `${it.name} ${route(it)} ${it.mode}`.toLowerCase().includes(query),
-      );
-      const search = input("query", "", {
-        placeholder: "Name, route or mode",
+      const search = input("query", params.q, {
+        placeholder: "Route, mode or error",
         "aria-label": "Filter operations",
         "aria-keyshortcuts": "f",
       });
+      const matches = rows.filter((it) => isMatch(it, query));
+      const more = `Show more (${integer(matches.length - shown)} left)`;
       return [
-        pageHeader(
-          "Operations",
-          [
-            "Terms of the active policy",
-            stats && [", with results from the whole cluster · ", coverage(stats)],
-          ],
-          h("form", { oninput: filter, onsubmit: filter }, search),
-        ),
-        stats && !query && trafficCard(stats),
-        matches
-          .slice(0, SHOWN_MAX)
-          .map((it) => h("div.operation", { "data-key": it.name }, operationCard(it, results(it)))),
-        matches.length > SHOWN_MAX &&
-          h("p.muted", {}, `Showing ${SHOWN_MAX} of ${matches.length}. Filter to see the others.`),
-        matches.length === 0 &&
-          empty(
-            "routes",
-            "No matching operations",
-            "Change the filter, or add an [[operation]] to the policy.",
-          ),
+        header(h("form", { oninput: filter, onsubmit: filter }, search)),
+        list(matches, shown),
+        matches.length > shown && h("div.row", {}, h("button", { onclick: showMore }, more)),
       ];
     };
   };
 }
+
+/** @type {(operations: OperationSummary[], stats: Stats | null) => Row[]} */
+function busiestFirst(operations, stats) {
+  const listed = new Map(operations.map((it) => [it.name, it]));
+  const measured = new Map(Object.entries(stats?.operations ?? {}));
+  /** @param {string} name */
+  const results = (name) => measured.get(name) ?? UNMEASURED;
+  /** @param {string} name */
+  const path = (name) => listed.get(name)?.terms.path ?? name;
+  return [...new Set([...listed.keys(), ...measured.keys()])]
+    .filter((name) => listed.has(name) || requestCount(results(name)) > 0)
+    .sort((a, b) => path(a).localeCompare(path(b)))
+    .sort((a, b) => requestCount(results(b)) - requestCount(results(a)))
+    .map((name) => ({ name, operation: listed.get(name), stats: stats && results(name) }));
+}
+
+/** @type {(row: Row, query: string) => boolean} */
+function isMatch({ name, operation, stats }, query) {
+  const terms = operation ? [route(operation), modeName(operation)] : [];
+  const text = [title(name), ...terms, ...Object.keys(stats?.errors ?? {})].join(" ").toLowerCase();
+  return query.split(" ").every((word) => text.includes(word.toLowerCase()));
+}
+
+/** @type {(rows: Row[], shown: number) => Element} */
+function list(rows, shown) {
+  if (rows.length === 0) {
+    const advice = "Change the filter, or add an [[operation]] to the policy.";
+    return empty("routes", "No matching operations", advice);
+  }
+  const columns = ["Operation", ...(rows[0].stats ? COUNT_COLUMNS : []), "Status"];
+  const content = table("Operations", columns, rows.slice(0, shown).map(tableRow));
+  return card(
+    plural(rows.length, "operation"),
+    rows[0].stats && h("small", {}, "Requests in the last minute, busiest first"),
+    h("div.traffic.operations", {}, content),
+  );
+}
+
+/** @param {Row} row */
+function tableRow({ name, operation, stats }) {
+  const href = `${PATH}?${new URLSearchParams({ name })}`;
+  const label = operation
+    ? [h("div", {}, h("a", { href }, title(name))), h("small.muted", {}, otherRoute(operation))]
+    : title(name);
+  const hasWarning = operation && stats && timeoutWarnings(operation, stats).some(Boolean);
+  const status = h(
+    "div.row",
+    {},
+    operation && modeBadge(operation),
+    operation?.terms.header.required && badge("neutral", "Key required"),
+    hasWarning && badge("warn", "Check timeouts"),
+    stats && errorCodes(stats),
+  );
+  return h("tr", { "data-key": name }, cells([label, ...(stats ? counts(stats) : []), status]));
+}
+
+/** @param {string} name */
+const title = (name) => name || "Unlisted routes";
+
+/** @param {OperationSummary} operation */
+const modeName = ({ mode }) => (mode === "shadow" ? "Shadow mode" : "Enforced");
+
+/** @param {OperationSummary} it */
+const modeBadge = (it) => badge(it.mode === "shadow" ? "accent" : "good", modeName(it));
+
+/** @type {(it: OperationSummary) => Child} The route, unless it is also the name. */
+const otherRoute = (it) => it.name !== route(it) && route(it);
 
 /** @param {OperationSummary} operation */
 const route = ({ terms }) => (terms.path ? `${terms.method} ${terms.path}` : "");
@@ -99,14 +177,10 @@ function operationCard(operation, stats) {
   const badges = [
     operation.reconciled && badge("neutral", "Reconciler"),
     operation.second_approval && badge("neutral", "Second approval"),
-    mode === "shadow" ? badge("accent", "Shadow mode") : badge("good", "Enforced"),
+    modeBadge(operation),
   ];
   return card(
-    [
-      name || "Unlisted routes",
-      " ",
-      name !== route(operation) && h("code.muted", {}, route(operation)),
-    ],
+    [title(name), " ", h("code.muted", {}, otherRoute(operation))],
     badges,
     stats && timeoutWarnings(operation, stats),
     facts({
@@ -132,7 +206,7 @@ function operationCard(operation, stats) {
   );
 }
 
-/** @type {(operation: OperationSummary, stats: OperationStats) => Child} */
+/** @type {(operation: OperationSummary, stats: OperationStats) => Child[]} */
 function timeoutWarnings({ terms }, { execution_p99_ms, held_p99_ms, lease_ms }) {
   return [
     terms.max_execution_ms < 1.5 * (execution_p99_ms ?? 0) &&
