@@ -13,10 +13,11 @@ use crate::support::http::{HttpResponse, claims, send};
 use crate::support::policy::{api_key, policy};
 use crate::support::{fresh_key, run};
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     include_str!("../../docs/guides/agents.md"),
     include_str!("../../docs/guides/webhooks.md"),
     include_str!("../../docs/guides/duplicates.md"),
+    include_str!("../../docs/guides/recipes.md"),
     include_str!("../../docs/concepts/replay.md"),
 ];
 

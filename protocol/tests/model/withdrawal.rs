@@ -2,6 +2,15 @@
 //!
 //! Every message that was sent may be applied any number of times, at any later moment, and its
 //! reply may be lost. A request may give up at any point before it delivers a grant.
+//!
+//! - Renew a grant that has another request's token before sending it. *Prevents:* its creator
+//!   withdraws a grant that a client has.
+//! - Withdraw only the request's own token, and only if its grant was not sent. *Prevents:* a
+//!   released generation executes.
+//! - Repeat the withdrawal until it releases the grant or every copy has expired. *Prevents:* a
+//!   delayed copy is granted to nobody.
+//! - Before sending or renewing a grant, check that the client is still connected. *Prevents:* a
+//!   process that was frozen grants the requests in its sockets.
 
 use std::collections::HashSet;
 
