@@ -109,7 +109,9 @@ fn under_replicated<'a>(
                 && (healthy.contains(&(**node, id.0))
                     || !reports.get(node).is_some_and(Report::was_received))
         };
-        placement.replicas.iter().filter(counts).count() < placement.goal().len().min(REPLICAS)
+        // A shard with one replica is either complete or down.
+        let wanted = placement.goal().len().min(REPLICAS);
+        wanted > 1 && placement.replicas.iter().filter(counts).count() < wanted
     };
     shards.filter(is_short).map(|(id, _)| id).collect()
 }
@@ -137,6 +139,14 @@ mod tests {
         assert_eq!(slow(&reports), BTreeSet::new(), "node 2 is down");
         reports.insert(NODES[1], reports[&NODES[2]].clone());
         assert_eq!(slow(&reports), BTreeSet::new(), "node 2 is slow too");
+    }
+
+    #[test]
+    fn only_replica_is_not_under_replicated_while_it_starts() {
+        let placement = Placement { replicas: vec![NODES[2]], next: None };
+        let reports = reports(|it| it.replicas[0].fault = Some("is behind".to_owned()));
+        let shards = [(ShardId(0), &placement)].into_iter();
+        assert!(under_replicated(shards, &NODES, &reports).is_empty());
     }
 
     #[test]
