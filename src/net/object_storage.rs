@@ -1,8 +1,8 @@
-//! Backup locations as object stores: a directory, or a bucket of S3 or a compatible service.
+//! Backup locations as object stores: a directory, or a bucket of S3, Google or Azure.
 
+mod cloud;
 mod directory;
 mod location;
-mod s3;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,14 +14,15 @@ use futures_util::{FutureExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
+pub(crate) use self::cloud::Retries;
 use self::directory::Access;
 pub(crate) use self::location::Location;
-pub(crate) use self::s3::Retries;
 
 /// The objects at a [`Location`].
 pub(crate) struct ObjectStorage {
     location: Location,
     backend: Backend,
+    must_exist: bool,
 }
 
 enum Backend {
@@ -36,10 +37,15 @@ impl ObjectStorage {
         let backend = match &location {
             Location::Directory(root) => Backend::Directory(root.clone()),
             Location::Bucket(bucket) => {
-                Backend::Bucket(s3::client(bucket, retries), bucket.prefix.clone())
+                Backend::Bucket(cloud::client(bucket, retries), bucket.prefix.clone())
             }
         };
-        Self { location, backend }
+        Self { location, backend, must_exist: false }
+    }
+
+    /// Sets whether a new cluster waits for a missing location, instead of taking it for empty.
+    pub(crate) fn must_exist(self, must_exist: bool) -> Self {
+        Self { must_exist, ..self }
     }
 
     /// The store, and the path of `name` in it.
@@ -104,7 +110,8 @@ impl cluster::backup::ObjectStore for ObjectStorage {
                 let file = object.location.as_ref().strip_prefix(&prefix)?;
                 (!file.contains('/')).then(|| format!("{folder}/{file}"))
             });
-            Ok(names.collect())
+            // Some services, such as Azurite, ignore the offset.
+            Ok(names.filter(|it| *it > name).collect())
         }
         .boxed()
     }
@@ -122,6 +129,9 @@ impl cluster::backup::ObjectStore for ObjectStorage {
 
     fn is_absent(&self) -> BoxFuture<'_, bool> {
         async move {
+            if self.must_exist {
+                return false;
+            }
             let Backend::Directory(root) = &self.backend else {
                 let is_no_bucket = |it: io::Error| it.to_string().contains(": NoSuchBucket");
                 return self.list("").await.is_err_and(is_no_bucket);

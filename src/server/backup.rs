@@ -6,21 +6,30 @@ use cluster::Client;
 use cluster::backup::run_continuously;
 use tokio::runtime::Builder;
 
+use crate::config::ProcessOptions;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 use crate::net::shutdown::Stop;
 
 /// Backs up until `stop`. Nothing waits for the thread: an interrupted round leaves the previous
 /// backup intact, and a call to a lost mount may never return.
-pub(super) fn start(client: Client, cluster: String, location: Location, stop: Stop) {
+pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
+    let Some(location) = options.backup.clone() else { return };
+    let must_exist = options.backup_must_exist;
     let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
-    let work = move || run(&client, &cluster, location, stop).unwrap_or_else(failed);
+    let work = move || run(&client, &cluster, location, must_exist, stop).unwrap_or_else(failed);
     thread::Builder::new().name("backup".to_owned()).spawn(work).map_or_else(failed, drop);
 }
 
-fn run(client: &Client, cluster: &str, location: Location, mut stop: Stop) -> io::Result<()> {
+fn run(
+    client: &Client,
+    cluster: &str,
+    location: Location,
+    must_exist: bool,
+    mut stop: Stop,
+) -> io::Result<()> {
     let runtime = Builder::new_current_thread().thread_name("backup-io").enable_all().build()?;
     runtime.block_on(async {
-        let store = ObjectStorage::new(location, Retries::Few);
+        let store = ObjectStorage::new(location, Retries::Few).must_exist(must_exist);
         tokio::select! {
             _ = run_continuously(client, cluster, &store) => {}
             () = stop.requested() => {}

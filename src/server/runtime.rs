@@ -155,10 +155,8 @@ impl StartingNode {
                     let (router, policy) = reloading_api(node.client().clone(), &shared);
                     // `StartingNode::wait` receives this.
                     let _ = started_sender.send(Ok((node.client().clone(), policy)));
-                    if let Some(location) = shared.options.backup.clone() {
-                        let (client, stop) = (node.client().clone(), stop.clone());
-                        backup::start(client, cluster.clone(), location, stop);
-                    }
+                    let client = node.client().clone();
+                    backup::start(client, cluster.clone(), &shared.options, stop.clone());
                     if let Some(settings) = shared.options.webhook.clone() {
                         tokio::spawn(super::webhook::run(node.client().clone(), cluster, settings));
                     }

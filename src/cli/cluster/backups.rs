@@ -25,7 +25,7 @@ const PACE_MIN: ByteSize = ByteSize::kib(64);
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
-    /// A directory or s3://BUCKET/PREFIX: new, empty, or with an earlier backup of this cluster to
+    /// A directory or the URL of a bucket: new, empty, or with an earlier backup of this cluster to
     /// update
     location: PathBuf,
     /// Process file of a node or gateway, for the peer addresses and cluster secret

@@ -41,7 +41,8 @@ const FEW_RESTORES: u8 = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// A directory or s3://BUCKET/PREFIX. A continuous or S3 backup is first downloaded to TMPDIR
+    /// A directory, or an s3://, gs:// or az:// URL. A continuous backup, or one in a bucket, is
+    /// first downloaded to TMPDIR
     location: PathBuf,
     /// The process file of a node or gateway of the new cluster
     #[arg(long, value_name = "FILE")]

@@ -16,6 +16,8 @@ use crate::net::object_storage::Location;
 pub(crate) struct ProcessOptions {
     /// Where the continuous backup is kept.
     pub(crate) backup: Option<Location>,
+    /// Whether a new cluster waits for a backup location that does not exist.
+    pub(crate) backup_must_exist: bool,
     pub(crate) encryption: Option<EncryptionSettings>,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
@@ -31,8 +33,10 @@ impl ProcessOptions {
     pub(crate) fn read(root: &Section<'_>) -> Option<Self> {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
+        let (backup, must_exist) = backup(root).unzip();
         Some(Self {
-            backup: backup_location(root),
+            backup,
+            backup_must_exist: must_exist.unwrap_or_default(),
             encryption,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
@@ -43,19 +47,23 @@ impl ProcessOptions {
     }
 }
 
-/// Returns `None` if the table is absent, or after reporting an error.
-fn backup_location(root: &Section<'_>) -> Option<Location> {
+/// The location and `must_exist`. Returns `None` without the table, or after an error.
+fn backup(root: &Section<'_>) -> Option<(Location, bool)> {
     let section = root.table("backup")?;
     if !root.has("node") {
         root.wrong_value("backup", "needs [node]; set it on the nodes, not on gateways");
     }
     let url = section.require("url", section.text("url"));
+    let must_exist = section.flag("must_exist");
     section.finish();
     let location = Location::parse(url?.value.as_ref());
-    match location.map_err(|error| section.wrong_value("url", &error)).ok()? {
+    let location = match location.map_err(|error| section.wrong_value("url", &error)).ok()? {
         Location::Directory(path) => {
-            Some(Location::Directory(super::beside(section.findings.file(), path.to_str()?)))
+            Location::Directory(super::beside(section.findings.file(), path.to_str()?))
         }
-        bucket => Some(bucket),
-    }
+        bucket => bucket,
+    };
+    // Files of earlier releases have only such locations, and may rely on starting without them.
+    let must_exist = must_exist.map_or(!location.is_s3_or_directory(), |it| it.value);
+    Some((location, must_exist))
 }

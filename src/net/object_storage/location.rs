@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use http::Uri;
 use percent_encoding::percent_decode_str;
 
-const FORMS: &str = "use a path, file:///PATH or s3://BUCKET/PREFIX";
-
-const NO_CREDENTIALS: &str =
-    "must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead";
+const FORMS: &str =
+    "use a path, file:///PATH, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
 /// Where a backup is stored. It holds no credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,14 +16,35 @@ pub(crate) enum Location {
     Bucket(Bucket),
 }
 
-/// An `s3://` URL.
+/// The API of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Service {
+    S3,
+    Google,
+    Azure,
+}
+
+impl Service {
+    /// The variables that hold static credentials.
+    pub(super) fn credentials(self) -> &'static str {
+        match self {
+            Self::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            Self::Google => "GOOGLE_APPLICATION_CREDENTIALS or GOOGLE_SERVICE_ACCOUNT_KEY",
+            Self::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
+        }
+    }
+}
+
+/// An `s3://`, `gs://` or `az://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bucket {
     url: String,
+    pub(super) service: Service,
     pub(super) name: String,
     pub(super) prefix: object_store::path::Path,
     pub(super) endpoint: Option<String>,
     pub(super) region: Option<String>,
+    pub(super) account: Option<String>,
 }
 
 impl Location {
@@ -41,23 +60,37 @@ impl Location {
                 .ok_or(format!("is empty; {FORMS}"));
         };
         match (scheme.to_ascii_lowercase().as_str(), rest.strip_prefix("//")) {
-            ("s3", Some(rest)) => Bucket::parse(rest).map(Self::Bucket),
+            (scheme @ ("s3" | "gs" | "az"), Some(rest)) => {
+                Bucket::parse(scheme, rest).map(Self::Bucket)
+            }
             ("file", Some(rest)) if rest.starts_with('/') && !rest.contains(['?', '#']) => {
                 let path = percent_decode_str(rest).decode_utf8();
                 Ok(Self::Directory(path.map_err(|_| "must be UTF-8")?.into_owned().into()))
             }
-            ("s3" | "file", _) => Err(format!("is not a valid URL; {FORMS}")),
+            ("s3" | "gs" | "az" | "file", _) => Err(format!("is not a valid URL; {FORMS}")),
             (scheme, Some(_)) => Err(format!("has the unknown scheme {scheme:?}; {FORMS}")),
             (_, None) => Ok(Self::Directory(path.into())),
         }
     }
+
+    /// Whether this is an S3 bucket or a directory.
+    pub(crate) fn is_s3_or_directory(&self) -> bool {
+        !matches!(self, Self::Bucket(bucket) if bucket.service != Service::S3)
+    }
 }
 
 impl Bucket {
-    /// Parses what follows `s3://`.
-    fn parse(text: &str) -> Result<Self, String> {
+    /// Parses what follows `SCHEME://`.
+    fn parse(scheme: &str, text: &str) -> Result<Self, String> {
+        let (service, allowed) = match scheme {
+            "gs" => (Service::Google, "endpoint is"),
+            "az" => (Service::Azure, "account and endpoint are"),
+            _ => (Service::S3, "endpoint and region are"),
+        };
+        let has_credentials =
+            || Err(format!("must not contain credentials; set {} instead", service.credentials()));
         if text.contains('@') {
-            return Err(NO_CREDENTIALS.to_owned());
+            return has_credentials();
         }
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
@@ -66,25 +99,30 @@ impl Bucket {
         }
         let prefix = object_store::path::Path::from_url_path(prefix)
             .map_err(|_| "has a prefix with an empty, \".\" or \"..\" segment, or invalid text")?;
-        let (mut endpoint, mut region) = (None, None);
+        let (mut endpoint, mut region, mut account) = (None, None, None);
         for (parameter, value) in form_urlencoded::parse(query.as_bytes()) {
             let slot = match &*parameter {
-                "endpoint" if value.contains('@') => return Err(NO_CREDENTIALS.to_owned()),
+                "endpoint" if value.contains('@') => return has_credentials(),
                 "endpoint" if is_endpoint(&value) => &mut endpoint,
                 "endpoint" => return Err("needs an http:// or https:// URL as its endpoint".into()),
-                "region" if is_name(&value) => &mut region,
-                "region" => return Err("has an invalid region".to_owned()),
+                "region" | "account" if !is_name(&value) => {
+                    return Err(format!("has an invalid {parameter}"));
+                }
+                "region" if service == Service::S3 => &mut region,
+                "account" if service == Service::Azure => &mut account,
                 _ => {
-                    return Err("has an unknown parameter; only endpoint and region are allowed, \
-                                and credentials come from the environment"
-                        .to_owned());
+                    return Err(format!(
+                        "has an unknown parameter; only {allowed} allowed, and credentials come \
+                         from the environment"
+                    ));
                 }
             };
             if slot.replace(value.into_owned()).is_some() {
                 return Err(format!("has more than one {parameter}"));
             }
         }
-        Ok(Self { url: format!("s3://{text}"), name: name.to_owned(), prefix, endpoint, region })
+        let (url, name) = (format!("{scheme}://{text}"), name.to_owned());
+        Ok(Self { url, service, name, prefix, endpoint, region, account })
     }
 }
 
@@ -140,7 +178,10 @@ mod tests {
     fn errors_explain_without_repeating_the_location() {
         for (text, expected) in [
             ("", "is empty"),
-            ("gs://hunter2", "unknown scheme \"gs\""),
+            ("ftp://hunter2", "unknown scheme \"ftp\""),
+            ("gs://b?region=hunter2", "only endpoint is"),
+            ("az://c?sig=hunter2", "only account and endpoint"),
+            ("az://hunter2@c", "AZURE_STORAGE_ACCOUNT_KEY"),
             ("s3:/hunter2", "not a valid URL"),
             ("s3://", "not a valid URL"),
             ("s3://id:hunter2", "not a valid URL"),

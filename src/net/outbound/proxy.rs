@@ -86,7 +86,7 @@ fn is_local(host: &str) -> bool {
             let is_of_aws = ip.segments().starts_with(&[0xfd00, 0xec2]);
             ip.is_loopback() || ip.is_unicast_link_local() || is_of_aws
         }
-        Err(_) => host.eq_ignore_ascii_case("localhost"),
+        Err(_) => host.eq_ignore_ascii_case("localhost") || host == "metadata.google.internal",
     }
 }
 

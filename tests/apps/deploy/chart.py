@@ -139,7 +139,7 @@ def check_values():
     for wrong, reason in (
         ("nodes.replica=5", b"schema"),
         ("nodes.storage=20GB", b"schema"),
-        ("backup.url=gs://bucket", b"schema"),
+        ("backup.url=ftp://bucket", b"schema"),
         ("nodes.ids.a=1", b"schema"),
         ("nodes.ids.1=3", b"two pods"),
     ):

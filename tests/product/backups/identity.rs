@@ -133,8 +133,8 @@ fn invalid_locations_are_rejected() {
         cluster.environment = CREDENTIALS.to_vec();
         let url = format!("s3://bucket/x?endpoint=http://{}", cluster.api(0));
         for (arguments, expected) in [
-            ("backup gs://bucket/x".to_owned(), "unknown scheme"),
-            ("recover dir --fill-from gs://bucket/x".to_owned(), "unknown scheme"),
+            ("backup ftp://bucket/x".to_owned(), "unknown scheme"),
+            ("recover dir --fill-from ftp://bucket/x".to_owned(), "unknown scheme"),
             (format!("restore {url}&acl=private"), "unknown parameter"),
             (format!("recover {url}"), "must be a local directory"),
             (format!("restore {url} --fill-from dir"), "must be a local directory"),

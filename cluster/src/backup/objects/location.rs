@@ -35,7 +35,7 @@ pub(in crate::backup) async fn probe(store: &dyn ObjectStore) -> Result<(), Back
     // A restore needs no permission to delete, and a writer reports its own failed deletions.
     drop(store.delete(name).await);
     let why = "the service ignores conditional writes (If-None-Match), which a backup depends on; \
-               upgrade it, or use another location";
+               use gs://BUCKET for Google Cloud Storage, or else a service that has them";
     if is_refused { Ok(()) } else { Err(store_unusable(store, why)) }
 }
 

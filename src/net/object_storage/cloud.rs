@@ -1,4 +1,4 @@
-//! The S3 client, on top of the process's own HTTP client.
+//! The clients of S3, Google Cloud Storage and Azure, on top of the process's own HTTP client.
 
 use std::io;
 use std::sync::Arc;
@@ -9,12 +9,14 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
-use super::location::Bucket;
+use super::location::{Bucket, Service};
 use crate::net::outbound::Outbound;
 use crate::net::tls::ClientTls;
 
@@ -43,8 +45,10 @@ pub(crate) enum Retries {
     Many,
 }
 
-/// Builds a client that takes whatever the URL leaves open from the `AWS_*` variables.
-pub(super) fn client(bucket: &Bucket, retries: Retries) -> Result<Arc<dyn ObjectStore>, String> {
+type Built = Result<Arc<dyn ObjectStore>, String>;
+
+/// Builds a client that takes whatever the URL leaves open from the service's variables.
+pub(super) fn client(bucket: &Bucket, retries: Retries) -> Built {
     let (max_retries, seconds) = match retries {
         Retries::Few => (2, 5),
         Retries::Many => (100, 120),
@@ -52,9 +56,17 @@ pub(super) fn client(bucket: &Bucket, retries: Retries) -> Result<Arc<dyn Object
     let retry_timeout = Duration::from_secs(seconds);
     let backoff = BackoffConfig { base: 3., max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries, retry_timeout };
+    match bucket.service {
+        Service::S3 => s3(bucket, retry),
+        Service::Google => google(bucket, retry),
+        Service::Azure => azure(bucket, retry),
+    }
+}
+
+fn s3(bucket: &Bucket, retry: RetryConfig) -> Built {
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(&bucket.name)
-        .with_http_connector(Http::new())
+        .with_http_connector(Http::new(bucket.service))
         .with_disable_bulk_delete(true)
         .with_retry(retry);
     // A bucket with Object Lock refuses a write without a checksum.
@@ -67,12 +79,47 @@ pub(super) fn client(bucket: &Bucket, retries: Retries) -> Result<Arc<dyn Object
     if let Some(region) = &bucket.region {
         builder = builder.with_region(region);
     }
-    Ok(Arc::new(builder.build().map_err(|error| super::io_error(error).to_string())?))
+    shared(builder.build())
+}
+
+fn google(bucket: &Bucket, retry: RetryConfig) -> Built {
+    let mut builder = GoogleCloudStorageBuilder::from_env()
+        .with_bucket_name(&bucket.name)
+        .with_http_connector(Http::new(bucket.service))
+        .with_retry(retry);
+    if let Some(endpoint) = &bucket.endpoint {
+        builder = builder.with_base_url(endpoint.trim_end_matches('/'));
+    }
+    // The error can quote a malformed key.
+    let variables = bucket.service.credentials();
+    shared(builder.build()).map_err(|_| format!("cannot read a service account from {variables}"))
+}
+
+fn azure(bucket: &Bucket, retry: RetryConfig) -> Built {
+    let mut builder = MicrosoftAzureBuilder::from_env()
+        .with_container_name(&bucket.name)
+        .with_http_connector(Http::new(bucket.service))
+        .with_retry(retry);
+    if let Some(account) = &bucket.account {
+        builder = builder.with_account(account);
+    }
+    if builder.get_config_value(&AzureConfigKey::AccountName).is_none() {
+        return Err("add ?account=NAME to the URL, or set AZURE_STORAGE_ACCOUNT_NAME".to_owned());
+    }
+    if let Some(endpoint) = &bucket.endpoint {
+        builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
+    }
+    shared(builder.build())
+}
+
+fn shared(store: object_store::Result<impl ObjectStore>) -> Built {
+    Ok(Arc::new(store.map_err(|error| super::io_error(error).to_string())?))
 }
 
 /// Sends the requests to the bucket and to credential services.
 #[derive(Clone, Debug)]
 struct Http {
+    service: Service,
     plain: Outbound,
     /// An error if the system has no trusted CAs.
     secure: Result<Outbound, String>,
@@ -80,9 +127,10 @@ struct Http {
 }
 
 impl Http {
-    fn new() -> Self {
+    fn new(service: Service) -> Self {
         let tls = ClientTls::new(None, None).map_err(|error| error.to_string());
         Self {
+            service,
             plain: Outbound::external(None),
             secure: tls.map(|tls| Outbound::external(Some(&tls))),
             failures_left: Arc::new(FIRST_FAILURES_MAX.into()),
@@ -95,9 +143,10 @@ impl Http {
             _ => &self.plain,
         };
         let host = request.uri().host().unwrap_or_default().to_owned();
-        let (timeout, hint) = match host.starts_with("169.254.") {
-            true => (CREDENTIALS_TIMEOUT, "; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
-            false => (TIMEOUT, ""),
+        let is_metadata = host.starts_with("169.254.") || host == "metadata.google.internal";
+        let (timeout, hint) = match is_metadata {
+            true => (CREDENTIALS_TIMEOUT, format!("; set {}", self.service.credentials())),
+            false => (TIMEOUT, String::new()),
         };
         let response = client.send(request, timeout, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| format!("{host}: {error}{hint}"))?;
