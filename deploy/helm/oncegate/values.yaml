@@ -58,7 +58,7 @@ nodes:
 
 # The continuous backup, which the nodes write.
 backup:
-  # s3://BUCKET/PREFIX, or an existing directory on a volume that all nodes share. Empty disables it.
+  # An s3://, gs:// or az:// URL, or an existing directory that all nodes share. Empty disables it.
   url: ""
   # An existing Secret whose keys, such as AWS_ACCESS_KEY_ID, become environment variables.
   credentialsSecret: ""

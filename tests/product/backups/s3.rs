@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::continuous::{backed_up, fails_with, restart};
+use super::continuous::{backed_up, fails_with, prepare, restart};
 use super::{fail, recreate, succeed};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, send};
@@ -157,9 +157,36 @@ fn store_that_ignores_conditions_is_refused() {
         let (upstream, s3) = (Upstream::start().await, MockS3::start().await);
         s3.bucket().ignores_conditions = true;
         let cluster = start(&upstream, 1, Some(&s3)).await;
-        fail(&cluster, &format!("backup {}", s3.url()), &["If-None-Match"]).await;
+        fail(&cluster, &format!("backup {}", s3.url()), &["If-None-Match", "gs://"]).await;
         fails_with(&cluster, "ignores conditional writes").await;
         assert_eq!(s3.bucket().counts.commits, 0);
+    });
+}
+
+#[test]
+fn google_and_azure_hold_a_continuous_backup() {
+    let services = [
+        ("gs://backups/a?", ("GOOGLE_BEARER_TOKEN", "dummy")),
+        ("az://backups/a?account=test&", ("AZURE_STORAGE_ACCOUNT_KEY", "ZHVtbXk=")),
+    ];
+    run(async {
+        join_all(services.map(|(url, credential)| async move {
+            let (upstream, mock) = (Upstream::start().await, MockS3::start().await);
+            mock.bucket().ignores_conditions = url.starts_with("gs");
+            let url = format!("{url}endpoint=http://{}", mock.address);
+            let mut cluster =
+                prepare(policy(&["a"], &admin("ops", "operator")), &upstream, &url, "");
+            cluster.environment = vec![credential];
+            restart(&mut cluster).await;
+            assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
+            backed_up(&cluster).await;
+            recreate(&mut cluster).await;
+            succeed(&cluster, &format!("restore {url}")).await;
+            assert!(Order::new("k").deliver(cluster.gateway(0)).await.is_replay());
+            assert_eq!(upstream.ledger().len(), 1);
+            assert!(mock.bucket().objects.values().any(Option::is_none), "nothing was deleted");
+        }))
+        .await;
     });
 }
 

@@ -1,4 +1,5 @@
 //! A mock of an S3 bucket with versioning. It counts requests, and has faults on demand.
+//! It also understands the requests of Google Cloud Storage and Azure that a backup needs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -13,7 +14,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use tokio::net::TcpListener;
+
+const MODIFIED: &str = "Thu, 01 Jan 2026 00:00:00 GMT";
 
 /// The server; it serves until the test's runtime ends.
 pub(crate) struct MockS3 {
@@ -32,6 +36,7 @@ pub(crate) struct Bucket {
     pub(crate) listed_max: Option<usize>,
     pub(crate) is_read_only: bool,
     pub(crate) is_missing: bool,
+    /// As with Google, which honours only its own condition.
     pub(crate) ignores_conditions: bool,
     /// Whether a conditional write that applies gets a 500.
     pub(crate) fails_after_writing: bool,
@@ -86,6 +91,10 @@ async fn serve(
         Err((status, code)) => (status, format!("<Error><Code>{code}</Code></Error>").into()),
     };
     let response = Response::builder().status(status).header("etag", "\"1\"");
+    let mut response = response.header("last-modified", MODIFIED);
+    if head.method == Method::POST {
+        response = response.header("content-type", "multipart/mixed; boundary=b");
+    }
     Ok(response.header("content-length", body.len()).body(body.into()).unwrap())
 }
 
@@ -99,7 +108,8 @@ impl Bucket {
         if self.throttled_until > Some(Instant::now()) {
             return Err((503, "SlowDown"));
         }
-        let name = head.uri.path().trim_start_matches("/backups").trim_start_matches('/');
+        let path = percent_decode_str(head.uri.path()).decode_utf8().unwrap();
+        let name = path.trim_start_matches("/backups").trim_start_matches('/');
         match head.method {
             _ if self.is_missing => Err((404, "NoSuchBucket")),
             Method::GET if name.is_empty() => Ok(self.list(head.uri.query().unwrap())),
@@ -108,6 +118,7 @@ impl Bucket {
                 self.objects.get(name).cloned().flatten().ok_or((404, "NoSuchKey"))
             }
             _ if self.is_read_only => Err((403, "AccessDenied")),
+            Method::POST => Ok(self.delete_batch(str::from_utf8(&body).unwrap())),
             Method::PUT => self.put(name, head, body),
             _ => {
                 self.objects.insert(name.to_owned(), None);
@@ -116,12 +127,22 @@ impl Bucket {
         }
     }
 
+    /// Azure's form of a deletion.
+    fn delete_batch(&mut self, body: &str) -> Bytes {
+        let (name, _) = body.split_once("/backups/").unwrap().1.split_once(' ').unwrap();
+        self.objects.insert(name.to_owned(), None);
+        "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 202 Accepted\r\nServer: mock\r\n\r\n\r\n--b--\r\n"
+            .into()
+    }
+
     fn put(&mut self, name: &str, head: &Parts, body: Bytes) -> Reply {
         self.counts.puts += 1;
         if self.needs_checksum && !head.headers.contains_key("x-amz-checksum-sha256") {
             return Err((400, "InvalidRequest"));
         }
         let is_conditional = head.headers.contains_key("if-none-match") && !self.ignores_conditions;
+        let is_conditional =
+            is_conditional || head.headers.contains_key("x-goog-if-generation-match");
         if is_conditional && self.objects.get(name).is_some_and(Option::is_some) {
             return Err((412, "PreconditionFailed"));
         }
@@ -137,18 +158,27 @@ impl Bucket {
         self.counts.lists += 1;
         let query: HashMap<_, _> = form_urlencoded::parse(query.as_bytes()).collect();
         let [prefix, after] = ["prefix", "start-after"].map(|it| query.get(it).map_or("", |it| it));
-        let mut contents = String::new();
+        let (mut contents, is_azure) = (String::new(), query.contains_key("restype"));
         let listed = self.objects.iter().filter(|(name, _)| {
             name.as_str() > after && name.strip_prefix(prefix).is_some_and(|it| !it.contains('/'))
         });
         for (name, object) in listed.take(self.listed_max.unwrap_or(usize::MAX)) {
             self.counts.markers += u32::from(object.is_none());
             let Some(size) = object.as_ref().map(Bytes::len) else { continue };
-            contents += &format!(
-                "<Contents><Key>{name}</Key><Size>{size}</Size>\
-                 <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
-            );
+            contents += &match is_azure {
+                true => format!(
+                    "<Blob><Name>{name}</Name><Properties><Content-Length>{size}</Content-Length>\
+                     <Last-Modified>{MODIFIED}</Last-Modified><Content-Type/></Properties></Blob>"
+                ),
+                false => format!(
+                    "<Contents><Key>{name}</Key><Size>{size}</Size>\
+                     <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+                ),
+            };
         }
-        format!("<ListBucketResult>{contents}</ListBucketResult>").into()
+        Bytes::from(match is_azure {
+            true => format!("<EnumerationResults><Blobs>{contents}</Blobs></EnumerationResults>"),
+            false => format!("<ListBucketResult>{contents}</ListBucketResult>"),
+        })
     }
 }
