@@ -14,9 +14,9 @@ use claims::lease_stats::LeaseStats;
 
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
-use crate::config::Policy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
+use crate::config::{Policy, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
@@ -62,12 +62,14 @@ pub(crate) struct Api {
 pub(crate) struct ProcessState {
     /// The admins of the latest policy, with the keys of their identity provider.
     admins: Admins,
+    local_admin: Option<[u8; 32]>,
     reconciler: ReconcilerSettings,
 }
 
 impl ProcessState {
-    pub(crate) fn new(reconciler: &ReconcilerSettings) -> Self {
-        Self { admins: Admins::default(), reconciler: reconciler.clone() }
+    pub(crate) fn new(options: &ProcessOptions) -> Self {
+        let (local_admin, reconciler) = (options.local_admin, options.reconciler.clone());
+        Self { admins: Admins::default(), local_admin, reconciler }
     }
 }
 
@@ -79,7 +81,8 @@ pub(crate) fn next_router(
     metrics: PrometheusHandle,
     memory: BodyMemory,
 ) -> Router {
-    let (tenants, admins) = (Tenants::new(&policy), Admins::new(&policy));
+    let (tenants, admins) =
+        (Tenants::new(&policy), Admins::new(&policy).with_local(process.local_admin));
     admins.inherit(&process.admins);
     process.admins = admins.clone();
     let backend = backend.under_policy(&policy);

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use ::cluster::PeerTls;
 use ::cluster::meta::{Home, PolicyDocument};
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use nix::sys::stat::{Mode, umask};
 use thiserror::Error;
 
@@ -34,6 +34,7 @@ mod cluster;
 mod completions;
 mod config_check;
 mod dashes;
+mod data_dir;
 pub(crate) mod dev;
 mod erase;
 mod former_namings;
@@ -57,6 +58,9 @@ mod toml_text;
 /// The author recorded for the initial policy.
 const FIRST_AUTHOR: &str = "first start";
 
+/// The policy of a production cluster that was given none.
+const DEFAULT_POLICY: &str = include_str!("cli/passthrough.toml");
+
 /// Makes a POST happen once: an idempotency gateway and claims API over a replicated log.
 #[derive(Debug, Parser)]
 #[command(
@@ -74,8 +78,8 @@ struct Arguments {
 enum Command {
     /// Run a durable cluster in one process for local development
     Dev(dev::DevArgs),
-    /// Run one node of a cluster, with or without a gateway
-    Serve(serve::ServeArgs),
+    /// Run a production node, alone or in a cluster
+    Serve(Box<serve::ServeArgs>),
     /// Run a gateway without a node
     Gateway(gateway::GatewayArgs),
     /// Validate configuration files, or print their JSON Schemas
@@ -107,37 +111,6 @@ enum Command {
     ChartHook(chart_hook::ChartHookArgs),
     /// Print a shell completion script
     Completions(completions::CompletionsArgs),
-}
-
-/// A node's configuration files.
-#[derive(Debug, Args)]
-struct ConfigFiles {
-    /// The process file, oncegate.toml
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// Initial policy of a new cluster [default: the process file's "policy"]; use
-    /// `oncegate policy apply` for later changes
-    #[arg(long, value_name = "FILE")]
-    policy: Option<PathBuf>,
-}
-
-impl ConfigFiles {
-    /// Loads both files and prints warnings.
-    fn load(&self) -> Result<(Process, ProcessOptions, Option<InitialPolicy>), CliError> {
-        let (process, options, warnings) = Process::load_with_options(&self.config)?;
-        print_warnings(&warnings);
-        let file = self.policy.as_ref().or(process.cluster.policy.as_ref());
-        let regions = || process.cluster.peers.iter().map(|peer| peer.region.as_str());
-        let first = |file: &PathBuf| {
-            let (policy, text) = read_policy(file)?;
-            if may_form_cluster(&process) {
-                print_warnings(&policy.fits(file, process.cluster.shards, regions())?);
-            }
-            Ok::<_, CliError>(InitialPolicy::of(&policy, text))
-        };
-        let first = file.map(first).transpose()?;
-        Ok((process, options, first))
-    }
 }
 
 /// Whether a process may form a new cluster: it is an initial member that has never run.
@@ -188,6 +161,8 @@ fn read_text(file: &Path) -> Result<String, ConfigError> {
 enum CliError {
     #[error("{0}")]
     Message(String),
+    #[error("{0}")]
+    Usage(&'static str),
     #[error(transparent)]
     Refused(#[from] ConfigError),
     #[error(transparent)]
@@ -215,7 +190,7 @@ pub fn run() -> ExitCode {
     let arguments = parse(&words).unwrap_or_else(|error| output::exit_with_usage(&error));
     let result = match arguments.command {
         Command::Dev(args) => dev::run(args),
-        Command::Serve(args) => serve::run(args),
+        Command::Serve(args) => serve::run(*args),
         Command::Gateway(args) => gateway::run(args),
         Command::Config(args) => config_check::run(&args),
         Command::Terms(args) => terms::run(&args),
@@ -235,7 +210,7 @@ pub fn run() -> ExitCode {
         Err(CliError::Printed) => ExitCode::FAILURE,
         Err(failure) => {
             eprintln!("oncegate: {failure}");
-            ExitCode::FAILURE
+            ExitCode::from(if matches!(failure, CliError::Usage(_)) { 2 } else { 1 })
         }
     }
 }

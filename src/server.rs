@@ -4,6 +4,7 @@ mod backup;
 mod credential_key;
 pub(crate) mod lifecycle;
 pub(crate) mod open_files;
+mod public_health;
 mod removed;
 pub(crate) mod runtime;
 mod watchdog;

@@ -40,6 +40,17 @@ impl Admins {
         }
     }
 
+    /// Adds the operator whose token is in this node's data directory. No policy locks it out.
+    pub(crate) fn with_local(mut self, digest: Option<[u8; 32]>) -> Self {
+        if let Some(token_sha256) = digest {
+            let role = Role::Operator;
+            let admin = AdminSettings { name: "local".to_owned(), token_sha256, role };
+            let entry = (admin, Permission { role, tenants: None });
+            Arc::make_mut(&mut self.by_token).entry(token_sha256).or_insert(entry);
+        }
+        self
+    }
+
     /// Keeps the keys that `previous` has fetched, so that a reload does not need the provider.
     pub(crate) fn inherit(&self, previous: &Self) {
         if let (Some(own), Some(previous)) = (&self.provider, &previous.provider) {

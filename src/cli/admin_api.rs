@@ -1,5 +1,6 @@
 //! The admin API client used by CLI commands.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use super::tls_args::TlsArgs;
-use super::{CliError, variable};
+use super::{CliError, data_dir, variable};
 use crate::api::health;
 use crate::cli::response::Refusal;
 use crate::config::parse_upstream;
@@ -45,6 +46,10 @@ pub(super) struct ApiArgs {
     /// ONCEGATE_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// Take the address and the token from the directory of `oncegate serve --data-dir` [default:
+    /// ONCEGATE_DATA_DIR]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -239,15 +244,28 @@ impl ApiArgs {
 
     /// The flag or variable that gives the API's address, and the address.
     fn address(&self) -> (&'static str, String) {
-        match (&self.api, variable(API)) {
+        let local = || data_dir::api_address(&self.data_dir()?);
+        match (&self.api, self.variable(API)) {
             (None, Some(address)) => (API, address.to_string_lossy().into_owned()),
-            (flag, _) => ("--api", flag.as_deref().unwrap_or(API_DEFAULT).to_owned()),
+            (flag, _) => ("--api", flag.clone().or_else(local).unwrap_or(API_DEFAULT.to_owned())),
         }
     }
 
+    /// An environment variable, unless `--data-dir` overrides it.
+    fn variable(&self, name: &str) -> Option<OsString> {
+        variable(name).filter(|_| self.data_dir.is_none())
+    }
+
+    fn data_dir(&self) -> Option<PathBuf> {
+        self.data_dir
+            .clone()
+            .or_else(|| Some(variable(data_dir::VARIABLE)?.to_str()?.trim().into()))
+    }
+
     fn token(&self) -> Result<String, CliError> {
-        let from_environment = || variable(TOKEN_FILE).filter(|_| variable(TOKEN).is_none());
-        let file = self.token_file.clone().or_else(|| from_environment().map(PathBuf::from));
+        let local = || Some(self.data_dir()?.join(data_dir::ADMIN_TOKEN));
+        let implied = self.variable(TOKEN_FILE).map(PathBuf::from).or_else(local);
+        let file = self.token_file.clone().or(implied.filter(|_| self.variable(TOKEN).is_none()));
         let token = match &file {
             Some(file) => text_file::read_secret(file)
                 .map_err(|error| CliError::Message(format!("{}: {error}", file.display())))?,
@@ -256,7 +274,8 @@ impl ApiArgs {
                 let token = std::env::var(TOKEN);
                 token.map_err(|_| {
                     CliError::Message(format!(
-                        "an admin token is required: pass --token-file or set {TOKEN}"
+                        "an admin token is required: pass --token-file or --data-dir, \
+                         or set {TOKEN}"
                     ))
                 })?
             }

@@ -52,7 +52,7 @@ enum ClusterCommand {
     /// Generate the secret, process files and initial policy of a new cluster. The cluster forms
     /// once all initial members are running
     #[command(after_help = "Example:\n  \
-        oncegate cluster init payments --node 10.0.0.1:7101=eu-west \\\n    \
+        oncegate cluster init payments --folders --node 10.0.0.1:7101=eu-west \\\n    \
         --node 10.1.0.1:7101=us-east --node 10.2.0.1:7101=ap-south")]
     Init(InitArgs),
     /// Show nodes, shards and leaders, as reported by one node

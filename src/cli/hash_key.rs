@@ -43,7 +43,8 @@ pub(super) fn run(args: &HashKeyArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-fn generate() -> String {
+/// A random key or token.
+pub(super) fn generate() -> String {
     URL_SAFE_NO_PAD.encode(rand::random::<[u8; KEY_BYTES]>())
 }
 

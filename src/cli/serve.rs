@@ -1,21 +1,30 @@
 //! `oncegate serve`: one node of a cluster, with or without a gateway.
 
+mod generated;
+mod options;
+mod redeploy;
+
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use cluster::NodeConfig;
 use cluster::meta::{Meta, PolicyDocument, Survive};
+use cluster::{Client, NodeConfig};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Level;
 use tracing::field::display;
 
+use self::options::NodeArgs;
+use self::redeploy::Deployment;
 use super::listen::bind_table;
-use super::{CliError, ConfigFiles, LogArgs, folder, peer_tls};
-use crate::config::{GatewaySettings, ProcessOptions};
+use super::{
+    CliError, InitialPolicy, LogArgs, folder, may_form_cluster, peer_tls, print_warnings,
+    read_policy,
+};
+use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
@@ -23,7 +32,7 @@ use crate::server::ServerError;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
-    BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes,
+    BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
 use crate::service::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
@@ -32,10 +41,19 @@ use crate::telemetry::{self, LogFormat};
 const POLICY_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  oncegate serve --config oncegate.toml --policy policy.toml")]
+#[command(after_help = "Examples:\n  \
+    oncegate serve --upstream http://127.0.0.1:3000 --data-dir /data --backup s3://backups/keys\n  \
+    oncegate serve --config oncegate.toml --policy policy.toml\n\n\
+    Without --config, ONCEGATE_SECRET encrypts the records and admits other nodes. Generate it \
+    once with `openssl rand -hex 32`, and keep a copy: a restore needs it.")]
 pub(super) struct ServeArgs {
-    #[command(flatten)]
-    files: ConfigFiles,
+    /// The process file, oncegate.toml
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The policy [env: ONCEGATE_POLICY]. A restart applies your edits. With --config, only a new
+    /// cluster reads it, and it defaults to the process file's "policy"
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
     #[command(flatten)]
     log: LogArgs,
     /// Once the node is removed from the cluster, idle instead of exiting with status 0; for
@@ -45,6 +63,50 @@ pub(super) struct ServeArgs {
     /// Crash at a failpoint after a number of passes: NAME:PASSES (test builds only)
     #[arg(long, hide = true)]
     failpoint: Option<String>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// A node's settings and listeners. All ports are bound before its records are touched.
+struct Setup {
+    process: Process,
+    options: ProcessOptions,
+    first: Option<InitialPolicy>,
+    /// The base directory for paths in the policy.
+    folder: PathBuf,
+    peers: TcpListener,
+    api: TcpListener,
+    gateway: Option<TcpListener>,
+    /// `None` with `--config`.
+    deployment: Option<Deployment>,
+}
+
+impl Setup {
+    /// Loads both files and prints warnings.
+    fn from_files(config: &Path, policy: Option<&PathBuf>) -> Result<Self, CliError> {
+        let (process, options, warnings) = Process::load_with_options(config)?;
+        print_warnings(&warnings);
+        let regions = || process.cluster.peers.iter().map(|peer| peer.region.as_str());
+        let first = |file: &PathBuf| {
+            let (policy, text) = read_policy(file)?;
+            if may_form_cluster(&process) {
+                print_warnings(&policy.fits(file, process.cluster.shards, regions())?);
+            }
+            Ok::<_, CliError>(InitialPolicy::of(&policy, text))
+        };
+        let first = policy.or(process.cluster.policy.as_ref()).map(first).transpose()?;
+        let Some(node) = &process.node else {
+            return Err(CliError::Message(format!(
+                "{} has no [node]: `oncegate gateway` runs a gateway without one",
+                config.display()
+            )));
+        };
+        let peers = bind_table(&options, "node", node.peer_listen)?;
+        let api = bind_table(&options, "api", process.api.listen)?;
+        let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
+        let (gateway, folder) = (gateway.transpose()?, folder(config));
+        Ok(Self { process, options, first, folder, peers, api, gateway, deployment: None })
+    }
 }
 
 pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
@@ -52,24 +114,16 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
     if let Some(point) = &args.failpoint {
         arm(point)?;
     }
-    let (process, options, first) = args.files.load()?;
-
-    // Bind all ports before touching the data directory.
-    let Some(node) = process.node else {
-        return Err(CliError::Message(format!(
-            "{} has no [node]: `oncegate gateway` runs a gateway without one",
-            args.files.config.display()
-        )));
+    let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
+    let setup = match &args.config {
+        Some(config) => Setup::from_files(config, args.policy.as_ref())?,
+        None => generated::prepare(&args.node.resolve()?, args.policy)?,
     };
-    let peers = bind_table(&options, "node", node.peer_listen)?;
-    let api = bind_table(&options, "api", process.api.listen)?;
+    let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
+    let node = process.node.expect("the peers' listener belongs to a node");
     let idle = api.local_addr().ok().filter(|_| args.idle_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
-    let gateway = match process.gateway {
-        Some(settings) => Some((bind_table(&options, "gateway", settings.listen)?, settings)),
-        None => None,
-    };
-    let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
+    let gateway = gateway.zip(process.gateway);
     let placements = first.iter().flat_map(|first| &first.placements);
     let confined = placements.filter(|it| it.survive == Survive::Zone);
     let confined_homes = confined.map(|it| it.home.clone()).collect();
@@ -93,9 +147,10 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
     let result = http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
         NodePlan { config, confined_homes, peers, api },
         gateway,
-        folder(&args.files.config),
+        folder,
         BodyMemory::new(process.body_memory),
         options.into(),
+        deployment.as_ref(),
     ));
     conclude(result, idle.map(|addr| (addr, process.api.tls)))
 }
@@ -117,6 +172,7 @@ async fn serve(
     folder: PathBuf,
     memory: BodyMemory,
     options: Arc<ProcessOptions>,
+    deployment: Option<&Deployment>,
 ) -> Result<(), CliError> {
     let (id, first_policy) = (plan.config.id, plan.config.first_policy.clone());
     let api_addr = plan.api.listener.local_addr().ok().map(display);
@@ -144,15 +200,19 @@ async fn serve(
     };
     let nodes = start_nodes(vec![plan], &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
-    let signals = handle_signals(&stop, finish_within.unwrap_or_default())?;
-    let metadata = nodes[0].client().meta();
-    match first_policy {
-        Some(first) => tokio::spawn(warn_if_policy_differs(metadata, first)),
-        None => tokio::spawn(warn_if_no_policy(metadata)),
+    let mut signals = handle_signals(&stop, finish_within.unwrap_or_default())?;
+    let client = nodes[0].client().clone();
+    let deployed = tokio::select! {
+        () = signals.next() => None,
+        result = deploy(&client, deployment, first_policy, &shared.folder) => Some(result),
     };
+    if !matches!(deployed, Some(Ok(()))) {
+        edge.stop();
+        stop_nodes(nodes);
+        return deployed.unwrap_or(Ok(()));
+    }
     let front = match gateway {
         Some((listener, settings)) => {
-            let client = nodes[0].client().clone();
             let port = BoundPort { listener, tls: settings.tls.clone() };
             Some(HostedGateway::start(client, port, settings, &shared)?)
         }
@@ -160,6 +220,24 @@ async fn serve(
     };
     tracing::info!(node = %id, region, api = api_addr, gateway = gateway_addr, "serving");
     Ok(run_until_stopped(nodes, front, edge, signals).await?)
+}
+
+/// Applies an edited policy if this kind of node does that, and starts the warnings.
+async fn deploy(
+    client: &Client,
+    deployment: Option<&Deployment>,
+    first: Option<PolicyDocument>,
+    folder: &Path,
+) -> Result<(), CliError> {
+    if let Some(deployment) = deployment {
+        tokio::spawn(deployment.explain_hold(client.clone()));
+        Box::pin(deployment.apply(client, folder)).await?;
+    }
+    match first.filter(|_| deployment.is_none_or(Deployment::has_policy_file)) {
+        Some(first) => tokio::spawn(warn_if_policy_differs(client.meta(), first)),
+        None => tokio::spawn(warn_if_no_policy(client.meta())),
+    };
+    Ok(())
 }
 
 /// Warns if the policy file differs from the active policy, since an operator may expect a restart

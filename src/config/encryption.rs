@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::keyring::{KeyId, Keyring};
+use super::keyring::{FROM_VARIABLE, KeyId, Keyring};
 use super::process::{beside, warn_if_readable};
 use super::syntax::section::Section;
 
@@ -30,7 +30,10 @@ impl EncryptionSettings {
         let decrypt_only = section.flag("decrypt_only").is_some_and(|it| it.value);
         section.finish();
         let name = name?;
-        let key_file = beside(section.findings.file(), name.value);
+        let key_file = match name.value.starts_with(FROM_VARIABLE) {
+            true => name.value.into(),
+            false => beside(section.findings.file(), name.value),
+        };
         warn_if_readable(section.findings, &name.at, &key_file);
         if let Err(error) = Keyring::read(&key_file) {
             section.wrong_value("key_file", &format!("({}): {error}", key_file.display()));

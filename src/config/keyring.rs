@@ -12,6 +12,9 @@ use crate::net::text_file;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 
+/// In place of a secret's file name, this precedes the name of an environment variable.
+pub(crate) const FROM_VARIABLE: &str = "env:";
+
 /// Names a key without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyId(pub(crate) [u8; 8]);
@@ -63,6 +66,9 @@ impl Key {
 impl Keyring {
     /// Reads a key file. Errors never quote its content.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        if let Some(lines) = path.to_str().and_then(variable_lines) {
+            return Self::parse(&lines?);
+        }
         Self::parse(&text_file::read(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?)
     }
 
@@ -98,6 +104,13 @@ impl Keyring {
     pub(crate) fn ids(&self) -> Vec<String> {
         self.0.iter().map(|key| key.id.to_string()).collect()
     }
+}
+
+/// The comma-separated secrets of `env:NAME`, one per line. `None` if `source` names a file.
+pub(super) fn variable_lines(source: &str) -> Option<Result<String, String>> {
+    let value = std::env::var_os(source.strip_prefix(FROM_VARIABLE)?);
+    let lines = value.map(|it| it.to_string_lossy().replace('\u{feff}', "").replace(',', "\n"));
+    Some(lines.ok_or_else(|| "the variable is not set".to_owned()))
 }
 
 fn mac<const N: usize>(key: &hmac::Key, message: &[u8]) -> [u8; N] {

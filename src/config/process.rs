@@ -25,6 +25,7 @@ use protocol::policy::ResponseSource;
 use self::address::{distinct, host_and_port, listen_addr, unreachable_address};
 use self::resources::ResourceSettings;
 use self::upstream::GatewayOptions;
+use super::keyring::variable_lines;
 use super::operation::lint;
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use super::syntax::file::document;
@@ -206,6 +207,10 @@ fn cluster_settings(section: &Section<'_>) -> Option<ClusterSettings> {
 /// secret, and the decoded text is accepted as well.
 fn secret_file(section: &Section<'_>, setting: &'static str) -> Option<Secret> {
     let name = section.text(setting)?;
+    if let Some(lines) = variable_lines(name.value) {
+        let wrong = |error| section.wrong_value(setting, &format!("({}): {error}", name.value));
+        return lines.and_then(|lines| listed_secrets(&lines)).map_err(wrong).ok();
+    }
     let path = beside(section.findings.file(), name.value);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -226,6 +231,14 @@ fn secret_file(section: &Section<'_>, setting: &'static str) -> Option<Secret> {
         Some(decoded) => Some(secret?.with_fallback(&decoded)),
         None => secret,
     }
+}
+
+/// The secret on the first line, with the others as fallbacks. A comment is never a secret.
+fn listed_secrets(lines: &str) -> Result<Secret, String> {
+    let lines = lines.lines().map(|line| line.split_once('#').map_or(line, |it| it.0).trim());
+    let secrets = lines.filter(|it| !it.is_empty()).map(|it| Secret::new(it.into()));
+    let secret = secrets.reduce(|first, next| Some(first?.with_fallback(&next?))).flatten();
+    secret.ok_or_else(|| format!("each secret needs at least {} bytes", Secret::BYTES_MIN))
 }
 
 /// Warns if a secret file is world-readable.

@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use super::open_files::ConnectionLimits;
-use super::{ServerError, backup, credential_key};
+use super::{ServerError, backup, credential_key, public_health};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
 use crate::gateway::{self, Gateway, Upstreams};
@@ -263,6 +263,8 @@ impl HostedGateway {
             Listener::Gateway,
             backend.clone(),
         );
+        let (loaded, active) = watch::channel(None);
+        let router = public_health::wrap(router, backend.clone(), active);
         let served = listener::serve_routes(listener, router, edge, finish_within);
         let served = tokio::spawn(served);
         let (sender, gateway) = watch::channel(None);
@@ -271,10 +273,11 @@ impl HostedGateway {
                 Some(present) => {
                     Gateway::under(present, Arc::clone(&policy), Tenants::new(&policy))
                 }
-                None => first(policy),
+                None => first(Arc::clone(&policy)),
             };
             reloadable.put(next.router(), version);
             sender.send_replace(Some(next));
+            loaded.send_replace(Some(policy));
             if let Some(serves) = &gateway_serves {
                 serves.send_replace(true);
             }
@@ -333,7 +336,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVer
         request_log::wrap(reloadable.routes(backend.meta()), Listener::Api, backend.clone());
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
-    let mut process = api::ProcessState::new(&context.options.reconciler);
+    let mut process = api::ProcessState::new(&context.options);
     let version = reloadable.version();
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);

@@ -85,6 +85,7 @@ mod second_approval;
 mod services;
 mod shadow;
 mod signals;
+mod single_node;
 mod spellings;
 mod sso;
 mod standalone_gateways;

@@ -157,20 +157,7 @@ async fn activate(hook: &Hook<'_>, text: &str, base: u64, step: Step) -> Result<
 
 fn obstacle(error: ApplyError) -> Obstacle {
     let reason = format!("policy: {error}");
-    match error {
-        // A feature version becomes active after the rollout.
-        ApplyError::NamingsPending(_)
-        | ApplyError::UpgradePending
-        | ApplyError::RestRoutesPending
-        | ApplyError::SettingPending(..)
-        | ApplyError::SetsPending
-        | ApplyError::Overtaken(_)
-        | ApplyError::Busy(_)
-        | ApplyError::ShardUnavailable(_)
-        | ApplyError::Audit(_)
-        | ApplyError::Submit(_) => Obstacle::Wait(reason),
-        _ => Obstacle::Refusal(reason),
-    }
+    if error.is_transient() { Obstacle::Wait(reason) } else { Obstacle::Refusal(reason) }
 }
 
 #[cfg(test)]

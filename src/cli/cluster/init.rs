@@ -1,13 +1,13 @@
 //! `oncegate cluster init`: writes the files of a new cluster.
 
+mod certificates;
+
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, RangedI64ValueParser};
 use cluster::Address;
@@ -15,17 +15,24 @@ use cluster::placement::SLOTS;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::cli::{CliError, hex};
+use crate::cli::{CliError, DEFAULT_POLICY, hash_key, hex, print_warnings, read_text};
+use crate::config::keyring::Keyring;
+use crate::config::process::upstream::parse_upstream_url;
 use crate::config::syntax::limits::{invalid_region, invalid_zone};
-use crate::config::{API_PORT, Kind, is_loopback, parse_peer_address};
+use crate::config::{API_PORT, ConfigError, Kind, Policy, is_loopback, parse_peer_address};
+use crate::net::object_storage::Location;
+use crate::service::policy::refuse_empty;
 
-/// The size of the cluster secret and the admin token: 256 bits.
-const SECRET_BYTES: usize = 32;
+const UNIT: &str = include_str!("../../../deploy/systemd/oncegate.service");
+const INSTALLER: &str = include_str!("init/install.sh");
+
+/// Relative paths and their contents.
+type Files = Vec<(String, String)>;
 
 /// The gateway port in generated process files.
 const GATEWAY_PORT: u16 = 8080;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct InitArgs {
     /// The cluster's name
     #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
@@ -40,15 +47,26 @@ pub(super) struct InitArgs {
     /// Run a gateway on every node in front of this API
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
+    /// Write a folder for each host, with certificates, a systemd unit and install.sh. Implies
+    /// --tls, --encrypt and --data-dir /var/lib/oncegate
+    #[arg(long)]
+    folders: bool,
+    /// Start with this policy. An admin is added if it has none
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// Back up continuously to an s3://, gs:// or az:// URL, or to a directory that all nodes share
+    #[arg(long, value_name = "LOCATION")]
+    backup: Option<String>,
     /// Configure TLS on every listener, with ca.pem, node-N.pem and node-N.key, which you provide.
     /// The API then listens on all interfaces
-    #[arg(long)]
+    #[arg(long, default_value_if("folders", "true", "true"))]
     tls: bool,
     /// Generate encryption.key and configure encryption at rest
-    #[arg(long)]
+    #[arg(long, default_value_if("folders", "true", "true"))]
     encrypt: bool,
     /// Parent of each node's data directory; absolute, or relative to the process file
     #[arg(long, value_name = "DIR", default_value = "data")]
+    #[arg(default_value_if("folders", "true", "/var/lib/oncegate"))]
     data_dir: String,
     /// Output directory; existing files are never overwritten
     #[arg(long, value_name = "DIR", default_value = ".")]
@@ -65,7 +83,7 @@ struct FirstMember {
     zone: Option<String>,
 }
 
-pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
+fn check(args: &InitArgs) -> Result<(), CliError> {
     if !matches!(args.nodes.len(), 1 | 3 | 5) {
         let rule = "pass --node one, three or five times: an even count adds no fault tolerance";
         return Err(CliError::Message(rule.to_owned()));
@@ -86,28 +104,99 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
             return Err(CliError::Message(format!("{addr}: two nodes have this address")));
         }
     }
-    fs::create_dir_all(&args.dir).map_err(|error| failed(&args.dir, &error))?;
-    let token = random_text();
-    let mut written = vec![
-        write(&args.dir, "cluster.secret", &random_text())?,
-        write(&args.dir, "policy.toml", &(Kind::Policy.schema_directive() + &policy(&token)))?,
+    let wrong = |name: &str, error: &str| CliError::Message(format!("{name} {error}"));
+    args.upstream
+        .as_deref()
+        .map(parse_upstream_url)
+        .transpose()
+        .map_err(|it| wrong("--upstream", it))?;
+    backup(args).map_err(|it| wrong("--backup", &it))?;
+    if args.folders && !writable(args).iter().all(|it| it.is_absolute()) {
+        return Err(wrong("--folders", "needs absolute paths in --data-dir and --backup"));
+    }
+    Ok(())
+}
+
+fn backup(args: &InitArgs) -> Result<Option<Location>, String> {
+    args.backup.as_ref().map(|it| Location::parse(it.as_ref())).transpose()
+}
+
+/// The directories that a node writes to.
+fn writable(args: &InitArgs) -> Vec<PathBuf> {
+    let mut paths = vec![PathBuf::from(&args.data_dir)];
+    if let Ok(Some(Location::Directory(path))) = backup(args) {
+        paths.push(path);
+    }
+    paths
+}
+
+pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
+    check(args)?;
+    let key = args.encrypt.then(|| hex(&rand::random::<[u8; 32]>()) + "\n");
+    let (policy, token) = policy(args, key.as_deref())?;
+    let mut files = vec![
+        ("cluster.secret".to_owned(), hash_key::generate()),
+        ("policy.toml".to_owned(), policy),
     ];
-    if args.encrypt {
-        let key = hex(&rand::random::<[u8; SECRET_BYTES]>());
-        written.push(write(&args.dir, "encryption.key", &format!("{key}\n"))?);
+    files.extend(key.map(|key| ("encryption.key".to_owned(), key)));
+    if args.folders {
+        files = folders(args, &files)?;
+        files.extend(token.iter().map(|token| ("admin.token".to_owned(), format!("{token}\n"))));
+    } else {
+        files.extend(
+            (1..=args.nodes.len()).map(|id| (format!("node-{id}.toml"), process(args, id))),
+        );
+        files.extend(schemas().filter(|(name, _)| !args.dir.join(name).exists()));
     }
+    let paths = || files.iter().map(|(name, _)| args.dir.join(name));
+    if let Some(taken) = paths().find(|path| path.exists()) {
+        let message = format!("{} exists; choose another --dir", taken.display());
+        return Err(CliError::Message(message));
+    }
+    files.iter().try_for_each(|(name, text)| write(&args.dir.join(name), text))?;
+    report(args, &Vec::from_iter(paths().map(|path| path.display().to_string())), token);
+    Ok(())
+}
+
+/// Gives each host the `shared` files, and everything else that it needs.
+fn folders(args: &InitArgs, shared: &Files) -> Result<Files, CliError> {
+    let mut files = certificates::issue(args.nodes.iter().map(|node| &node.addr))
+        .map_err(|error| CliError::Message(format!("cannot issue a certificate: {error}")))?;
+    let allow =
+        |path: &PathBuf| format!("ReadWritePaths={}\n", json!(format!("-{}", path.display())));
+    let paths = writable(args).iter().map(allow).collect::<String>().replace('%', "%%");
+    let unit = UNIT.replace("\n[Install]", &format!("{paths}\n[Install]"));
     for id in 1..=args.nodes.len() {
-        let text = Kind::Process.schema_directive() + &process(args, id);
-        written.push(write(&args.dir, &format!("node-{id}.toml"), &text)?);
+        let own = [
+            ("oncegate.toml".to_owned(), process(args, id)),
+            ("oncegate.service".to_owned(), unit.clone()),
+            ("install.sh".to_owned(), INSTALLER.to_owned()),
+        ];
+        let all = own.into_iter().chain(shared.clone()).chain(schemas());
+        files.extend(all.map(|(name, text)| (format!("node-{id}/{name}"), text)));
     }
-    written.extend(write_schemas(&args.dir)?);
-    let files: Vec<_> = written.iter().map(|path| path.display().to_string()).collect();
+    Ok(files)
+}
+
+fn report(args: &InitArgs, files: &[String], token: Option<String>) {
     if args.json {
         println!("{}", json!({ "files": files, "admin_token": token }));
-        return Ok(());
+        return;
+    }
+    if args.folders {
+        let token = if token.is_some() { "admin.token, " } else { "" };
+        println!(
+            "wrote {token}ca.pem, ca.key and a folder for each node to {}\n\
+             keep them safe: a restore needs encryption.key, which is in each folder\n\
+             next: copy node-N to host N, and run node-N/install.sh there as root",
+            args.dir.display()
+        );
+        return;
     }
     println!("wrote {}", files.join(", "));
-    println!("token for admin \"ops\" (save it now, it is not stored): {token}");
+    if let Some(token) = token {
+        println!("token for admin \"ops\" (save it now, it is not stored): {token}");
+    }
     let tls = if args.tls { "node-N.pem, node-N.key, ca.pem, " } else { "" };
     let key = if args.encrypt { "encryption.key, " } else { "" };
     println!(
@@ -116,14 +205,12 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
          the cluster forms once all nodes are running; then add tenants to policy.toml and run\n  \
          ONCEGATE_TOKEN=... oncegate policy apply policy.toml"
     );
-    Ok(())
 }
 
-/// Writes the schemas that the generated files refer to, unless the directory has them.
-fn write_schemas(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
-    let kinds = [Kind::Policy, Kind::Process].into_iter();
-    let missing = kinds.filter(|kind| !dir.join(kind.schema_file()).exists());
-    missing.map(|kind| write(dir, kind.schema_file(), &format!("{:#}\n", kind.schema()))).collect()
+/// The schemas that the generated files refer to.
+fn schemas() -> impl Iterator<Item = (String, String)> {
+    let file = |kind: Kind| (kind.schema_file().to_owned(), format!("{:#}\n", kind.schema()));
+    [Kind::Policy, Kind::Process].into_iter().map(file)
 }
 
 const ANSWERS_FROM: &str = "# Set this if a sidecar, mesh or load balancer is between the gateway \
@@ -160,30 +247,54 @@ fn process(args: &InitArgs, id: usize) -> String {
     if args.encrypt {
         text += "\n[encryption]\nkey_file = \"encryption.key\"\n";
     }
+    if let Some(location) = &args.backup {
+        text += &format!("\n[backup]\nurl = {}\nmust_exist = true\n", json!(location));
+    }
     if let Some(upstream) = &args.upstream {
         text += &format!("\n[gateway]\nlisten = \"0.0.0.0:{GATEWAY_PORT}\"\n");
         text += &format!("upstream = {upstream:?}\n{ANSWERS_FROM}{tls}");
     }
-    text
+    Kind::Process.schema_directive() + &text
 }
 
-/// Generates a policy with one admin and no tenants.
-fn policy(token: &str) -> String {
-    let digest = hex(&Sha256::digest(token.as_bytes()));
-    format!("[[admin]]\nname = \"ops\"\ntoken_sha256 = \"{digest}\"\nrole = \"operator\"\n")
-}
-
-fn random_text() -> String {
-    URL_SAFE_NO_PAD.encode(rand::random::<[u8; SECRET_BYTES]>())
+/// The first policy, and the token of the admin that was added to it, if any.
+fn policy(args: &InitArgs, key: Option<&str>) -> Result<(String, Option<String>), CliError> {
+    let mut text = match &args.policy {
+        Some(file) => {
+            let text = read_text(file)?;
+            refuse_empty(file, &text).map_err(ConfigError::from)?;
+            print_warnings(&Policy::parse(file, &text)?.1);
+            text + "\n"
+        }
+        None if args.folders => Kind::Policy.schema_directive() + DEFAULT_POLICY + "\n",
+        None => Kind::Policy.schema_directive(),
+    };
+    let tables: toml::Table = text.parse().unwrap_or_default();
+    if let Some(key) = key.filter(|_| args.folders && !tables.contains_key("encryption")) {
+        let id = Keyring::parse(key).map_err(CliError::Message)?.primary().id;
+        text += &format!("[encryption]\nrequired_key = \"{id}\"\n\n");
+    }
+    let token = (!tables.contains_key("admin")).then(hash_key::generate);
+    if let Some(digest) = token.as_ref().map(|token| hex(&Sha256::digest(token))) {
+        text += &format!("[[admin]]\nname = \"ops\"\ntoken_sha256 = \"{digest}\"\n");
+        text += "role = \"operator\"\n";
+    }
+    Ok((text, token))
 }
 
 /// Writes a new file, readable by its owner only.
-fn write(dir: &Path, name: &str, text: &str) -> Result<PathBuf, CliError> {
-    let path = dir.join(name);
-    let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| failed(&path, &error))?;
-    Ok(path)
+fn write(path: &Path, text: &str) -> Result<(), CliError> {
+    let mode = if path.ends_with("install.sh") { 0o700 } else { 0o600 };
+    let create = || {
+        path.parent().map(fs::create_dir_all).transpose()?;
+        OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(path)?
+            .write_all(text.as_bytes())
+    };
+    create().map_err(|error| failed(path, &error))
 }
 
 fn failed(path: &Path, error: &io::Error) -> CliError {
@@ -217,7 +328,7 @@ fn parse_member(text: &str) -> Result<FirstMember, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Policy, Process};
+    use crate::config::Process;
 
     #[test]
     fn the_files_of_a_new_cluster_are_sound_and_no_file_is_overwritten() {
@@ -227,6 +338,9 @@ mod tests {
             name: "payments".to_owned(),
             nodes: vec![member("eu,zone=eu-1a", 7101), member("us", 7102), member("ap", 7103)],
             shards: None,
+            folders: false,
+            policy: None,
+            backup: None,
             upstream: Some("http://127.0.0.1:9999".to_owned()),
             tls: false,
             encrypt: false,
@@ -259,17 +373,7 @@ mod tests {
                 zone: None,
             });
             let nodes = nodes.to_vec();
-            let args = InitArgs {
-                name: "payments".to_owned(),
-                nodes,
-                shards: Some(32),
-                upstream: args.upstream.clone(),
-                tls: false,
-                encrypt: false,
-                data_dir: "data".to_owned(),
-                dir: unused.clone(),
-                json: true,
-            };
+            let args = InitArgs { nodes, dir: unused.clone(), ..args.clone() };
             assert!(run(&args).is_err() && !unused.exists(), "{ports:?}");
         }
     }

@@ -19,6 +19,8 @@ pub(crate) struct ProcessOptions {
     /// Whether a new cluster waits for a backup location that does not exist.
     pub(crate) backup_must_exist: bool,
     pub(crate) encryption: Option<EncryptionSettings>,
+    /// The digest of the admin token in the data directory, which no file can set.
+    pub(crate) local_admin: Option<[u8; 32]>,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
     pub(crate) gateway: GatewayOptions,
@@ -38,6 +40,7 @@ impl ProcessOptions {
             backup,
             backup_must_exist: must_exist.unwrap_or_default(),
             encryption,
+            local_admin: None,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
             resources: ResourceSettings::default(),

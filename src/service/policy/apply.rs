@@ -190,6 +190,25 @@ pub(crate) enum ApplyError {
     Submit(#[from] SubmitError),
 }
 
+impl ApplyError {
+    /// Whether the same update may succeed later, for example after a rollout.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NamingsPending(_)
+                | Self::UpgradePending
+                | Self::RestRoutesPending
+                | Self::SettingPending(..)
+                | Self::SetsPending
+                | Self::Overtaken(_)
+                | Self::Busy(_)
+                | Self::ShardUnavailable(_)
+                | Self::Audit(_)
+                | Self::Submit(_)
+        )
+    }
+}
+
 /// Validates and activates a policy, and records that in the audit log.
 ///
 /// # Errors

@@ -1,0 +1,174 @@
+//! Applies an edited `--policy` before the gateway serves, without undoing anyone else's change.
+//!
+//! The data directory keeps the file of the previous start, which tells an edited policy from one
+//! that is merely out of date.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use cluster::Client;
+use cluster::meta::PolicyDocument;
+
+use crate::cli::CliError;
+use crate::cli::data_dir::{DataDir, PROCESS_FILE};
+use crate::service::backend::{Store, latest_metadata};
+use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, edits, revived_access};
+
+const DEPLOYED: &str = "deployed-policy.toml";
+/// Written for the operator after a refusal, when no API is there to show it.
+const ACTIVE: &str = "active-policy.toml";
+
+const AUTHOR: &str = "redeploy";
+
+/// Allows for elections, and for replaying a long log.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// How often a node that awaits a restore says so.
+const HOLD_NOTICE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The most settings that an error names.
+const NAMED_MAX: usize = 5;
+
+/// One start of a node without a process file.
+pub(super) struct Deployment {
+    dir: DataDir,
+    previous: String,
+    /// `None` without `--policy`, which keeps the active policy.
+    wanted: Option<String>,
+}
+
+impl Deployment {
+    /// `text` is the policy that a new cluster would start with.
+    pub(super) fn new(dir: DataDir, text: &str, is_given: bool) -> Result<Self, CliError> {
+        if dir.is_new() {
+            dir.write(DEPLOYED, text)?;
+        }
+        let previous = dir.read(DEPLOYED)?.unwrap_or_default();
+        Ok(Self { dir, previous, wanted: is_given.then(|| text.to_owned()) })
+    }
+
+    pub(super) fn has_policy_file(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Returns once the gateway may serve. Ignoring an edit could leave a route unprotected or a
+    /// key unrevoked, so one that cannot be applied is an error.
+    pub(super) async fn apply(&self, client: &Client, folder: &Path) -> Result<(), CliError> {
+        let is_edited = |wanted: &&str| !difference(&self.previous, wanted).is_empty();
+        let Some(wanted) = self.wanted.as_deref().filter(is_edited) else { return Ok(()) };
+        let deadline = Instant::now() + TIMEOUT;
+        let reason = loop {
+            match self.attempt(client, wanted, folder, deadline).await {
+                Ok(None) => return self.dir.write(DEPLOYED, wanted),
+                Ok(Some(refusal)) => break refusal,
+                Err(error) if error.is_transient() && Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => break error.to_string(),
+            }
+        };
+        let active = client.meta().borrow().policy.as_ref().map(|it| it.text.clone());
+        let active = active.unwrap_or_default();
+        // A platform must be able to return to an earlier release.
+        let is_earlier = any_earlier(client, |it| difference(it, wanted).is_empty()).await;
+        if is_earlier.unwrap_or(false) && !edits::may_protect_more(&active, wanted) {
+            tracing::error!("--policy is an earlier version, and the active one stays: {reason}");
+            return Ok(());
+        }
+        self.dir.write(ACTIVE, &active)?;
+        Err(CliError::Message(format!(
+            "the edited --policy was not applied: {reason}\nMake your edit in a copy of the active \
+             policy, {}, or start with the previous file and run `oncegate policy apply`",
+            self.dir.path(ACTIVE).display()
+        )))
+    }
+
+    /// Returns the reason for a refusal, or `None` once `wanted` is active.
+    async fn attempt(
+        &self,
+        client: &Client,
+        wanted: &str,
+        folder: &Path,
+        deadline: Instant,
+    ) -> Result<Option<String>, ApplyError> {
+        let backend = Store::from(client.clone());
+        let metadata = latest_metadata(&backend, deadline).await?;
+        // A node that stopped during its first start has yet to found the cluster.
+        let active = metadata.policy.as_ref().ok_or(cluster::SubmitError::NoLeader)?;
+        if difference(&active.text, wanted).is_empty() {
+            return Ok(None);
+        }
+        if let Some(refusal) = self.refusal(client, active, wanted).await? {
+            return Ok(Some(refusal));
+        }
+        let update = PolicyUpdate {
+            text: wanted.to_owned(),
+            folder: folder.to_owned(),
+            author: AUTHOR.to_owned(),
+            purpose: Default::default(),
+            base: Some(active.version),
+            abandon_old_names: false,
+            check: false,
+            from_backup: None,
+            backup_namings: Default::default(),
+            placements: Vec::new(),
+        };
+        let report = policy::apply(&backend, update).await?;
+        report.warnings.iter().for_each(|it| tracing::warn!("{}", it.message));
+        tracing::info!(version = report.version, "applied the edited policy");
+        // The gateway starts with this node's copy of the metadata.
+        latest_metadata(&backend, Instant::now() + TIMEOUT).await?;
+        Ok(None)
+    }
+
+    async fn refusal(
+        &self,
+        client: &Client,
+        PolicyDocument { text, version, author, .. }: &PolicyDocument,
+        wanted: &str,
+    ) -> Result<Option<String>, ApplyError> {
+        let named = |settings: &[String]| settings[..settings.len().min(NAMED_MAX)].join(", ");
+        let undone = edits::undone(&self.previous, text, wanted);
+        if !undone.is_empty() {
+            return Ok(Some(format!(
+                "{author:?} has applied version {version} since, and it would undo changes to {}",
+                named(&undone)
+            )));
+        }
+        let (admitted, _) = revived_access(text, wanted);
+        let added = &edits::digests(wanted) - &edits::digests(text);
+        let had_them = |earlier: &str| {
+            difference(earlier, wanted).is_empty() || !edits::digests(earlier).is_disjoint(&added)
+        };
+        let revives = !admitted.is_empty() && any_earlier(client, had_them).await?;
+        Ok(revives.then(|| format!("it would bring back revoked access in {}", named(&admitted))))
+    }
+
+    /// Says how to restore, for as long as the cluster waits for that.
+    pub(super) fn explain_hold(&self, client: Client) -> impl Future<Output = ()> + use<> {
+        let config = self.dir.path(PROCESS_FILE);
+        async move {
+            drop(client.meta().wait_for(|meta| meta.version > 0).await);
+            loop {
+                tokio::time::sleep(HOLD_NOTICE_INTERVAL).await;
+                let Some(reason) = client.hold_reason() else { return };
+                tracing::error!(
+                    "{reason}. If no earlier node still runs, restore with `oncegate cluster \
+                     restore LOCATION --config {}`",
+                    config.display()
+                );
+            }
+        }
+    }
+}
+
+/// Whether `matches` holds for the text of any earlier policy that the cluster keeps.
+async fn any_earlier(client: &Client, matches: impl Fn(&str) -> bool) -> Result<bool, ApplyError> {
+    for PolicyDocument { version, .. } in client.policy_history() {
+        if client.earlier_policy(version).await?.is_some_and(|it| matches(&it.text)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

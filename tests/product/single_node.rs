@@ -1,0 +1,338 @@
+//! `oncegate serve` without a process file, as a hosting platform runs it.
+
+mod redeploys;
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use http::Method;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::cluster::Node;
+use crate::support::http::{Order, send};
+use crate::support::upstream::Upstream;
+use crate::support::{fresh_key, run, until};
+
+const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+
+/// A service's volume and variables.
+struct Host {
+    folder: TempDir,
+    environment: Vec<(&'static str, String)>,
+}
+
+/// One deploy, on new ports. It is killed on drop.
+struct Instance {
+    process: Child,
+    gateway: SocketAddr,
+    log: PathBuf,
+}
+
+impl Host {
+    fn new(upstream: &Upstream) -> Self {
+        let mut host = Self { folder: tempfile::tempdir().unwrap(), environment: Vec::new() };
+        host.set("ONCEGATE_UPSTREAM", format!("http://{}", upstream.address));
+        host.set("ONCEGATE_DATA_DIR", "volume");
+        host.set("ONCEGATE_API_LISTEN", "127.0.0.1:0");
+        host
+    }
+
+    fn set(&mut self, name: &'static str, value: impl ToString) {
+        self.environment.push((name, value.to_string()));
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn command(&self, arguments: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        command.args(arguments.split_whitespace()).current_dir(&self.folder);
+        command.env_clear().envs(self.environment.clone());
+        command
+    }
+
+    fn spawn_at(&self, gateway: SocketAddr, options: &str) -> Instance {
+        let (log, mut command) =
+            (self.path(&fresh_key()), self.command(&format!("serve {options}")));
+        command.env("ONCEGATE_LISTEN", gateway.to_string()).stderr(File::create(&log).unwrap());
+        Instance { process: command.spawn().unwrap(), gateway, log }
+    }
+
+    fn spawn(&self, options: &str) -> Instance {
+        self.spawn_at(Node::reserve().gateway, options)
+    }
+
+    async fn deploy(&self, options: &str) -> Instance {
+        let instance = self.spawn(options);
+        instance.ready().await;
+        instance
+    }
+
+    async fn refuses(&self, options: &str, words: &str) {
+        let mut instance = self.spawn(options);
+        assert!(!instance.succeeded().await && instance.log().contains(words), "no {words:?}");
+    }
+
+    async fn cli(&self, arguments: &str) -> String {
+        let mut command = self.command(arguments);
+        let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+        assert!(output.status.success(), "{arguments}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    async fn status(&self) -> Value {
+        serde_json::from_str(&self.cli("cluster status --json").await).unwrap()
+    }
+
+    async fn backed_up(&self) {
+        let called = Instant::now();
+        until("the backup is up to date", || async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let (waited, backup) = (called.elapsed(), self.status().await["backup"].take());
+            let lag = Duration::from_millis(backup["lag_ms"].as_u64().unwrap() + 100);
+            backup["complete_until"].is_string() && lag < waited
+        })
+        .await;
+    }
+}
+
+impl Instance {
+    fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    async fn logs(&self, words: &str) {
+        until(&format!("the log has {words:?}"), || async { self.log().contains(words) }).await;
+    }
+
+    async fn health(&self, endpoint: &str) -> u16 {
+        let path = format!("/.well-known/oncegate/{endpoint}");
+        send(self.gateway, Method::GET, &path, &[], "").await.map_or(0, |it| it.status.as_u16())
+    }
+
+    async fn ready(&self) {
+        until("the node is ready", || async { self.health("readyz").await == 200 }).await;
+    }
+
+    async fn succeeded(&mut self) -> bool {
+        until("the node exits", || std::future::ready(self.process.try_wait().unwrap().is_some()))
+            .await;
+        self.process.wait().unwrap().success()
+    }
+
+    async fn stop(mut self) {
+        kill(Pid::from_raw(self.process.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
+        assert!(self.succeeded().await);
+    }
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+        if std::thread::panicking() {
+            println!("{}", self.log());
+        }
+    }
+}
+
+#[test]
+fn overlapping_deploy_takes_over_the_keys() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (host, order) = (Host::new(&upstream), Order::new("k"));
+        let old = host.deploy("").await;
+        assert_eq!(host.status().await["healing"]["under_replicated"], json!([]));
+        assert!(old.log().contains("a lost disk forgets"));
+        let new = host.spawn("");
+        new.logs("waiting for the process").await;
+        assert_eq!(order.deliver(old.gateway).await.status, 201);
+        old.stop().await;
+        new.ready().await;
+        assert!(order.deliver(new.gateway).await.is_replay());
+        let refreshed = Order::new("k").tenant("a, with a new token");
+        assert_eq!(refreshed.post(new.gateway).await.code(), "key-reused");
+        assert_eq!(new.health("readyz/traffic").await, 200);
+        assert_eq!((upstream.ledger().len(), upstream.reads()), (1, 0));
+
+        let api = fs::read_to_string(host.path("volume/api-address")).unwrap().parse().unwrap();
+        let headers = [("authorization", "Bearer dev-admin")];
+        let response = send(api, Method::GET, "/v1/admin/cluster", &headers, "").await;
+        assert_eq!(response.unwrap().status, 401);
+    });
+}
+
+#[test]
+fn lost_disk_is_restored_with_only_the_variables() {
+    for secret in ["", SECRET] {
+        run(async {
+            let upstream = Upstream::start().await;
+            let (mut host, order) = (Host::new(&upstream), Order::new("k"));
+            host.set("ONCEGATE_SECRET", secret);
+            host.set("ONCEGATE_BACKUP", "backup");
+            host.refuses("", "mount or create it").await;
+            fs::create_dir(host.path("backup")).unwrap();
+            let lost = host.deploy("").await;
+            assert_eq!(order.deliver(lost.gateway).await.status, 201);
+            host.backed_up().await;
+            drop(lost);
+            fs::remove_dir_all(host.path("volume")).unwrap();
+
+            let new = host.spawn("");
+            new.logs("oncegate cluster restore").await;
+            assert_eq!((new.health("healthz").await, new.health("readyz").await), (200, 503));
+            assert_eq!(order.try_post(new.gateway).await.unwrap().status, 503);
+            host.cli("cluster restore backup --config volume/oncegate.toml").await;
+            new.ready().await;
+            assert!(order.deliver(new.gateway).await.is_replay());
+            assert_eq!(upstream.ledger().len(), 1);
+        });
+    }
+}
+
+#[test]
+fn missing_bucket_is_not_taken_for_an_empty_one() {
+    run(async {
+        let (upstream, s3) = (Upstream::start().await, crate::support::s3::MockS3::start().await);
+        s3.bucket().is_missing = true;
+        let mut host = Host::new(&upstream);
+        for (name, value) in crate::support::seaweedfs::CREDENTIALS {
+            host.set(name, value);
+        }
+        let node = host.spawn(&format!("--backup {}", s3.url()));
+        let notices = || node.log().matches("has not yet seen").count();
+        until("the node outwaits a mount", || async { notices() >= 2 }).await;
+        assert_eq!(Order::new("k").try_post(node.gateway).await.unwrap().status, 503);
+        s3.bucket().is_missing = false;
+        assert_eq!(Order::new("k").deliver(node.gateway).await.status, 201);
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn secret_stays_off_the_disk_and_rotates() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (mut host, order, next) = (Host::new(&upstream), Order::new("k"), "ab".repeat(32));
+        host.set("ONCEGATE_SECRET", SECRET);
+        assert_eq!(order.deliver(host.deploy("").await.gateway).await.status, 201);
+        for file in fs::read_dir(host.path("volume")).unwrap() {
+            assert!(!fs::read_to_string(file.unwrap().path()).unwrap_or_default().contains(SECRET));
+        }
+        for (wrong, words) in [("", "lacks the key"), (&next, "lacks the key"), ("x", "32 bytes")] {
+            host.set("ONCEGATE_SECRET", wrong);
+            host.refuses("", words).await;
+        }
+        host.set("ONCEGATE_SECRET", format!("{next}, {SECRET}\r\n"));
+        assert!(order.deliver(host.deploy("").await.gateway).await.is_replay());
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn wrong_options_are_named() {
+    run(async {
+        let host = Host::new(&Upstream::start().await);
+        fs::create_dir_all(host.path("dev/node-1")).unwrap();
+        fs::write(host.path("dev/node-1/node"), "").unwrap();
+        for (options, words) in [
+            ("--upstream localhost:1", "--upstream: must be http"),
+            ("--upstream http://localhost:1 --listen 0.0.0.0:1", "this gateway itself"),
+            ("--data-dir dev", "oncegate dev"),
+            ("--data-dir 'volume'", "quotes"),
+            ("--data-dir volume --config 1.toml", "cannot be used with"),
+            ("--node-id 2", "--join"),
+            ("--advertise 127.0.0.1:1", "ONCEGATE_SECRET"),
+            ("--set gateway.answer_from=proxy", "answers_from"),
+            ("--set node.id=2", "cannot change"),
+        ] {
+            host.refuses(options, words).await;
+        }
+        assert!(!host.path("volume/data").exists());
+    });
+}
+
+#[test]
+fn node_grows_to_three_under_traffic_and_can_then_be_replaced() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut hosts = [(); 3].map(|()| Host::new(&upstream));
+        let peers = [(); 4].map(|()| Node::reserve().peer);
+        let first = hosts[0].deploy("").await;
+        let (gateway, is_grown) = (first.gateway, AtomicBool::new(false));
+        let mut orders = vec![Order::new("early")];
+        assert_eq!(orders[0].deliver(gateway).await.status, 201);
+        hosts.iter_mut().for_each(|host| host.set("ONCEGATE_SECRET", SECRET));
+        let advertise = format!("--advertise {}", peers[0]);
+        let add = async |id: usize, host: &Host, member: &Host| {
+            let own = peers[id - 1];
+            let node = host.spawn(&format!("--node-id {id} --advertise {own} --join {}", peers[0]));
+            member
+                .cli(&format!("cluster add-node --id {id} --addr {own} --region main --wait 1m"))
+                .await;
+            node.ready().await;
+            node
+        };
+        let traffic = async {
+            while !is_grown.load(Ordering::SeqCst) {
+                let order = Order::new(&fresh_key());
+                assert_eq!(order.deliver(gateway).await.status, 201);
+                orders.push(order);
+                tokio::time::sleep(Duration::from_millis(30)).await;
+            }
+        };
+        let growth = async {
+            first.stop().await;
+            let first = hosts[0].spawn_at(gateway, &advertise);
+            first.ready().await;
+            let nodes =
+                [first, add(2, &hosts[1], &hosts[0]).await, add(3, &hosts[2], &hosts[0]).await];
+            hosts[0].cli("cluster safe-to-stop --wait 1m").await;
+            is_grown.store(true, Ordering::SeqCst);
+            nodes
+        };
+        let ((), [first, second, _third]) = tokio::join!(traffic, growth);
+        drop(first);
+        hosts[0].refuses("", "pass --advertise again").await;
+        fs::remove_dir_all(hosts[0].path("volume")).unwrap();
+        hosts[0].refuses(&advertise, "second cluster").await;
+        assert_eq!(Order::new("late").deliver(second.gateway).await.status, 201);
+        let fourth = add(4, &hosts[0], &hosts[1]).await;
+        for order in &orders {
+            assert!(order.deliver(fourth.gateway).await.is_replay());
+        }
+        assert_eq!(upstream.ledger().len(), orders.len() + 1);
+    });
+}
+
+#[test]
+fn init_puts_a_generated_policy_in_valid_folders() {
+    run(async {
+        let host = Host::new(&Upstream::start().await);
+        let api = json!({ "openapi": "3.1.0", "paths": { "/orders": { "post": {} } } });
+        fs::write(host.path("api.json"), api.to_string()).unwrap();
+        let generated = host.cli("policy from-openapi api.json").await;
+        fs::write(host.path("policy.toml"), &generated).unwrap();
+        host.cli(
+            "cluster init shop --folders --policy policy.toml --backup /mnt/backups/shop \
+             --node 127.0.0.1:1=a --node localhost:2=b --node [::1]:3=c",
+        )
+        .await;
+        for node in ["node-1", "node-2", "node-3"] {
+            host.cli(&format!("config check {node}/oncegate.toml {node}/policy.toml")).await;
+            let read = |name: &str| fs::read_to_string(host.path(node).join(name));
+            let added = read("policy.toml").unwrap().strip_prefix(&generated).unwrap().to_owned();
+            assert!(added.contains("required_key") && added.contains("[[admin]]"));
+            assert!(read("oncegate.service").unwrap().contains("/mnt/backups/shop"));
+            assert!(read("ca.key").is_err() && read("admin.token").is_err());
+        }
+    });
+}

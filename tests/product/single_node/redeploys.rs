@@ -1,0 +1,71 @@
+//! What a redeploy does with `--policy`.
+
+use std::fs;
+
+use http::Method;
+
+use super::{Host, Instance};
+use crate::support::http::{Order, send};
+use crate::support::policy::policy;
+use crate::support::upstream::Upstream;
+use crate::support::{run, until};
+
+const KEYED_BY_BODY: &str = "[[operation]]\nmatch = 'POST /refunds'\nkey_from = ['json:/id']\n";
+
+/// Writes the policy, and returns its option.
+fn edit(host: &Host, text: &str) -> &'static str {
+    fs::write(host.path("policy.toml"), text).unwrap();
+    "--policy policy.toml"
+}
+
+/// Sends the same refund twice, starting as soon as the port is open.
+async fn refund_twice(node: &Instance) {
+    let headers = [("authorization", "Bearer secret of a"), ("content-type", "application/json")];
+    for _ in 0..2 {
+        until("the refund succeeds", || async {
+            let response = send(node.gateway, Method::POST, "/refunds", &headers, r#"{"id":"r"}"#);
+            response.await.is_ok_and(|it| it.status == 201)
+        })
+        .await;
+    }
+}
+
+async fn assert_revoked(node: Instance) {
+    assert_eq!(Order::new("k").tenant("b").post(node.gateway).await.status, 401);
+}
+
+#[test]
+fn edit_is_active_before_the_first_request() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let host = Host::new(&upstream);
+        host.deploy(edit(&host, &policy(&["a"], ""))).await;
+        refund_twice(&host.spawn(edit(&host, &policy(&["a"], KEYED_BY_BODY)))).await;
+        host.refuses(edit(&host, &policy(&["a", "c"], "")), "would no longer be protected").await;
+        // Neither a rollback nor a forgotten option ends the protection.
+        refund_twice(&host.spawn(edit(&host, &policy(&["a"], "")))).await;
+        refund_twice(&host.spawn("")).await;
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn revoked_key_never_returns() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (host, both) = (Host::new(&upstream), policy(&["a", "b"], ""));
+        let node = host.deploy(edit(&host, &both)).await;
+        edit(&host, &policy(&["a"], ""));
+        host.cli("policy apply policy.toml").await;
+        drop(node);
+        assert_revoked(host.deploy(edit(&host, &both.replace('\n', "\r\n"))).await).await;
+        let stale = both.clone() + KEYED_BY_BODY;
+        host.refuses(edit(&host, &stale), "would undo changes to tenant").await;
+
+        let active = fs::read_to_string(host.path("volume/active-policy.toml")).unwrap();
+        refund_twice(&host.spawn(edit(&host, &(active + KEYED_BY_BODY)))).await;
+        host.refuses(edit(&host, &stale.replace("\"b\"", "\"c\"")), "revoked access").await;
+        assert_revoked(host.deploy(edit(&host, &both)).await).await;
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
