@@ -296,11 +296,9 @@ fn reference_lists_every_setting() {
 }
 
 #[test]
-fn deploy_guide_accepts_the_callers_of_dev() {
-    let (guide, dev) = (read("docs/operations/deploy.md"), read("src/cli/dev/passthrough.toml"));
-    for line in dev.lines().filter(|line| !line.starts_with('#') && !line.starts_with("tenant")) {
-        assert!(guide.lines().any(|it| it == line), "the guide's policy lacks: {line}");
-    }
+fn default_policy_accepts_the_callers_of_dev() {
+    let sources = |file| read(file).lines().find(|it| it.starts_with("from")).unwrap().to_owned();
+    assert_eq!(sources("src/cli/passthrough.toml"), sources("src/cli/dev/passthrough.toml"));
 }
 
 /// The README's sample uses the default directory, whose responses would be replayed.

@@ -47,6 +47,12 @@ fn the_deployment_guide_gives_a_cluster_with_host_names_tls_and_encryption() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn the_deployment_guide_restores_one_node_and_grows_it_to_three() {
+    scenario("one_node.py", &[]);
+}
+
+#[test]
 #[ignore = "needs root and Docker Compose"]
 fn the_compose_file_starts_a_cluster() {
     scenario("compose.py", &["docker-compose", "node", "setpriv"]);

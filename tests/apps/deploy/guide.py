@@ -1,7 +1,8 @@
-"""Runs the commands of the deployment guide unchanged. Only systemd is simulated."""
+"""Runs the deployment guide's commands for three hosts. Only systemd and SSH are simulated."""
 
 import json
 import re
+import shlex
 import shutil
 from pathlib import Path
 
@@ -20,14 +21,15 @@ def start_unit(host):
     host.start(*identity, "env", "-C", "/", *unit["ExecStart"].split())
 
 
-def install(host, number, block):
-    host.directory = Path(host.name).resolve()
-    host.directory.mkdir()
-    shutil.copy(f"node-{number}.tar", host.directory)
-    host.write("/usr/local/bin/systemctl", '#!/bin/sh\necho "systemctl $*"\n', 0o755)
-    output = host.shell(block)
-    assert output == "fine\nsystemctl enable --now oncegate\n", output
-    start_unit(host)
+def connect(workstation: lab.Host, nodes: list[lab.Host]) -> None:
+    ssh = "#!/bin/sh\n"
+    for host in nodes:
+        host.directory = Path(host.name).resolve()
+        host.directory.mkdir()
+        host.write("/usr/local/bin/systemctl", '#!/bin/sh\necho "systemctl $*"\n', 0o755)
+        enter = shlex.join(map(str, host.enter()))
+        ssh += f'[ "$1" = root@{host.name} ] && exec {enter} sh -c "$2"\n'
+    workstation.write("/usr/local/bin/ssh", ssh, 0o755)
 
 
 def scrape(host, nodes):
@@ -55,17 +57,25 @@ def scrape(host, nodes):
 def scenario():
     workstation = lab.Host("workstation")
     nodes = [lab.Host(f"node{number}.internal") for number in (1, 2, 3)]
-    for block in lab.shell_blocks("deploy.md", "Create a cluster"):
-        if block.startswith("# On each node"):
-            for number, node in enumerate(nodes, 1):
-                install(node, number, block)
-        else:
-            output = workstation.shell(block)
-
+    connect(workstation, nodes)
+    (block,) = lab.shell_blocks("deploy.md", "Create a cluster")
+    install, done, verify = block.partition("done\n")
+    output = workstation.shell(install + done)
+    assert output.endswith("fine\nsystemctl enable --now oncegate\n" * 3), output
+    # A renewed certificate must work beside the generated ones.
+    workstation.shell("deploy/certificate.sh node-3 node3.internal")
+    for file in ("node-3.pem", "node-3.key"):
+        shutil.copyfile(file, nodes[2].path(f"/etc/oncegate/{file}"))
+    for node in nodes:
+        start_unit(node)
+    output = workstation.shell(verify)
     assert all(f"{node.name}:7101" in output for node in nodes), output
-    assert output.count(lab.MARKER.decode()) == 2, output
-    assert output.count("idempotent-replayed: true") == 1, output
-    assert lab.executions == {"/orders": 1}
+
+    Path("api.key").write_text("my-token")
+    for node in nodes:
+        node.wait_for()
+    assert [node.order("1") for node in nodes] == [False, True, True]
+    assert lab.executions == {"/orders/1": 1}
     scrape(workstation, nodes)
     for node in nodes:
         node.assert_encrypted()
