@@ -41,6 +41,7 @@ mod former_namings;
 mod gateway;
 mod hash_key;
 mod import;
+mod key_field;
 mod key_ids;
 mod listen;
 mod log_args;
@@ -49,11 +50,13 @@ mod policy;
 mod probe;
 mod progress;
 mod records;
+mod request_args;
 mod response;
 mod serve;
 mod terms;
 mod tls_args;
 mod toml_text;
+mod verify;
 
 /// The author recorded for the initial policy.
 const FIRST_AUTHOR: &str = "first start";
@@ -102,6 +105,8 @@ enum Command {
     Records(Box<records::RecordsArgs>),
     /// List or export the audit log: who changed what, when and why
     Audit(audit::AuditArgs),
+    /// Inject faults into requests to a test instance of your API, and count their effects
+    Verify(Box<verify::VerifyArgs>),
     /// Test how an API handles idempotency keys by sending real requests
     Probe(probe::ProbeArgs),
     /// Benchmark a running cluster
@@ -201,6 +206,7 @@ pub fn run() -> ExitCode {
         Command::Records(args) => records::run(&args),
         Command::Audit(args) => audit::run(&args),
         Command::ChartHook(args) => chart_hook::run(&args),
+        Command::Verify(args) => verify::run(&args),
         Command::Probe(args) => probe::run(&args),
         Command::Completions(args) => completions::run(&args, Arguments::command()),
         Command::Bench(args) => bench::run(&args).map_err(CliError::Message),

@@ -10,7 +10,9 @@ use super::CliError;
 use crate::config::openapi::{self, Api};
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
-use crate::config::{ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Severity};
+use crate::config::{
+    ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Rotation, Severity,
+};
 use crate::service::policy;
 use crate::telemetry::text::printable;
 
@@ -109,7 +111,22 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
 /// What a valid policy relies on, and no check can confirm.
 fn assumptions(file: &Path) -> Option<Vec<String>> {
     let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
-    Some(policy.assumed_provider_periods())
+    let mut notes = policy.assumed_provider_periods();
+    notes.extend(refreshed_token(&policy, Rotation::Stable, "stable"));
+    Some(notes)
+}
+
+/// Says that a refreshed token runs again, if the policy has this mode. `"stable"` states that
+/// no token is refreshed, so it gets a note instead of a warning.
+fn refreshed_token(policy: &Policy, mode: Rotation, name: &str) -> Option<String> {
+    let auth = &policy.auth_options;
+    let reads_header = auth.delegated_sources().iter().any(|it| !it.is_cookie());
+    (reads_header && auth.rotation() == Some(mode)).then(|| {
+        format!(
+            "with credentials = \"{name}\", a retry with a refreshed token executes again; unless \
+             your callers' tokens never change, use \"rotating\", [auth.jwt] or [auth.forward]"
+        )
+    })
 }
 
 /// Compares the valid policies with the OpenAPI documents. [`check`] reports the invalid ones.
@@ -152,6 +169,10 @@ fn check(
             for (id, reconciler) in nodes {
                 warnings.extend(reconciler.check_secrets(Some(*id), file, &text));
             }
+            warnings.extend(refreshed_token(&policy, Rotation::Mixed, "mixed").map(|message| {
+                let finding = Diagnostic::of_file(file, "refreshed-token", message);
+                Diagnostic { severity: Severity::Warning, ..finding }
+            }));
             Ok(warnings)
         }),
     };

@@ -2,6 +2,7 @@
 
 mod data_dir;
 pub(crate) mod sample_api;
+pub(super) mod temporary;
 #[cfg(test)]
 mod tests;
 
@@ -371,7 +372,7 @@ fn upstream_tls(upstream: &Uri) -> Result<Option<ClientTls>, CliError> {
     tls.map_err(|error| CliError::Message(format!("--upstream: {error}")))
 }
 
-fn parse_upstream_arg(text: &str) -> Result<Uri, String> {
+pub(super) fn parse_upstream_arg(text: &str) -> Result<Uri, String> {
     crate::config::process::upstream::parse_upstream_url(text).map_err(str::to_owned)
 }
 

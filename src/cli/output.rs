@@ -1,13 +1,13 @@
 //! All output of the CLI passes through here, and cannot control the terminal or reorder text.
 //!
 //! Line breaks pass, so a value in a table must also go through
-//! [`printable`](crate::telemetry::text::printable).
+//! [`printable`].
 
 use std::io::{self, Write};
 use std::{env, fmt, process};
 
 use super::progress;
-use crate::telemetry::text::{escape_output, is_unprintable};
+use crate::telemetry::text::{escape_output, is_unprintable, printable};
 
 /// Shadows the standard macro; see [`stdout`].
 macro_rules! print {
@@ -44,6 +44,21 @@ pub(super) fn stderr(text: fmt::Arguments<'_>) {
 
 pub(super) fn write(stream: impl Write, text: fmt::Arguments<'_>) -> io::Result<()> {
     progress::write_above(stream, &escape_output(&text.to_string()))
+}
+
+/// Breaks text into lines of 80 columns. Each begins with a space, after `indent` more on all but
+/// the first.
+pub(super) fn wrap(text: &str, indent: usize) -> String {
+    let (mut wrapped, mut column) = (String::new(), 0);
+    for word in printable(text).split(' ') {
+        if column > 0 && column + word.len() > 80 {
+            wrapped += &format!("\n{:indent$}", "");
+            column = 0;
+        }
+        wrapped.extend([" ", word]);
+        column += word.len() + 1;
+    }
+    wrapped
 }
 
 /// Prints help or a usage error. It loses its colours if it may quote an unprintable argument.

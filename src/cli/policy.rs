@@ -1,6 +1,6 @@
 //! `oncegate policy`: generates, explains, validates, applies and shows policies.
 
-mod explain;
+pub(super) mod explain;
 mod from_openapi;
 mod history;
 

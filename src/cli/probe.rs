@@ -15,6 +15,7 @@ use http::{HeaderName, HeaderValue, Method, Uri};
 
 use super::tls_args::TlsArgs;
 use super::{Arguments, CliError};
+use crate::config::Field;
 use crate::net::text_file;
 use report::Report;
 use requests::Prober;
@@ -35,7 +36,7 @@ pub(super) struct ProbeArgs {
     #[arg(long, default_value = "POST")]
     method: Method,
     /// Additional request header, such as a credential; repeatable
-    #[arg(long = "header", value_name = "NAME: VALUE", value_parser = parse_header)]
+    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = parse_header)]
     headers: Vec<(HeaderName, String)>,
     /// A valid request body; @FILE reads it from a file
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -46,6 +47,10 @@ pub(super) struct ProbeArgs {
     /// Name of the idempotency key header
     #[arg(long, value_name = "NAME", default_value = "Idempotency-Key")]
     key_header: HeaderName,
+    /// Send keys in this field instead of a header: /POINTER in JSON, form:NAME or query:NAME
+    #[arg(long, value_name = "FIELD", value_parser = parse_field)]
+    #[arg(conflicts_with_all = ["key_header", "quoted"])]
+    key_from: Option<Field>,
     /// Send keys in double quotes, for APIs that require it
     #[arg(long)]
     quoted: bool,
@@ -79,12 +84,13 @@ pub(super) fn run(args: &ProbeArgs) -> Result<(), CliError> {
         Some(other) => Some(text(other)?),
         None => varied(&body),
     };
+    let key = args.key_from.clone().unwrap_or_else(|| Field::Header(args.key_header.clone()));
     let prober = Prober {
         tls: args.tls.tls(&args.url)?,
         url: args.url.clone(),
         method: args.method.clone(),
         headers: args.headers.clone(),
-        key_header: args.key_header.clone(),
+        key,
         quoted: args.quoted,
         body,
         other_body,
@@ -94,7 +100,7 @@ pub(super) fn run(args: &ProbeArgs) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
     let seen = runtime.block_on(prober.measure()).map_err(CliError::Message)?;
-    let report = Report::of(&seen, &args.key_header);
+    let report = Report::of(&seen, &prober.key);
     if args.json {
         println!("{:#}", report.to_json());
     } else {
@@ -104,7 +110,7 @@ pub(super) fn run(args: &ProbeArgs) -> Result<(), CliError> {
 }
 
 /// Prints a usage error in clap's format and exits.
-fn misused(message: &str) -> ! {
+pub(super) fn misused(message: &str) -> ! {
     Arguments::command().error(ErrorKind::MissingRequiredArgument, message).exit()
 }
 
@@ -123,6 +129,12 @@ fn varied(body: &str) -> Option<String> {
     let mut object: serde_json::Map<_, _> = serde_json::from_str(body).ok()?;
     object.insert("oncegate_probe".to_owned(), "another request".into());
     Some(serde_json::Value::Object(object).to_string())
+}
+
+fn parse_field(text: &str) -> Result<Field, String> {
+    let field =
+        Field::parse(&format!("{}{text}", if text.starts_with('/') { "json:" } else { "" }));
+    field.map_err(|_| "must be a JSON pointer such as /order/id, form:NAME or query:NAME".into())
 }
 
 fn parse_url(text: &str) -> Result<Uri, String> {

@@ -5,7 +5,8 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::header::HOST;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
@@ -81,11 +82,21 @@ impl Client {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Response<Bytes>, String> {
-        let mut request = Request::builder().method(method).uri(path).header("host", &self.host);
+        let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::new(body)).map_err(|error| error.to_string())?;
+        self.request(request.body(body).map_err(|error| error.to_string())?).await
+    }
+
+    /// Like [`Self::send`], for a whole request. It keeps its own `Host`, if it has one.
+    pub(crate) async fn request(
+        &mut self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, String> {
+        let host = HeaderValue::from_str(&self.host).map_err(|error| error.to_string())?;
+        let mut request = request.map(Full::new);
+        request.headers_mut().entry(HOST).or_insert(host);
         self.sender.ready().await.map_err(|error| error_chain(&error))?;
         let response =
             self.sender.send_request(request).await.map_err(|error| error_chain(&error))?;

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use protocol::annex::LookupResult;
 use protocol::cause::Cause;
 use protocol::internal::Record;
-use protocol::internal::reconcile::Reconciliation;
+use protocol::internal::reconcile::{Finding, Reconciliation};
 use protocol::internal::record::{Generation, State};
 use protocol::{Millis, RecordName, Timestamp};
 use tokio::sync::watch;
@@ -133,6 +133,23 @@ pub(crate) async fn look_up_now(
     let conclusion = worker.conclude(name, generation, read.basis, None).await;
     let conclusion = conclusion.map_err(Problem::unavailable)?;
     conclusion.ok_or_else(|| conflict("the record was decided during the lookup"))
+}
+
+/// Sends the lookup of a record in any state, and changes nothing. Fails if the lookup gets no
+/// response. The inner error says why a response proves nothing.
+pub(crate) async fn try_lookup(
+    policy: &Arc<Policy>,
+    settings: &ReconcilerSettings,
+    name: &RecordName,
+    generation: &Generation,
+) -> Result<Result<Finding, String>, String> {
+    let targets = Targets::new(policy);
+    let target = targets.of_record(name, generation).map(|at| &targets.all[at]);
+    let target = target.ok_or("no \"reconcile\" table applies to this request")?;
+    let values = values::Values::of(target, name, generation)?.require_all(target)?;
+    let lookup = lookup::Lookup { target: target.clone(), values };
+    let response = LookupClient::new(settings.clone()).send(lookup.clone()).await?;
+    Ok(lookup.interpret(&response))
 }
 
 /// Whether somebody stopped waiting for the handler. It is then probably still running, and may

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use http::HeaderName;
 use serde_json::{Map, Value, json};
 
 use super::requests::Observations;
 use super::verdicts::{Concurrent, Mismatch, Retry, summary};
-use crate::config::terms;
+use crate::config::{Field, terms};
 use crate::service::replay::EXPIRES;
 use crate::telemetry::text::printable;
 
@@ -25,7 +24,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn of(seen: &Observations, key_header: &HeaderName) -> Self {
+    pub(super) fn of(seen: &Observations, key: &Field) -> Self {
         let honoured = seen.honoured();
         let header = match honoured {
             Some(true) => "honoured",
@@ -33,7 +32,7 @@ impl Report {
             None => "unclear",
         };
         let terms = [
-            ("header", (header, key_header.to_string())),
+            ("header", (header, key.to_string().trim_start_matches("header:").to_owned())),
             ("replay", replay(seen)),
             ("marker", marker(&seen.retry)),
             ("retention", retention(seen)),
@@ -42,6 +41,7 @@ impl Report {
             ("key_limit", key_limit(seen.key_lengths)),
             ("passage", passage(seen)),
             ("terms", published(seen.published)),
+            ("effects", (NOT_MEASURED, UNSEEN.to_owned())),
         ];
         let terms = terms.into_iter().map(|(name, (found, detail))| Term { name, found, detail });
         Self { honoured, terms: terms.collect() }
@@ -71,6 +71,9 @@ impl Report {
 type TermValue = (&'static str, String);
 
 const NOT_MEASURED: &str = "not measured";
+
+const UNSEEN: &str = "responses cannot show a second effect after a crash or a refreshed token; \
+                      `oncegate verify` counts those";
 
 fn replay(seen: &Observations) -> TermValue {
     let status = seen.repeated.status().as_u16();

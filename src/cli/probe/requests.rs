@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use http::header::{CONTENT_TYPE, VIA};
-use http::{HeaderName, Method, Response, StatusCode, Uri};
+use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
 use tokio::time::timeout;
 
 use super::verdicts::{Concurrent, Mismatch, Retry, concurrent, is_echoed, mismatch, retry};
 use crate::cli::bench::fresh_key;
-use crate::config::terms;
+use crate::cli::key_field;
+use crate::config::{Field, terms};
 use crate::net::client::Client;
 use crate::net::tls::ClientTls;
 
@@ -26,7 +27,7 @@ pub(super) struct Prober {
     pub(super) url: Uri,
     pub(super) method: Method,
     pub(super) headers: Vec<(HeaderName, String)>,
-    pub(super) key_header: HeaderName,
+    pub(super) key: Field,
     /// Whether keys are sent as strings of a structured field.
     pub(super) quoted: bool,
     pub(super) body: String,
@@ -137,14 +138,27 @@ impl Prober {
     /// Sends one request on a new connection.
     async fn request(&self, key: &str, body: &str) -> Result<ProbeResponse, String> {
         let key = if self.quoted { format!("\"{key}\"") } else { key.to_owned() };
-        let mut headers = vec![(self.key_header.as_str(), key.as_str())];
-        headers.extend(self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        if !body.is_empty() && self.headers.iter().all(|(name, _)| *name != CONTENT_TYPE) {
-            headers.push(("content-type", "application/json"));
-        }
         let path = self.url.path_and_query().map_or("/", |path| path.as_str());
-        let response =
-            self.send(self.method.clone(), path, &headers, body.to_owned().into()).await?;
+        let mut request = Request::builder().method(&self.method).uri(path);
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
+        if self.headers.iter().all(|(name, _)| *name != CONTENT_TYPE) {
+            if matches!(self.key, Field::Form(_)) {
+                request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            } else if !body.is_empty() {
+                request = request.header(CONTENT_TYPE, "application/json");
+            }
+        }
+        let mut request =
+            request.body(Bytes::from(body.to_owned())).map_err(|it| it.to_string())?;
+        key_field::set(&mut request, &self.key, &key)
+            .ok_or_else(|| format!("--body has no place for the field {}", self.key))?;
+        let mut response = self.send(request).await?;
+        // An API that only repeats its request must not seem to tell keys apart.
+        if !matches!(self.key, Field::Header(_)) {
+            *response.body_mut() = key_field::replace(response.body(), &key, "KEY");
+        }
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             return Err("the API returned 429, so the probe stopped; try again later".to_owned());
         }
@@ -152,23 +166,18 @@ impl Prober {
     }
 
     async fn publishes_terms(&self) -> bool {
-        let response = self.send(Method::GET, terms::PATH, &[], Bytes::new()).await;
+        let Ok(request) = Request::get(terms::PATH).body(Bytes::new()) else { return false };
+        let response = self.send(request).await;
         response.is_ok_and(|response| {
             response.status().is_success()
                 && serde_json::from_slice::<serde_json::Value>(response.body()).is_ok()
         })
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<ProbeResponse, String> {
+    async fn send(&self, request: Request<Bytes>) -> Result<ProbeResponse, String> {
         let responded = async {
             let mut client = Client::reach(&self.url, self.tls.as_ref()).await?;
-            client.send(method, path, headers, body).await
+            client.request(request).await
         };
         let late = || format!("no response within {}", humantime::format_duration(self.timeout));
         timeout(self.timeout, responded).await.map_err(|_| late())?

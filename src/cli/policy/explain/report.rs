@@ -9,14 +9,13 @@ use protocol::policy::ResponseSource;
 use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 
+use crate::cli::output::wrap;
 use crate::config::{CallerKind, KeyScope, OperationSettings, Policy, ReplayMode, duration_text};
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
 use crate::service::naming::ForwardedKey;
-use crate::telemetry::text::printable;
 
-/// The columns of text to the right of the labels.
-const WIDTH: usize = 80;
+pub(in crate::cli) const BELOW: &str = "The rest describes a protected request.";
 
 /// The output of `policy explain`.
 #[derive(Serialize)]
@@ -110,23 +109,13 @@ impl Report {
 impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (label, text) in &self.explanation {
-            write!(f, "{label:<11}")?;
-            let mut column = 0;
-            for word in printable(text).split(' ') {
-                if column > 0 && column + word.len() > WIDTH {
-                    write!(f, "\n{:<11}", "")?;
-                    column = 0;
-                }
-                write!(f, " {word}")?;
-                column += word.len() + 1;
-            }
-            writeln!(f)?;
+            writeln!(f, "{label:<11}{}", wrap(text, 11))?;
         }
         Ok(())
     }
 }
 
-fn operation(run: &DryRun<'_>) -> String {
+pub(in crate::cli) fn operation(run: &DryRun<'_>) -> String {
     let name = &run.route.name;
     match &run.route.operation.route {
         None => format!("{name} is not listed, so [defaults] applies."),
@@ -137,8 +126,7 @@ fn operation(run: &DryRun<'_>) -> String {
 }
 
 /// The action, and the sentences that explain it.
-fn result(run: &DryRun<'_>) -> (&'static str, String) {
-    const BELOW: &str = "The rest describes a protected request.";
+pub(in crate::cli) fn result(run: &DryRun<'_>) -> (&'static str, String) {
     let passes = |why: &str| ("pass", format!("It passes through unprotected, because {why}"));
     match &run.verdict {
         Ok(Verdict::Protect) => ("protect", "It is protected.".to_owned()),
@@ -220,6 +208,10 @@ fn sharing(run: &DryRun<'_>) -> String {
              same key.",
             error(route.settings, Problem::reused(Vec::new()))
         ),
+        (CallerKind::Stable, _) => "This caller has its own keys, which nobody else shares. A \
+            retry with a refreshed token counts as another caller, and executes again; \
+            credentials = \"rotating\" prevents that."
+            .to_owned(),
         (_, Some(_)) => "This caller has its own keys, which nobody else shares.".to_owned(),
         (_, None) => {
             "The tenant's callers share keys, and can replay each other's responses.".to_owned()

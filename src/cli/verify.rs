@@ -1,0 +1,149 @@
+//! `oncegate verify`: injects faults into requests to a user's API, and counts their effects.
+//!
+//! ```text
+//! scenarios ──▶ temporary gateway ──▶ relay ──▶ the API
+//! ```
+//!
+//! The gateway is the ordinary one. Only the relay cuts connections and asks for interruptions, so
+//! no server has code that could.
+
+mod advice;
+mod counts;
+mod lookups;
+mod relay;
+mod report;
+mod rig;
+mod scenarios;
+mod shell;
+mod template;
+mod trace;
+mod verdict;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use http::{HeaderName, HeaderValue, Uri};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::counts::Counts;
+use self::relay::Relay;
+use self::report::Report;
+use self::rig::Rig;
+use self::template::Template;
+use super::CliError;
+use super::dev::parse_upstream_arg;
+use super::dev::temporary::TemporaryCluster;
+use super::probe::misused;
+use super::request_args::{RequestArgs, parse_header};
+use super::tls_args::TlsArgs;
+use crate::config::reconcile::ReconcilerSettings;
+use crate::net::shutdown::Signals;
+use crate::server::runtime::http_runtime;
+
+type Header = (HeaderName, HeaderValue);
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "In the path, headers and body, {id} is a new number and {uuid} a new UUID \
+    in each scenario.\nThe key is added where the policy reads it. Start an API that keeps a \
+    journal with ONCEGATE_VERIFY=1.\n\n\
+    Example:\n  \
+    oncegate verify policy.toml POST /payments --upstream http://127.0.0.1:3000 \\\n    \
+    -H 'Authorization: Bearer test' --body '{\"order\":\"{id}\",\"cents\":1200}' \\\n    \
+    --count 'psql -Atc \"select count(*) from payments\"' --accept-effects\n\n\
+    Exit status: 0 no scenario failed, 1 one failed or the run could not finish, 2 usage error"
+)]
+pub(super) struct VerifyArgs {
+    #[command(flatten)]
+    request: RequestArgs,
+    /// URL of a test instance of the API, which serves nothing else meanwhile
+    #[arg(long, value_name = "URL", value_parser = parse_upstream_arg)]
+    upstream: Uri,
+    /// A shell command that prints how many effects exist, such as rows or charges; repeatable
+    #[arg(long = "count", value_name = "COMMAND", required = true)]
+    counts: Vec<String>,
+    /// Confirm that dozens of real requests may execute, some of them twice or in part
+    #[arg(long)]
+    accept_effects: bool,
+    /// The same caller's credential after a refresh; repeatable
+    #[arg(long, value_name = "NAME: VALUE", value_parser = parse_header)]
+    refreshed: Vec<Header>,
+    /// Another caller's credential; repeatable
+    #[arg(long, value_name = "NAME: VALUE", value_parser = parse_header)]
+    second_caller: Vec<Header>,
+    /// A shell command to run before each scenario, for example to create order {id}. It gets the
+    /// body as input, and can print headers to add, such as a signature
+    #[arg(long, value_name = "COMMAND")]
+    prepare: Option<String>,
+    /// How long an effect can take to appear after its response [default: measured]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    settle: Option<Duration>,
+    /// Timeout of each request and command
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "60s")]
+    timeout: Duration,
+    /// The gateway's "strip_prefix" setting
+    #[arg(long, value_name = "PATH")]
+    strip_prefix: Option<String>,
+    /// The reconciler's "secrets_dir" setting
+    #[arg(long, value_name = "DIR")]
+    secrets_dir: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsArgs,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &VerifyArgs) -> Result<(), CliError> {
+    if !args.accept_effects {
+        misused(&format!(
+            "this sends dozens of real requests to {}, and interrupts most of them. Use a test \
+             instance.\nNothing was sent. To continue, add --accept-effects",
+            args.upstream
+        ));
+    }
+    let mut report = Report::new(args.json);
+    let runtime = http_runtime(1)?;
+    // Everything that the run has started ends when its future is dropped.
+    let result = runtime.block_on(async {
+        let mut signals = Signals::install().map_err(failed)?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
+        tokio::select! {
+            result = Box::pin(verify(args, &mut report)) => return result,
+            () = signals.next() => {}
+            _ = hangup.recv() => {}
+        }
+        Err(failed("interrupted; the remaining scenarios were not checked"))
+    });
+    runtime.shutdown_background();
+    report.finish(result)
+}
+
+async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), CliError> {
+    let (policy, text) = args.request.load_policy()?;
+    let template = Template::new(args, &policy).await?;
+    let tls = args.tls.tls(&args.upstream)?;
+    let relay = Relay::start(args, tls.clone()).await?;
+    let counts = Counts::start(args).await?;
+    let reconciler = ReconcilerSettings { secrets_dir: args.secrets_dir.clone(), tls };
+    let cluster = TemporaryCluster::start(&args.request.policy, &policy, text, reconciler).await?;
+    let gateway = cluster.gateway(&relay.url, args.request.source()).await?;
+    let rig = Rig { args, template, relay, counts, gateway, cluster, is_lookup_blind: false };
+    scenarios::run(rig, report).await
+}
+
+fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok().filter(|it| it.as_secs() <= 3600);
+    duration.ok_or("must be a duration of up to 1h, such as 5s")
+}
+
+fn failed(error: impl ToString) -> CliError {
+    CliError::Message(error.to_string())
+}
+
+/// The beginning of a body or of a command's output, on one line.
+fn excerpt(bytes: &[u8]) -> String {
+    let text: String = String::from_utf8_lossy(bytes).chars().take(300).collect();
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}

@@ -1,0 +1,135 @@
+//! The likely cause of each finding, and the change to make. `STEP` stands for a step's name.
+
+pub(super) const OUTSIDE_STEP: &str = "An effect is outside every step, so each attempt \
+    repeats it. Move it into a transaction step, or into a call that sends its key.";
+
+pub(super) const OTHER_TRANSACTION: &str = "\"STEP\" has an effect outside the step's \
+    transaction, probably through the ORM's own session or connection. Write through the one that \
+    the step receives and do not commit, and give any other effect a step of its own.";
+
+pub(super) const IGNORED_KEY: &str = "The provider did not recognize the repeated call of \
+    \"STEP\". Send it the key that the step receives, and put nothing else with an effect in that \
+    step. If the provider has no keys, use call_once.";
+
+pub(super) const CHANGING_VALUE: &str = "The provider refused the repeated call of \"STEP\", \
+    probably because a value such as a timestamp or a random ID had changed. Compute that value \
+    in an earlier step.";
+
+pub(super) const BRANCH: &str = "The resend took another branch than the first attempt, so \
+    the journal blocked it. Read whatever decides a branch inside a step, such as whether the \
+    order is paid, and keep the names of steps the same.";
+
+pub(super) const BEFORE_JOURNAL: &str = "The resend was answered before its journal began, \
+    probably by a branch that saw the first attempt's work. Begin the attempt right after \
+    authentication, and move that check into a step.";
+
+pub(super) const SKIPPED_EFFECT: &str = "The resend skipped an effect. A branch outside a \
+    step may have seen the first attempt's work, or a step may have left its writes to a later \
+    commit or hook. Put each decision and each effect in a step, and write through the step's \
+    transaction.";
+
+pub(super) const SWALLOWED: &str = "The handler swallows an error of \"STEP\" and reports an \
+    outcome, although the step is unfinished. No client gets that response, and the request is \
+    stuck while the error lasts. Let the error propagate, or declare it final if it proves that \
+    nothing happened.";
+
+pub(super) const SWALLOWED_IN_STEP: &str = "The work of \"STEP\" swallows an error, so the \
+    journal recorded a call that failed as done. Let the error leave the step, and the next \
+    attempt makes the call.";
+
+pub(super) const ALL_FINAL: &str = "\"STEP\" treats any error as final, so it also swallows a \
+    timeout after which the effect may exist. Make only those errors final that prove that \
+    nothing happened, such as a decline.";
+
+pub(super) const REFUSAL_AFTER_ERROR: &str = "The handler refused the request when \"STEP\" \
+    got an invalid key. That is right if the provider refused the key. If the step swallows \
+    errors instead, a timeout would pass for a decline: let them leave the step.";
+
+pub(super) const RESEND_FAILS: &str = "The handler fails whenever it runs again. It may \
+    repeat a write outside a step, or need a value that only a step's work sets. Put each write \
+    in a step, and use only what steps return.";
+
+pub(super) const UNRECORDABLE: &str = "The result of \"STEP\" cannot be stored. Return a \
+    value with a JSON form, such as an ID.";
+
+pub(super) const JOURNAL_LOST: &str = "The journal blocked the request. Check that every \
+    attempt uses the same database, and that its clock is right.";
+
+pub(super) const CLEAN_FAILS: &str = "The handler cannot finish the request even without a \
+    fault, so no scenario ran. The API's log has the error.";
+
+pub(super) const OTHER_RESPONSE: &str = "A retry should get the same response as a clean \
+    request. Build it only from the results of steps, or from what the first attempt saved.";
+
+pub(super) const NO_JOURNAL: &str = "The policy has on_unknown = \"resume\", but the response \
+    has no Idempotency-Journal header, so a resend can repeat every effect. Begin a journal in \
+    the handler and add its middleware, or remove that setting.";
+
+pub(super) const NO_INTERRUPTIONS: &str = "Start the API with ONCEGATE_VERIFY=1, a client \
+    library of 0.5.0 or later and no idempotency middleware, so that its steps can be \
+    interrupted.";
+
+pub(super) const CALL_ONCE: &str = "Nobody can know whether an interrupted call_once took \
+    effect. That is safe; a provider with keys or an outbox table would avoid the wait.";
+
+pub(super) const FAILS_CLOSED: &str = "Nothing runs twice, but the key stays blocked. A \
+    journal with on_unknown = \"resume\", or a reconciler, would finish such a request.";
+
+pub(super) const TAKEOVER: &str = "on_unknown = \"takeover\" runs the handler again, and it \
+    does not deduplicate by the Idempotency-Key header. Do so for every effect, or use \"resume\" \
+    with a journal.";
+
+pub(super) const RELEASED: &str = "The response releases the key although the request had an \
+    effect. Change its status, or the operation's \"store\" rules; `oncegate policy explain` \
+    lists them.";
+
+pub(super) const RESPELLED: &str = "The API serves another spelling of the path, such as one \
+    with a capital letter or another slash, and the policy takes that for another route. Give the \
+    route an [[operation]] of its own, and list further paths in \"aliases\".";
+
+pub(super) const NOT_REPLAYABLE: &str = "The response was not stored. Raise the operation's \
+    \"max_snapshot\".";
+
+pub(super) const REFRESHED: &str = "The policy takes a refreshed credential for another \
+    caller. Set credentials = \"rotating\" in [auth.passthrough], or identify callers with \
+    [auth.jwt] or [auth.forward].";
+
+pub(super) const SHARED_KEYS: &str = "The second caller got the first caller's response, and \
+    its own request never ran. Set isolate = \"credential\", and make [auth] read the header that \
+    tells them apart. If they should share keys, set isolate = \"tenant\".";
+
+pub(super) const API_SHARES_KEYS: &str = "The API or its provider took the second caller's \
+    key for the first caller's. Set forward = { key = \"scoped\" } in the operation.";
+
+pub(super) const BAD_CREDENTIAL: &str = "Pass a valid credential that differs from the one in \
+    --header.";
+
+pub(super) const LOOKUP_MISSES: &str = "The lookup does not find a request that ran. Make the \
+    handler save the value that \"url\" asks for, and check \"found\" against the answer. If the \
+    lookup only lags, pass that time as --settle.";
+
+pub(super) const LOOKUP_FINDS_OTHERS: &str = "The lookup finds a request that never ran, so \
+    its client would get a success. Make the API filter by the lookup's value, and compare that \
+    value in \"found\".";
+
+pub(super) const LOOKUP_FINDS_UNFINISHED: &str = "The lookup finds a request that has run \
+    only in part. Make \"found\" test for the handler's last effect.";
+
+pub(super) const LOOKUP_PROVES_NO_MISS: &str = "To free the key of a request that never ran, \
+    set \"not_found\" or \"not_found_status\", and \"release_after\".";
+
+pub(super) const LOOKUP_UNSENT: &str = "Point the lookup's \"url\" at the test instance, give \
+    the request every value that it needs, and pass its secrets with --secrets-dir.";
+
+pub(super) const NO_EFFECT: &str = "Check that the request is valid, and that --count reads \
+    what this instance writes. If effects come later, pass their delay as --settle.";
+
+pub(super) const NEEDS_ID: &str = "Put {id} in each value that must be new, such as the order \
+    number, or create what the request needs with --prepare.";
+
+pub(super) const REFUSED: &str = "The API did not treat this request like the clean one, \
+    whatever the fault. Check its log, its rate limit and its test data.";
+
+pub(super) const UNSTEADY: &str = "Each request must move the counts by the same amount, and \
+    nothing else may. Stop other traffic to the instance. If effects come later, pass their delay \
+    as --settle.";

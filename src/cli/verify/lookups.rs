@@ -1,0 +1,117 @@
+//! Tests a reconciler's lookup, and skips the minutes for which it waits before a release.
+
+use std::time::Instant;
+
+use protocol::RecordName;
+use protocol::internal::command::Verdict as Resolution;
+use protocol::internal::reconcile::Finding;
+use protocol::internal::record::{Generation, State};
+use protocol::internal::{Command, ReleaseEvidence};
+use tokio::time::sleep;
+
+use super::advice;
+use super::report::{Line, Verdict};
+use super::rig::{RETRY_PAUSE, Rig, Run};
+use super::trace::Trace;
+use crate::cli::CliError;
+use crate::service::reconciler::try_lookup;
+
+/// See [`try_lookup`].
+type Lookup = Result<Result<Finding, String>, String>;
+
+impl Rig<'_> {
+    /// Looks one request up before and after it runs. The API has other requests by then, which
+    /// the lookup must not take for this one.
+    pub(super) async fn test_lookup(&mut self) -> Result<(Run, [Line; 2]), CliError> {
+        let (mut run, call) = self.begin(self.gateway.address).await?;
+        let record = self.record().await?;
+        let before = match self.look_up(&record, false).await {
+            Ok(Ok(Finding::NotFound)) => Line::new(Verdict::Once).detail("not found"),
+            Ok(Ok(Finding::Found(_))) => {
+                Line::new(Verdict::Lost).detail("found").fail(advice::LOOKUP_FINDS_OTHERS)
+            }
+            Ok(other) => undecided(other).advise(advice::LOOKUP_PROVES_NO_MISS),
+            Err(error) => unsent(error),
+        };
+        let response = self.forward(&mut run, &call, "").await?;
+        call.respond(response);
+        self.finish(&mut run).await?;
+        let lookup = self.look_up(&record, true).await;
+        self.is_lookup_blind = !matches!(lookup, Ok(Ok(Finding::Found(_))));
+        let after = match lookup {
+            Ok(Ok(Finding::Found(_))) => Line::new(Verdict::Once).detail("found"),
+            Ok(Ok(Finding::NotFound))
+                if self.releases() && self.template.settings.resume.is_none() =>
+            {
+                let line = Line::new(Verdict::Twice).detail("not found, which releases the key");
+                line.fail(advice::LOOKUP_MISSES)
+            }
+            Ok(Ok(Finding::NotFound)) => {
+                Line::new(Verdict::Waits).detail("not found").fail(advice::LOOKUP_MISSES)
+            }
+            Ok(other) => undecided(other).fail(advice::LOOKUP_MISSES),
+            Err(error) => unsent(error),
+        };
+        Ok((run, [before, after]))
+    }
+
+    /// Whether the reconciler would leave the newest request to an operator.
+    pub(super) async fn needs_operator(&self, trace: &mut Trace) -> Result<bool, CliError> {
+        let record = self.record().await?;
+        if !matches!(record.1.state, State::Indeterminate { .. }) {
+            return Ok(false);
+        }
+        let has_run = trace.attempts.iter().any(|it| it.is_finished());
+        let verdict = match self.look_up(&record, has_run && !self.is_lookup_blind).await {
+            Ok(Ok(Finding::Found(response))) if !trace.is_found => {
+                trace.is_found = true;
+                Resolution::Completed(response)
+            }
+            Ok(Ok(Finding::NotFound)) if self.releases() && !trace.is_released => {
+                trace.is_released = true;
+                Resolution::Released(ReleaseEvidence::Lookup)
+            }
+            _ => return Ok(true),
+        };
+        let command = Command::Resolve {
+            name: record.0,
+            fence: record.1.fence,
+            verdict,
+            by: "oncegate:verify".to_owned(),
+            reason: "decided by a lookup".to_owned(),
+            force: true,
+            handover: self.cluster.store().handover(false),
+        };
+        self.submit(command).await.map(|()| false)
+    }
+
+    fn releases(&self) -> bool {
+        self.template.settings.reconcile.as_ref().is_some_and(|it| it.release.is_some())
+    }
+
+    /// If the request `has_run`, this gives an index that lags some time to show it.
+    async fn look_up(
+        &self,
+        (name, generation): &(RecordName, Generation),
+        has_run: bool,
+    ) -> Lookup {
+        let (cluster, deadline) = (&self.cluster, Instant::now() + self.counts.timeout());
+        loop {
+            let settings = &cluster.context.options.reconciler;
+            let finding = try_lookup(&cluster.policy, settings, name, generation).await?;
+            if !has_run || matches!(finding, Ok(Finding::Found(_))) || Instant::now() > deadline {
+                return Ok(finding);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn undecided(finding: Result<Finding, String>) -> Line {
+    let neither = || "the answer matches neither \"found\" nor \"not_found\"".to_owned();
+    Line::new(Verdict::Waits).detail(finding.err().unwrap_or_else(neither))
+}
+
+fn unsent(error: String) -> Line {
+    Line::new(Verdict::Unchecked).detail(error).fail(advice::LOOKUP_UNSENT)
+}
