@@ -103,6 +103,7 @@ mod transparency;
 mod unreadable_policy;
 mod upstream_cors;
 mod upstreams;
+mod verify;
 mod webhook_deliveries;
 mod websockets;
 mod zones;

@@ -83,3 +83,19 @@ fn an_api_that_takes_quoted_keys_alone_is_probed_with_these() {
         assert_eq!((status, term("key_limit").as_str()), (Some(0), "exact: 255 bytes"));
     });
 }
+
+#[test]
+fn key_in_the_body_is_probed() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let in_body = "[[operation]]\nmatch = 'POST /orders'\nkey_from = ['/meta/key']\n";
+        let cluster = Setup::single(policy(&["a"], in_body), upstream.address).start().await;
+        let url = format!("http://{}/orders", cluster.gateway(0));
+        for (field, expected) in [("/meta/key", "honoured"), ("/other", "ignored")] {
+            let output = probe(&url, &["--json", "--accept-effects", "--key-from", field]);
+            let (_, term) = found(&output);
+            assert_eq!(term("header"), format!("{expected}: json:{field}"));
+            assert!(term("effects").starts_with("not measured"));
+        }
+    });
+}
