@@ -89,11 +89,17 @@ class _Handler(BaseHTTPRequestHandler):
         with suppress(ConnectionError):  # The caller was killed.
             super().handle()
 
+    def do_GET(self) -> None:
+        """The number of charges, for `oncegate verify`."""
+        self._send(200, self.server.charges.total())
+
     def do_POST(self) -> None:
         form = dict(parse_qsl(self.rfile.read(int(self.headers["content-length"])).decode()))
         key = self.headers.get("idempotency-key", "")
         api_key = self.headers.get("authorization", "").removeprefix("Bearer ")
-        status, response = self.server.respond(self.path, form, key, api_key)
+        self._send(*self.server.respond(self.path, form, key, api_key))
+
+    def _send(self, status: int, response: object) -> None:
         body = json.dumps(response).encode()
         self.send_response_only(status)
         self.send_header("content-type", "application/json")
