@@ -51,6 +51,7 @@ pub(super) mod openapi;
 mod operations;
 mod policy;
 mod policy_history;
+mod progress;
 mod quarantine;
 mod recent_records;
 mod record_filter;
@@ -61,6 +62,8 @@ mod resolve;
 mod safe_to_stop;
 mod shard_sets;
 mod stats;
+mod steer;
+mod step_groups;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -88,6 +91,8 @@ pub(super) use resolve::resolve;
 pub(super) use safe_to_stop::safe_to_stop;
 pub(super) use shard_sets::reshard;
 pub(super) use stats::stats;
+pub(super) use steer::{decide_step, pause, resume};
+pub(super) use step_groups::step_groups;
 pub(super) use whoami::whoami;
 
 /// The request bodies that the CLI sends.
@@ -103,6 +108,7 @@ pub(crate) mod requests {
     pub(crate) use super::policy::PolicyBody;
     pub(crate) use super::policy_history::AbandonBody;
     pub(crate) use super::shard_sets::ReshardBody;
+    pub(crate) use super::steer::{DecideBody, SteerBody};
 }
 
 /// The responses that the CLI reads.
@@ -126,6 +132,8 @@ pub(crate) mod responses {
     pub(crate) use super::resolve::ResolveResponse;
     pub(crate) use super::safe_to_stop::SafeToStopResponse;
     pub(crate) use super::shard_sets::ShardSetView;
+    pub(crate) use super::steer::SteerResponse;
+    pub(crate) use super::step_groups::StepGroups;
     pub(crate) use crate::api::claims::outcome::StateResponse;
 }
 

@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = embed![
     "chart.js",
     "components.css",
     "components.js",
+    "confirm.js",
     "dialogs.js",
     "dom.js",
     "format.js",
@@ -44,7 +45,9 @@ const FILES: &[(&str, &str)] = embed![
     "pages/record.js",
     "pages/search.js",
     "record-state.js",
+    "repairs.js",
     "sign-in.js",
+    "steps.js",
     "template.js",
     "traffic.js",
 ];

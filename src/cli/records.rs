@@ -5,6 +5,8 @@ mod decisions;
 mod export;
 mod list;
 mod session;
+mod steer;
+mod steps;
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +14,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
 use super::CliError;
-use super::admin_api::{ApiArgs, print_document};
+use super::admin_api::ApiArgs;
 use super::import::{self, ImportArgs};
 use crate::api::requests::RejectBody;
 use crate::api::responses::{ForgetResponse, LookupVerdict, ResolveResponse, StateResponse};
@@ -42,7 +44,7 @@ enum RecordsCommand {
     #[command(after_help = "Example:\n  \
         oncegate records export --cause lease_expired --format csv > incident.csv")]
     Export(export::ExportArgs),
-    /// Show a record with its history
+    /// Show a record with its history and steps
     #[command(after_help = "Example:\n  \
         oncegate records get --token-file token --tenant acme --operation capture --key K")]
     Get(GetArgs),
@@ -53,6 +55,19 @@ enum RecordsCommand {
         oncegate records resolve --record ID --fence 7 --released --reason \"never arrived\"\n  \
         oncegate records resolve --file incident.csv --reason \"checked the ledger\" --dry-run")]
     Resolve(ResolveArgs),
+    /// Resume requests that have a journal now, as after a fix
+    #[command(after_help = "Example:\n  \
+        oncegate records resume --all --step save --reason \"the fix is deployed\"")]
+    Resume(steer::SteerArgs),
+    /// Stop further attempts of requests that have a journal, including clients' retries
+    #[command(after_help = "Example:\n  \
+        oncegate records pause --record ID --reason \"asking the provider\"")]
+    Pause(steer::SteerArgs),
+    /// Tell the next attempt whether an open step took effect
+    #[command(after_help = "Example:\n  \
+        oncegate records decide --record ID --fence 7 --step receipt --start 5d1c \\\n    \
+        --happened null --reason \"in the mail log\"")]
+    Decide(steer::DecideArgs),
     /// Send the reconciler's lookup for an indeterminate key now
     #[command(after_help = "Example:\n  oncegate records lookup --record ID")]
     Lookup(GetArgs),
@@ -60,7 +75,7 @@ enum RecordsCommand {
     #[command(after_help = "Example:\n  \
         oncegate records forget --record ID --fence 7 --reason \"a test order\"")]
     Forget(ForgetArgs),
-    /// Reject or withdraw a release or forget that awaits a second approval
+    /// Reject or withdraw an action that awaits a second approval
     #[command(after_help = "Example:\n  \
         oncegate records reject --record ID --reason \"it did execute\"")]
     Reject(RejectArgs),
@@ -129,6 +144,9 @@ struct ResolveArgs {
     /// Give the retry a new derived key, which providers cannot recognize as a duplicate
     #[arg(long, requires = "released", conflicts_with = "completed")]
     new_key: bool,
+    /// Take the request out of the queue even if its steps may have taken effect
+    #[arg(long, requires = "released", conflicts_with = "completed")]
+    abandon: bool,
     /// Resolve the records in FILE: an export (NDJSON or CSV) with "verdict", "response" and
     /// "reason" filled in; - reads standard input. --released and --reason set defaults. The
     /// verdicts are completed and released, and for stored responses corrected and forgotten
@@ -171,10 +189,13 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
         RecordsCommand::Export(args) => export::run(args),
         RecordsCommand::Get(args) => {
             let record = args.api.get("/v1/admin/record", &args.which.members())?;
-            print_document(&record);
+            steps::print_record(record, args.api.json);
             Ok(())
         }
         RecordsCommand::Resolve(args) => resolve(args),
+        RecordsCommand::Resume(args) => steer::run(args, "resume"),
+        RecordsCommand::Pause(args) => steer::run(args, "pause"),
+        RecordsCommand::Decide(args) => steer::decide(args),
         RecordsCommand::Lookup(args) => look_up(args),
         RecordsCommand::Erase(args) => super::erase::run(args),
         RecordsCommand::Reject(args) => reject(args),
@@ -215,13 +236,16 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         None => {
             body.insert("verdict".into(), "released".into());
             body.insert("force".into(), args.force.into());
+            if args.abandon {
+                body.insert("abandon".into(), true.into());
+            }
             if args.new_key {
                 body.insert("new_key".into(), true.into());
             }
         }
     }
     let reply = args.api.post("/v1/admin/records/resolve", body)?;
-    let ResolveResponse { state, fence, .. } = decode(&reply)?;
+    let ResolveResponse { state, fence, stays_queued, .. } = decode(&reply)?;
     match state {
         _ if args.api.json => println!("{reply}"),
         "pending_approval" if args.dry_run => {
@@ -230,6 +254,9 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         "pending_approval" => println!("{PENDING}"),
         _ if args.dry_run => println!("dry run: the record would be {state}"),
         _ => println!("{state}; the record's fence is now {fence}"),
+    }
+    if stays_queued && !args.api.json {
+        println!("it may be partly done, so it stays in the queue until a retry finishes it");
     }
     Ok(())
 }

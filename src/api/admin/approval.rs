@@ -23,6 +23,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 
+use super::progress::StepFinding;
 use super::{Call, Target, from_id, named, reason_of};
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
@@ -46,6 +47,10 @@ pub(super) enum ApprovalAction {
     Forget = 2,
     /// Its request has the name of a forget's, so a record awaits only one of the two.
     Correct = 3,
+    /// Likewise, with the name of a release's.
+    Decide = 4,
+    /// Likewise.
+    Resume = 5,
 }
 
 /// The first operator's request.
@@ -57,6 +62,11 @@ pub(crate) struct PendingApproval {
     force: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     new_key: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    abandon: bool,
+    /// What `decide` would tell the handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    finding: Option<StepFinding>,
     at: String,
     expires_at: String,
 }
@@ -91,6 +101,8 @@ pub(super) struct Proposal<'a> {
     pub(super) reason: &'a str,
     pub(super) force: bool,
     pub(super) new_key: bool,
+    pub(super) abandon: bool,
+    pub(super) finding: Option<StepFinding>,
     /// The response of a correction.
     pub(super) response: Option<&'a StoredResponse>,
     pub(super) dry_run: bool,
@@ -113,7 +125,23 @@ pub(crate) struct RejectBody {
     pub(crate) reason: String,
 }
 
-impl Proposal<'_> {
+impl<'a> Proposal<'a> {
+    /// A proposal without any option.
+    pub(super) fn new(action: ApprovalAction, fence: u64, reason: &'a str) -> Self {
+        let (force, new_key, abandon, dry_run) = (false, false, false, false);
+        Self {
+            action,
+            fence,
+            reason,
+            force,
+            new_key,
+            abandon,
+            finding: None,
+            response: None,
+            dry_run,
+        }
+    }
+
     /// Stores the proposal, or approves it if another operator made it first.
     pub(super) async fn review(
         &self,
@@ -126,10 +154,11 @@ impl Proposal<'_> {
             return Ok(Review::Approved(self.reason.to_owned(), None));
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
-        let releases = |action| action == ApprovalAction::Release;
+        let releases = |action| !matches!(action, ApprovalAction::Forget | ApprovalAction::Correct);
         let Some(slot) = slot.filter(|it| releases(it.action) == releases(self.action)) else {
             return Err(conflict(match self.action {
                 ApprovalAction::Release => "only an indeterminate record can be resolved",
+                ApprovalAction::Decide | ApprovalAction::Resume => "pause the request first",
                 ApprovalAction::Forget => "only a completed record can be forgotten",
                 ApprovalAction::Correct => "only a completed record can be corrected",
             }));
@@ -143,7 +172,31 @@ impl Proposal<'_> {
                 Some((_, stored)) => stored,
                 None => self.store(backend, call, target, &slot).await?,
             };
-        if (request.action, response) != (self.action, self.response_digest()) {
+        self.require_same(&request, response)?;
+        if call.admin.is_same(&request.by, user.as_ref()) {
+            if !self.dry_run {
+                log(call, backend.log_id(&target.name), &request, self.reason, "requested");
+            }
+            let (fence, pending_approval) = (self.fence, Some(request));
+            let state = ApprovalState { state: "pending_approval", fence, pending_approval };
+            return Ok(Review::Pending((StatusCode::ACCEPTED, rendered(&state)).into_response()));
+        }
+        let PendingApproval { by, reason, .. } = request;
+        if !api.admins.is_operator(&by, user.as_ref(), &target.scope.tenant) {
+            return Err(conflict("the requester is no longer an operator; reject the request"));
+        }
+        Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason), Some(by)))
+    }
+
+    /// Fails unless this proposal repeats the pending `request`.
+    fn require_same(
+        &self,
+        request: &PendingApproval,
+        response: Option<[u8; 32]>,
+    ) -> Result<(), Problem> {
+        if (request.action, response) != (self.action, self.response_digest())
+            || (request.abandon, &request.finding) != (self.abandon, &self.finding)
+        {
             return Err(conflict(
                 "another decision or response awaits approval; repeat exactly that, or reject it",
             ));
@@ -160,19 +213,7 @@ impl Proposal<'_> {
                  that release and request another",
             ));
         }
-        if call.admin.is_same(&request.by, user.as_ref()) {
-            if !self.dry_run {
-                log(call, backend.log_id(&target.name), &request, self.reason, "requested");
-            }
-            let (fence, pending_approval) = (self.fence, Some(request));
-            let state = ApprovalState { state: "pending_approval", fence, pending_approval };
-            return Ok(Review::Pending((StatusCode::ACCEPTED, rendered(&state)).into_response()));
-        }
-        let PendingApproval { by, reason, .. } = request;
-        if !api.admins.is_operator(&by, user.as_ref(), &target.scope.tenant) {
-            return Err(conflict("the requester is no longer an operator; reject the request"));
-        }
-        Ok(Review::Approved(format!("{} (requested by {by}: {reason})", self.reason), Some(by)))
+        Ok(())
     }
 
     fn response_digest(&self) -> Option<[u8; 32]> {
@@ -194,6 +235,8 @@ impl Proposal<'_> {
             reason: self.reason.to_owned(),
             force: self.force,
             new_key: self.new_key,
+            abandon: self.abandon,
+            finding: self.finding.clone(),
             at: time(now),
             expires_at: time(now.plus(VALIDITY)),
         };
@@ -206,6 +249,8 @@ impl Proposal<'_> {
             return Ok(request);
         }
         let entry = call.record_entry(backend, target, "approval.request", self.reason).await?;
+        let entry = entry.detail("step", self.finding.as_ref().map(|it| it.step.as_str()));
+        let entry = entry.detail("verdict", self.finding.as_ref().map(|it| it.verdict.name()));
         call.audit(slot.describe(entry, self.action).detail("force", self.force)).await?;
         let body = StoredBody::Whole(serde_json::to_vec(&request).expect("strings serialize"));
         let import = Import {

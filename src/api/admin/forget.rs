@@ -71,9 +71,7 @@ pub(in crate::api) async fn forget(
         .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
-    let action = ApprovalAction::Forget;
-    let proposal =
-        Proposal { action, fence, reason, force: false, new_key: false, response: None, dry_run };
+    let proposal = Proposal { dry_run, ..Proposal::new(ApprovalAction::Forget, fence, reason) };
     let (reason, requested_by) = match proposal.review(&api, &call, &target).await? {
         Review::Approved(reason, by) => (reason, by),
         Review::Pending(response) => return Ok(response),

@@ -33,6 +33,10 @@
     super::replicas::replicas,
     super::safe_to_stop::safe_to_stop,
     super::stats::stats,
+    super::steer::decide_step,
+    super::steer::pause,
+    super::steer::resume,
+    super::step_groups::step_groups,
     super::whoami::whoami,
 ))]
 pub(in crate::api) struct AdminApi;

@@ -30,7 +30,9 @@ pub(super) struct ListQuery {
     pub(super) tenant: Option<String>,
     pub(super) operation: Option<String>,
     pub(super) cause: Option<String>,
-    /// The client's key, or the key that the upstream received.
+    /// The step at which a request with a journal has stopped, or `no step`.
+    pub(super) step: Option<String>,
+    /// The client's key, the key that the upstream received, or a step's provider key.
     pub(super) key: Option<String>,
     pub(super) request_id: Option<String>,
     /// The value of one of the operation's `references`.
@@ -88,7 +90,8 @@ impl ListQuery {
 
     /// Whether only indeterminate records can match.
     pub(super) fn is_limited_to_queue(&self) -> bool {
-        let is_filtered = self.has_period() || self.cause.is_some() || self.log_id.is_some();
+        let is_filtered = self.has_period()
+            || [&self.cause, &self.step, &self.log_id].iter().any(|it| it.is_some());
         self.status.is_none() && (is_filtered || self.state.as_deref() == Some("indeterminate"))
     }
 

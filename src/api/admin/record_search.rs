@@ -20,6 +20,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind, term};
+use crate::service::journal::wire;
 
 /// How long one call searches before it returns a partial page: with records to show, and without.
 const TIME_WITH_RESULTS: Duration = Duration::from_millis(200);
@@ -248,8 +249,18 @@ pub(super) fn first_match(
             kinds.iter().find(has).map(|kind| *is_indexed && *kind != Kind::DerivedKey)
         });
         let by_name = || kinds.contains(&Kind::Key) && !has_key && is_named(value);
-        found.max().or_else(|| by_name().then_some(false))
+        let by_step = || kinds.contains(&Kind::DerivedKey) && has_provider_key(record, value);
+        found.max().or_else(|| (by_name() || by_step()).then_some(false))
     };
     let (first, others) = needles.split_first()?;
     matches(first).filter(|_| others.iter().all(|needle| matches(needle).is_some()))
+}
+
+/// A report gives its record a lineage, so the scan sees it after it has left the queue.
+fn has_provider_key(record: &Record, key: &str) -> bool {
+    let Record::Live(generation) = record else { return false };
+    generation.journal.as_deref().is_some_and(|journal| {
+        journal.steps.list().iter().any(|it| !key.is_empty() && it.key == key.as_bytes())
+            || wire::new_key(journal).as_deref() == Some(key)
+    })
 }

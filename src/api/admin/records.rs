@@ -20,9 +20,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{self, PendingApproval};
+use super::progress::{ProgressView, progress};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
 use super::record_search::{Search, first_match, needles, of_only_caller};
-use super::timeline::{AttemptView, timeline};
+use super::timeline::{AttemptRun, AttemptView, runs, timeline};
 use super::{RecordSelector, Target, id, named, recent_records};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
@@ -60,6 +61,11 @@ pub(crate) struct Item<'a> {
     /// The key's attempts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timeline: Vec<AttemptView>,
+    /// The attempts of a request with a journal, with repeats collapsed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) attempt_runs: Vec<AttemptRun>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) progress: Option<ProgressView>,
     /// The earliest time at which a release does not require `force`.
     releasable_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -192,12 +198,7 @@ pub(in crate::api) async fn list(
     // The record's own time applies while this process's clock is behind it.
     let time_of = |record: &Record| record.indeterminate_since().unwrap_or(now);
     let accepts = |name: &RecordName, record: &Record| {
-        bounds.admits(record)
-            && named(&api.policy, name.clone()).is_ok_and(|target| {
-                admin.may_access(&target.scope.tenant)
-                    && item(&api, &target, time_of(record), record)
-                        .is_some_and(|it| it.matches(&query))
-            })
+        bounds.admits(record) && with_match(&api, &admin, &query, name, record, |_| ()).is_some()
     };
     let (found, next) = match Search::of(&api.backend, &query) {
         Some(search) => search.run(bounds.limit, accepts).await?,
@@ -216,13 +217,28 @@ pub(in crate::api) async fn list(
     Ok(rendered(&List { records, next }))
 }
 
+/// Passes a record's view to `then`, if the admin may see it and it passes the query's filters.
+pub(super) fn with_match(
+    api: &Api,
+    admin: &Principal,
+    query: &ListQuery,
+    name: &RecordName,
+    record: &Record,
+    then: impl FnOnce(Item<'_>),
+) -> Option<()> {
+    let target =
+        named(&api.policy, name.clone()).ok().filter(|it| admin.may_access(&it.scope.tenant))?;
+    let now = record.indeterminate_since().unwrap_or_else(|| api.backend.time());
+    item(api, &target, now, record).filter(|it| it.matches(query)).map(then)
+}
+
 /// Returns the indeterminate records that match, and the cursor at which to continue.
-async fn list_queue(
+pub(super) async fn list_queue(
     backend: &Store,
     admin: &Principal,
     query: &ListQuery,
     Bounds { limit, earliest, latest, .. }: Bounds,
-    accepts: impl Fn(&RecordName, &Record) -> bool,
+    mut accepts: impl FnMut(&RecordName, &Record) -> bool,
 ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
     let start = earliest.map(|since| (since, RecordName::from_bytes(Vec::new())));
     let mut after = query.after.as_deref().map(from_cursor).transpose()?.max(start);
@@ -274,6 +290,12 @@ pub(super) fn visible_position(
 }
 
 impl Item<'_> {
+    /// The group of an unfinished request with a journal. No step's name has a space.
+    pub(super) fn failing_step(&self) -> Option<&str> {
+        let progress = self.progress.as_ref().filter(|it| it.can_resume)?;
+        Some(progress.step.as_deref().unwrap_or("no step"))
+    }
+
     /// Applies the filters other than the values that are searched for.
     fn matches(&self, query: &ListQuery) -> bool {
         let Self { named, details, .. } = self;
@@ -283,6 +305,7 @@ impl Item<'_> {
         is(&query.tenant, Some(named.tenant))
             && is(&query.operation, named.operation)
             && is(&query.cause, details.cause)
+            && is(&query.step, self.failing_step())
             && is(&query.state, Some(self.record.state))
             && is(&query.log_id, Some(&named.log_id))
     }
@@ -352,6 +375,9 @@ fn item<'a>(
     let settings = api.policy.of_stored(named.operation.unwrap_or_default()).settings;
     let reconciler = reconciler(record, settings.reconcile.as_ref().map(|it| it.max_age));
     let timeline = timeline(&target.name, now, record);
+    let progress = progress(now, record);
+    let has_journal = matches!(record, Record::Live(it) if it.journal.is_some());
+    let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
     let mut record = view(now, record)?;
     if let Some((generation, last)) = record.generation.as_mut().zip(timeline.last()) {
         generation.attempts = generation.attempts.max(last.attempt);
@@ -360,6 +386,8 @@ fn item<'a>(
         named,
         record,
         details,
+        attempt_runs: if is_collapsed { runs(&timeline) } else { Vec::new() },
+        progress,
         timeline,
         releasable_at,
         reconciler,

@@ -55,6 +55,9 @@ struct ResolveBody<'a> {
     /// Gives the retry of a released request a new derived key.
     #[serde(default)]
     new_key: bool,
+    /// Frees the key of a released request even if its steps may have taken effect.
+    #[serde(default)]
+    abandon: bool,
     /// Checks the request against the record without changing it.
     #[serde(default)]
     dry_run: bool,
@@ -66,6 +69,9 @@ pub(crate) struct ResolveResponse<'a> {
     pub(crate) state: &'a str,
     /// The record's fence after the call.
     pub(crate) fence: u64,
+    /// Whether the released request stays in the queue until a retry has finished its steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stays_queued: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
@@ -89,7 +95,8 @@ pub(in crate::api) async fn resolve(
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: ResolveBody<'_> = extract::body(&call.body)?;
     let ResolveBody { record, tenant, credential, operation, key, sub_account, .. } = body;
-    let ResolveBody { fence, verdict, response, reason, force, new_key, dry_run, .. } = body;
+    let ResolveBody { fence, verdict, response, reason, force, new_key, abandon, dry_run, .. } =
+        body;
     let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
         .find(&api, &call.admin)
         .await?;
@@ -104,40 +111,42 @@ pub(in crate::api) async fn resolve(
         Verdict::Released(_) => (Some(ApprovalAction::Release), None),
         Verdict::Completed(it) => (corrects.then_some(ApprovalAction::Correct), Some(it)),
     };
+    let may_stay = response.is_none() && !abandon && api.backend.supports(RELEASE_0_5);
+    let stays_queued = may_stay && has_steps(&api.backend, &call, &target, new_key).await?;
     if let Some(action) = action {
         if !force && !corrects {
             refuse_pending(&api.backend, &call, &target).await?;
         }
-        let proposal =
-            Proposal { action, fence, reason: &reason, force, new_key, response, dry_run };
+        let plain = Proposal::new(action, fence, &reason);
+        let proposal = Proposal { force, new_key, abandon, response, dry_run, ..plain };
         match proposal.review(&api, &call, &target).await? {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
             Review::Pending(response) => return Ok(response),
         }
     }
-    let handover = api.backend.handover(new_key);
+    let handover = if stays_queued { Handover::Queued } else { api.backend.handover(new_key) };
     let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
+    let (state, seen) = (decision.word(), Fence::from_number(fence));
     if dry_run {
-        let command = decision.command(&call, &target, Fence::from_number(fence));
-        rehearse(&api.backend, &call, &command).await?;
-        return Ok(rendered(&ResolveResponse { state: decision.word(), fence, dry_run }));
+        rehearse(&api.backend, &call, &decision.command(&call, &target, seen)).await?;
+        return Ok(rendered(&ResolveResponse { state, fence, stays_queued, dry_run }));
     }
     let entry = call.record_entry(&api.backend, &target, "record.resolve", &reason).await?;
+    let entry = entry.detail("abandon", abandon.then_some(true));
     call.audit(decision.describe(entry, fence).detail("requested_by", requested_by)).await?;
-    let resolved =
-        decision.apply_decision(&api.backend, &call, &target, Fence::from_number(fence)).await?;
+    let resolved = decision.apply_decision(&api.backend, &call, &target, seen).await?;
     tracing::info!(
         by = call.admin.name,
         log_id = api.backend.log_id(&target.name),
         tenant = target.scope.tenant,
         operation = %target.matched.name,
         fence,
-        verdict = decision.word(),
+        verdict = state,
         reason = decision.reason,
         force,
         "record resolved"
     );
-    Ok(rendered(&ResolveResponse { state: decision.word(), fence: resolved.as_number(), dry_run }))
+    Ok(rendered(&ResolveResponse { state, fence: resolved.as_number(), stays_queued, dry_run }))
 }
 
 fn read_verdict(
@@ -157,6 +166,24 @@ fn read_verdict(
         _ => "\"verdict\" must be \"completed\", \"released\" or \"corrected\"".to_owned(),
     };
     Err(Problem::invalid(error))
+}
+
+/// Whether a release must leave the request in the queue, because it may be partly done.
+async fn has_steps(
+    backend: &Store,
+    call: &Call<'_>,
+    target: &Target<'_>,
+    new_key: bool,
+) -> Result<bool, Problem> {
+    let record = backend.read(&target.name, call.deadline).await?.record;
+    let has_steps =
+        record.as_ref().and_then(Record::generation).is_some_and(|it| it.may_have_steps());
+    if has_steps && new_key {
+        let detail = "\"new_key\" does not change the provider keys of a journal; decide the step \
+                      with `oncegate records decide --new-key`, or also set \"abandon\"";
+        return Err(Problem::new(Code::StateConflict, detail));
+    }
+    Ok(has_steps)
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.

@@ -32,6 +32,39 @@ pub(super) struct AttemptView {
     trace_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<String>,
+    /// The step that failed or was blocked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<String>,
+    /// The type of the handler's error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+/// Successive entries of a timeline that ended alike.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct AttemptRun {
+    pub(crate) first: u32,
+    pub(crate) last: u32,
+    pub(crate) outcome: String,
+    pub(crate) cause: Option<String>,
+    pub(crate) step: Option<String>,
+    pub(crate) error: Option<String>,
+}
+
+pub(super) fn runs(timeline: &[AttemptView]) -> Vec<AttemptRun> {
+    let runs = timeline.chunk_by(|a, b| {
+        (&a.outcome, &a.cause, a.upstream_status, &a.step, &a.error)
+            == (&b.outcome, &b.cause, b.upstream_status, &b.step, &b.error)
+    });
+    let ends = runs.filter_map(|run| run.first().zip(run.last()));
+    Vec::from_iter(ends.map(|(first, last)| AttemptRun {
+        first: first.attempt,
+        last: last.attempt,
+        outcome: last.outcome.clone(),
+        cause: last.cause.clone(),
+        step: last.step.clone(),
+        error: last.error.clone(),
+    }))
 }
 
 pub(super) fn timeline(name: &RecordName, now: Timestamp, record: &Record) -> Vec<AttemptView> {
@@ -58,5 +91,7 @@ fn view(name: &RecordName, attempt: &Attempt) -> AttemptView {
         request_id: details.request_id.map(str::to_owned),
         trace_id: details.trace.map(|it| it.trace_id_hex()),
         gateway: details.gateway.map(str::to_owned),
+        step: attempt.step.clone(),
+        error: attempt.error.clone(),
     }
 }

@@ -9,22 +9,35 @@ type AdminIdentity = {
 };
 
 type AdminRecord = RecordIdentity & RecordView & DetailsView & {
+  attempt_runs?: Array<AttemptRun>;
   pending_approval?: PendingApproval | null;
+  progress?: ProgressView | null;
   reconciler?: ReconcilerView | null;
   releasable_at?: string | null;
   timeline?: Array<AttemptView>;
 };
 
-type ApprovalAction = "release" | "forget" | "correct";
+type ApprovalAction = "release" | "forget" | "correct" | "decide" | "resume";
+
+type AttemptRun = {
+  cause?: string | null;
+  error?: string | null;
+  first: number;
+  last: number;
+  outcome: string;
+  step?: string | null;
+};
 
 type AttemptView = {
   at: string;
   attempt: number;
   cause?: string | null;
+  error?: string | null;
   fence: number;
   gateway?: string | null;
   outcome: string;
   request_id?: string | null;
+  step?: string | null;
   trace_id?: string | null;
   upstream_key?: string | null;
   upstream_status?: number | null;
@@ -251,13 +264,31 @@ type OutlookView = {
 };
 
 type PendingApproval = {
+  abandon?: boolean;
   action: ApprovalAction;
   at: string;
   by: string;
   expires_at: string;
+  finding?: StepFinding | null;
   force: boolean;
   new_key?: boolean;
   reason: string;
+};
+
+type ProgressView = {
+  as_of_attempt?: number | null;
+  can_resume: boolean;
+  decision?: StepDecisionView | null;
+  error?: string | null;
+  finished: number;
+  message?: string | null;
+  omitted: number;
+  paused_by?: string | null;
+  reason?: string | null;
+  stays_queued: boolean;
+  step?: string | null;
+  steps: Array<StepView>;
+  stored_request?: StoredRequestView | null;
 };
 
 type QuarantineView = {
@@ -416,6 +447,55 @@ type Stats = {
   samples: Array<TrafficSample>;
 };
 
+type StepDecisionView = StepFinding & {
+  at: string;
+  by: string;
+  provider_key?: string | null;
+  status: string;
+};
+
+type StepFinding = {
+  result_json?: string | null;
+  start: string;
+  step: string;
+  verdict: string;
+};
+
+type StepGroup = {
+  blocked: number;
+  errors: Array<string>;
+  operation: string;
+  partly_done: number;
+  paused: number;
+  requests: number;
+  since?: string | null;
+  step: string;
+};
+
+type StepGroups = {
+  groups: Array<StepGroup>;
+  partial: boolean;
+};
+
+type StepView = {
+  error?: string | null;
+  kind?: string | null;
+  message?: string | null;
+  name: string;
+  provider_key?: string | null;
+  result?: string | null;
+  start?: string | null;
+  state: string;
+};
+
+type StoredRequestView = {
+  advice?: string | null;
+  needs_force: boolean;
+  obstacle?: string | null;
+  resends_until: string;
+  scheduled: boolean;
+};
+
 type TrafficSample = {
   at: string;
   claim_p50_ms?: number | null;
@@ -429,4 +509,5 @@ type TrafficSample = {
 
 type UnknownTerms = RefusalTerms & {
   on_unknown: string;
+  resume_for_ms?: number | null;
 };

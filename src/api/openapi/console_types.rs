@@ -12,7 +12,7 @@ const HEADER: &str =
     "// Generated from the admin API's types by `cargo test --lib console_types`.\n";
 
 /// The responses that the console reads. The types that they contain are declared too.
-const ROOTS: [&str; 8] = [
+const ROOTS: [&str; 9] = [
     "AdminIdentity",
     "AuditPage",
     "ClusterView",
@@ -21,6 +21,7 @@ const ROOTS: [&str; 8] = [
     "RecordPage",
     "Replication",
     "Stats",
+    "StepGroups",
 ];
 
 /// Returns the TypeScript type of `schema`, and adds the schemas that it refers to to `used`.

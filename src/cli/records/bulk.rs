@@ -18,7 +18,7 @@ use crate::cli::response::{Refusal, decode, decode_record};
 use crate::telemetry::text::printable;
 
 const FILE_BYTES_MAX: usize = 256 << 20;
-const CONNECTIONS: usize = 8;
+pub(super) const CONNECTIONS: usize = 8;
 
 #[derive(Default, Serialize)]
 struct Summary {
@@ -45,8 +45,9 @@ enum RowOutcome {
 }
 
 pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
-    let ResolveArgs { released, force, new_key, dry_run, .. } = *args;
-    let defaults = Defaults { released, reason: args.reason.as_deref(), force, new_key, dry_run };
+    let ResolveArgs { released, force, new_key, abandon, dry_run, .. } = *args;
+    let defaults =
+        Defaults { released, reason: args.reason.as_deref(), force, new_key, abandon, dry_run };
     let text = read_input(file, FILE_BYTES_MAX, "save the sheet as CSV")?;
     let rows = decisions::parse(&text, &defaults).map_err(|errors| {
         errors.iter().for_each(|error| eprintln!("{}", printable(error)));

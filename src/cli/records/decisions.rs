@@ -32,6 +32,8 @@ pub(super) struct Decision {
     #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
     new_key: bool,
     #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    abandon: bool,
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
 
@@ -42,6 +44,7 @@ pub(super) struct Defaults<'a> {
     pub(super) reason: Option<&'a str>,
     pub(super) force: bool,
     pub(super) new_key: bool,
+    pub(super) abandon: bool,
     pub(super) dry_run: bool,
 }
 
@@ -129,6 +132,7 @@ fn csv_row(cells: &HashMap<&str, &str>) -> Result<Decision, String> {
         reason: text("reason"),
         force: force.map_err(|_| "\"force\" must be true or false")?,
         new_key: false,
+        abandon: false,
         dry_run: false,
     })
 }
@@ -148,6 +152,7 @@ impl Decision {
         self.verdict = self.verdict.or_else(|| defaults.released.then(|| "released".into()));
         self.reason = self.reason.or_else(|| defaults.reason.map(str::to_owned));
         (self.force, self.dry_run) = (self.force || defaults.force, defaults.dry_run);
+        self.abandon = defaults.abandon && self.response.is_none();
         self.new_key = defaults.new_key && self.response.is_none();
         let error = match (self.verdict.as_deref(), self.response.is_some()) {
             (None, false) => return Ok(self),

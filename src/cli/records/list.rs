@@ -29,6 +29,9 @@ pub(super) struct ListArgs {
     /// List the newest records in any state
     #[arg(long, conflicts_with_all = ["value", "after"])]
     recent: bool,
+    /// Count the queue's unfinished requests by the step at which they stopped
+    #[arg(long, conflicts_with_all = ["value", "after", "recent", "state", "status"])]
+    by_step: bool,
     #[command(flatten)]
     api: ApiArgs,
     #[command(flatten)]
@@ -52,6 +55,9 @@ pub(super) struct Filters {
     /// Only records with this cause
     #[arg(long, value_parser = PossibleValuesParser::new(Cause::NAMES))]
     cause: Option<String>,
+    /// Only requests that stopped at this step of their journal, or at "no step"
+    #[arg(long, value_name = "NAME")]
+    step: Option<String>,
     /// Only completed records with this stored status or class, such as 500 or 5xx
     #[arg(long)]
     pub(super) status: Option<String>,
@@ -67,7 +73,7 @@ pub(super) struct Filters {
     /// Only records that have been indeterminate for at most this long
     #[arg(long, value_name = "DURATION")]
     newer_than: Option<String>,
-    /// Only records with this client key or upstream key
+    /// Only records with this client key, upstream key or provider key
     #[arg(long)]
     key: Option<String>,
     /// Only records with this request ID
@@ -127,6 +133,7 @@ impl Filters {
             ("tenant", &self.tenant),
             ("operation", &self.operation),
             ("cause", &self.cause),
+            ("step", &self.step),
             ("status", &self.status),
             ("since", &self.since),
             ("until", &self.until),
@@ -143,6 +150,16 @@ impl Filters {
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
+    if args.by_step {
+        let query = args.filters.query(None, PAGE_MAX).into_iter();
+        let query = query.map(|(name, value)| (name.to_owned(), Value::from(value))).collect();
+        let response = args.api.get("/v1/admin/records/steps", &query)?;
+        if !args.api.json {
+            return super::steps::print_groups(&response);
+        }
+        println!("{response}");
+        return Ok(());
+    }
     let (mut records, (value, state)) =
         (Vec::new(), (args.value.as_deref(), args.state.as_deref()));
     let (scan, recent) = (args.scan.then_some("true"), args.recent.then_some("true"));
@@ -211,6 +228,15 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
             ("gateway", json!(details.gateway)),
             ("log-id", json!(Some(&named.log_id).filter(|it| !it.is_empty()))),
         ]),
+        listed.progress.as_ref().filter(|it| it.can_resume).map_or_else(String::new, |it| {
+            labelled([
+                ("finished-steps", json!(it.as_of_attempt.and(Some(it.finished)))),
+                ("step", json!(it.step)),
+                ("error", json!(it.error)),
+                ("paused-by", json!(it.paused_by)),
+                ("obstacle", json!(it.stored_request.as_ref().map(|it| &it.obstacle))),
+            ])
+        }),
         labelled([("pending-approval", json!(pending_approval))]),
         reconciler.as_ref().and_then(last_lookup).unwrap_or_default(),
     ];

@@ -4,8 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::Millis;
 use protocol::internal::journal::{Journal, is_step_name};
-use protocol::internal::steps::{DecisionStatus, Report, Step};
+use protocol::internal::steps::{DecisionStatus, Report, Step, StepVerdict};
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 /// The length of a report's 1,500 bytes in Base64.
 const REPORT_BYTES_MAX: usize = 2000;
@@ -38,6 +39,21 @@ pub(crate) fn header(journal: &Journal) -> String {
         value += &format!("; remembered={}", journal.provider.get() / 1000);
     }
     value
+}
+
+/// The provider key that the handler derives for the latest decision. It is unknown if the
+/// handler's journal may have begun before `since`.
+pub(crate) fn new_key(journal: &Journal) -> Option<String> {
+    let decision = journal.steps.decision.as_ref().filter(|it| {
+        let is_void = matches!(it.status, DecisionStatus::Stale | DecisionStatus::Refused);
+        it.verdict == StepVerdict::NewKey && !(is_void || journal.is_restored || journal.is_revived)
+    })?;
+    let (key, began) = (u128::from_be_bytes(journal.key), journal.since.as_millis());
+    let input = format!("{key:032x}\n{began}\n{}\n{}", decision.step, decision.start);
+    let mut bytes: [u8; 16] = *Sha256::digest(input).first_chunk()?;
+    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+    let hex = format!("{:032x}", u128::from_be_bytes(bytes));
+    Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
 }
 
 /// The report in a marker. One that is unreadable or too long counts as empty.

@@ -21,6 +21,8 @@ fn calls(
     vec![
         ("records/resolve", release.clone(), "approval.request", done),
         ("records/reject", json!({ "record": release["record"] }), "approval.reject", done),
+        ("records/pause", json!({ "record": release["record"] }), "record.pause", failed),
+        ("records/resume", json!({ "record": release["record"] }), "record.resume", failed),
         ("records/forget", forget.clone(), "record.forget", done),
         ("records/erase", json!({ "tenant": "b" }), "record.erase", done),
         ("records/import", import, "record.import", done),
@@ -72,6 +74,8 @@ fn every_route_that_changes_something_is_audited() {
         assert_eq!(lookup.status, 409);
         await_entry(ops, "action=record.lookup&by=ops", "failed").await;
         covered.insert("records/lookup");
+        // A decision needs a journal, so `resume::repairs` checks its entry.
+        covered.insert("records/decide");
         for (route, mut body, action, outcome) in calls(&release, &forget) {
             body["reason"] = json!(route);
             let response = ops.post(route, &body).await;

@@ -33,7 +33,11 @@ fn calls(route: &str, record: &Value) -> Option<Vec<(String, Value)>> {
         }
         "POST /v1/admin/records/forget" => changes.collect(),
         "POST /v1/admin/records/lookup" => vec![json!({ "record": id }), by_key],
-        "POST /v1/admin/records/reject" => vec![json!({ "record": id, "reason": "r" })],
+        "POST /v1/admin/records/decide" => vec![json!({ "record": id, "reason": "r", "fence": 1,
+            "step": "a", "start": "1", "verdict": "happened", "result_json": "1" })],
+        "POST /v1/admin/records/pause"
+        | "POST /v1/admin/records/resume"
+        | "POST /v1/admin/records/reject" => vec![json!({ "record": id, "reason": "r" })],
         "POST /v1/admin/records/erase" => vec![json!({ "tenant": tenant, "reason": "r" })],
         "POST /v1/admin/records/import" => vec![with(by_key, "response", json!({ "status": 200 }))],
         _ => return None,
@@ -66,7 +70,10 @@ async fn no_route_gives_a_limited_admin_access_to_another_tenant() {
         let send = async |(query, body): (String, Value)| {
             served.send(&method, &format!("{path}?{query}"), token, body).await
         };
-        if matches!(&path["/v1/admin/".len()..], "records" | "operations" | "whoami" | "audit") {
+        if matches!(
+            &path["/v1/admin/".len()..],
+            "records" | "records/steps" | "operations" | "whoami" | "audit"
+        ) {
             let (status, body) = send((String::new(), Value::Null)).await;
             assert!(status == 200 && !body.to_string().contains("\"B\""), "{route}: {body}");
             continue;
@@ -88,7 +95,9 @@ async fn no_route_gives_a_limited_admin_access_to_another_tenant() {
     for path in ["records", "records?tenant=A"] {
         assert_eq!(get(path).await.1["records"], json!([own]));
     }
-    for path in ["records?tenant=B", "records?tenant=B&q=k", "audit?tenant=B"] {
+    for path in
+        ["records?tenant=B", "records?tenant=B&q=k", "records/steps?tenant=B", "audit?tenant=B"]
+    {
         assert_problem(&get(path).await, 403, "forbidden");
     }
 }

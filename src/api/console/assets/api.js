@@ -130,6 +130,9 @@ export const record = (selector) => call(withQuery("record", selector));
 /** @type {(query: Record<string, string>) => Promise<RecordPage>} */
 export const records = (query) => call(withQuery("records", query));
 
+/** @type {(query: Record<string, string>) => Promise<StepGroups>} */
+export const stepGroups = (query) => call(withQuery("records/steps", query));
+
 /** @type {(query: Record<string, string>) => Promise<AuditPage>} */
 export const audit = (query) => call(withQuery("audit", query));
 
@@ -153,7 +156,9 @@ export async function fillPage(query, size, load) {
   return { items, next };
 }
 
-/** @type {(action: string, body: object) => Promise<{state: string}>} */
+/** @typedef {{state: string, stays_queued?: boolean, needs_retry?: boolean}} Changed */
+
+/** @type {(action: string, body: object) => Promise<Changed>} */
 export const changeRecord = (action, body) => call(`records/${action}`, body);
 
 /** @type {(record: string) => Promise<LookupVerdict>} */

@@ -2,7 +2,7 @@
 
 import { now } from "./api.js";
 import { find, h } from "./dom.js";
-import { integer, percent, relative, sum, utc, withQuery } from "./format.js";
+import { integer, message, percent, relative, sum, utc, withQuery } from "./format.js";
 
 const TOAST_MS = 8000;
 const CIRCLE = "M12 3a9 9 0 1 0 0 18a9 9 0 0 0 0-18z";
@@ -172,4 +172,15 @@ export function openDialog(title, content) {
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
+}
+
+/** @param {string | null} [value] */
+export function copyable(value) {
+  if (!value) return null;
+  const copy = () =>
+    navigator.clipboard
+      .writeText(value)
+      .then(() => "Copied", message)
+      .then(toast);
+  return h("span.copyable", {}, code(value), isSecureContext && iconButton("copy", "Copy", copy));
 }

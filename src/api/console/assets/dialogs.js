@@ -1,25 +1,16 @@
 // The actions that change records, for one record or many.
 
 import * as api from "./api.js";
-import { block, code, field, input, notice, openDialog, toast } from "./components.js";
-import { h, patch, withValues } from "./dom.js";
+import { code, field, input, notice, toast } from "./components.js";
+import { confirm } from "./confirm.js";
+import { h } from "./dom.js";
 import { message, plural, utc } from "./format.js";
 import { LOOKUPS, mayBePending } from "./record-state.js";
+import { describeFinding, pause, resume } from "./repairs.js";
 import { draft, encode, httpText, placeholders } from "./template.js";
 
-const CONCURRENCY = 4;
-
-/**
- * @typedef {Record<string, string>} Form
- * @typedef {[endpoint: string, body: object]} Change
- * @typedef {object} Action
- * @property {string} verb
- * @property {string} style
- * @property {Child} content
- * @property {(record: AdminRecord, form: Form) => Change} change Throws if the form is invalid.
- * @property {(record: AdminRecord, form: Form) => string} [preview]
- * @property {(record: AdminRecord) => Promise<void>} [verify] Throws to leave the record unchanged.
- */
+/** @typedef {import("./confirm.js").Action} Action */
+/** @typedef {import("./confirm.js").Form} Form */
 
 /**
  * The buttons for the actions that apply to `records`.
@@ -47,11 +38,15 @@ export function actionButtons(context, records) {
   const others = pending.filter((it) => it.pending_approval?.by !== context.admin.name);
   // Repeating a pending action would approve it without showing the request.
   const rest = records.filter((it) => !it.pending_approval);
+  const unfinished = rest.filter((it) => it.progress?.can_resume);
+  const running = unfinished.filter((it) => it.resumable || it.state === "claimed");
   return [
     pending.length > 0 && [
       button("Approve…", approve, others, "a"),
       button("Reject…", reject, pending),
     ],
+    unfinished.length > 0 && button("Resume now…", resume, unfinished),
+    running.length > 0 && button("Pause…", pause, running),
     records.every((it) => it.state === "indeterminate") && [
       records.length === 1 && records[0].reconciler && lookUpButton(context, records[0]),
       button("Complete…", complete, records, "c"),
@@ -86,6 +81,12 @@ function complete(records) {
     style: "primary",
     content: [
       h("p", {}, "Use this if the request executed. Every retry will receive this response."),
+      records.some((it) => it.journal) &&
+        notice(
+          "warn",
+          "The remaining steps will not run. Close the journal in the application first, so " +
+            "that a handler that is still running starts none.",
+        ),
       h(
         "div.response-head",
         {},
@@ -125,6 +126,7 @@ function release(records) {
     style: "danger",
     content: [
       h("p", {}, "Use this only if the request did not execute. The next retry will execute it."),
+      partlyDone(records),
       records.some((it) => it.key_derived) &&
         h(
           "label.row",
@@ -153,10 +155,26 @@ function release(records) {
         verdict: "released",
         force: "force" in form || mayBePending(record),
         new_key: "new_key" in form || undefined,
+        abandon: "abandon" in form || undefined,
       },
     ],
     verify: refuseIfNewlyPending,
   };
+}
+
+/** @param {AdminRecord[]} records */
+function partlyDone(records) {
+  const { length } = records.filter((it) => it.progress?.stays_queued);
+  const text = " Such a request stays in the queue until its client's retry has finished it.";
+  const box = h("input", { type: "checkbox", name: "abandon" });
+  return (
+    length > 0 &&
+    notice(
+      "warn",
+      h("p", {}, h("strong", {}, `${plural(length, "request")} may be partly done.`), text),
+      h("label.row", {}, box, "Abandon it: I have closed its journal and undone its steps"),
+    )
+  );
 }
 
 /**
@@ -202,13 +220,13 @@ function approve(records) {
       approvalRequests(records),
       pendingAcknowledgement(records),
     ],
-    change: ({ fence, pending_approval: request }) =>
-      request?.action === "forget"
-        ? ["forget", { fence }]
-        : [
-            "resolve",
-            { fence, verdict: "released", force: request?.force, new_key: request?.new_key },
-          ],
+    change: ({ fence, pending_approval: request }) => {
+      const { action, force, new_key, abandon, finding } = request ?? {};
+      if (action === "forget") return [action, { fence }];
+      if (action === "resume") return [action, { force }];
+      if (action === "decide") return [action, { fence, ...finding, process_ended: true }];
+      return ["resolve", { fence, verdict: "released", force, new_key, abandon }];
+    },
     verify: async (record) => {
       if (record.pending_approval?.action === "correct")
         throw new Error("To approve a correction, apply its file with `oncegate records resolve`.");
@@ -238,124 +256,13 @@ function forget() {
 
 /** @param {AdminRecord[]} records */
 export function approvalRequests(records) {
-  const texts = records.flatMap(({ pending_approval: it }) =>
+  const texts = records.flatMap(({ key, pending_approval: it }) =>
     it
       ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}` +
+        `${it.finding ? ` for ${key} that ${describeFinding(it.finding)}` : ""}` +
+        `${it.abandon ? " and abandon its steps" : ""}` +
         `${it.new_key ? " with a new upstream key" : ""}: ${it.reason}`
       : [],
   );
   return [...new Set(texts)].map((text) => notice("accent", text));
-}
-
-/**
- * Asks for a reason and applies the action. Records that fail stay in the dialog for another try.
- * @type {(action: Action, records: AdminRecord[], refresh: () => void) => void}
- */
-function confirm(action, records, refresh) {
-  const [preview, result] = [h("div"), h("div")];
-  const closed = new AbortController();
-  const label = () => `${action.verb} ${plural(records.length, "record")}`;
-  const submit = h(`button.${action.style}`, {}, label());
-  const oninput = withValues((form) => {
-    try {
-      patch(
-        preview,
-        action.preview && [
-          h("small.muted", {}, `Preview for ${records[0].key}`),
-          block(action.preview(records[0], form)),
-        ],
-      );
-    } catch (error) {
-      patch(preview, h("small.muted", {}, message(error)));
-    }
-  });
-  const onsubmit = withValues(async (form) => {
-    submit.toggleAttribute("disabled", true);
-    try {
-      const failures = await applyAll(action, records, form, result, closed.signal);
-      records = [...failures.keys()];
-      const items = [...failures].map(([{ key }, why]) => h("li", {}, code(key), ": ", why));
-      patch(
-        result,
-        notice(
-          "bad",
-          `${plural(records.length, "record")} failed`,
-          h("ul.keys", { tabindex: 0 }, items),
-        ),
-      );
-      if (records.length === 0) dialog.close();
-      refresh();
-    } catch (error) {
-      patch(result, notice("bad", message(error)));
-    }
-    submit.toggleAttribute("disabled", false);
-    patch(submit, label());
-  });
-  const keys = records.map((it) =>
-    h("li", {}, code(it.key), h("span.muted", {}, ` ${it.tenant} · ${it.operation}`)),
-  );
-  const dialog = openDialog(
-    label(),
-    h(
-      "form.stack",
-      { onsubmit, oninput },
-      h("ul.keys", { tabindex: 0, "aria-label": "Affected records" }, keys),
-      action.content,
-      preview,
-      field(
-        "Reason, recorded with your name",
-        input("reason", "", { required: true, maxlength: 500, autofocus: true }),
-      ),
-      result,
-      h(
-        "footer.row",
-        {},
-        h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
-        submit,
-      ),
-    ),
-  );
-  dialog.addEventListener("close", () => closed.abort());
-}
-
-/**
- * Validates every change before it sends the first, and returns the failures.
- * @param {Action} action
- * @param {AdminRecord[]} records
- * @param {Form} form
- * @param {Element} progress
- * @param {AbortSignal} cancelled Stops further changes.
- */
-async function applyAll(action, records, form, progress, cancelled) {
-  const queue = records.map((record) => ({ record, change: action.change(record, form) })).values();
-  /** @type {Map<AdminRecord, string>} */
-  const failures = new Map();
-  /** @type {string[]} */
-  const outcomes = [];
-  const work = async () => {
-    for (const { record, change } of queue) {
-      if (cancelled.aborted) return;
-      patch(
-        progress,
-        h("progress", { max: records.length, value: outcomes.length, "aria-label": "Progress" }),
-      );
-      try {
-        const [endpoint, body] = change;
-        await action.verify?.(record);
-        const { state } = await api.changeRecord(endpoint, {
-          ...body,
-          record: record.record,
-          reason: form.reason,
-        });
-        outcomes.push(state === "pending_approval" ? "awaiting a second approval" : state);
-      } catch (error) {
-        failures.set(record, message(error));
-        outcomes.push("failed");
-      }
-    }
-  };
-  await Promise.all(Array.from({ length: CONCURRENCY }, work));
-  const groups = [...Map.groupBy(outcomes, (outcome) => outcome)];
-  toast(groups.map(([outcome, { length }]) => `${plural(length, "record")} ${outcome}`).join(", "));
-  return failures;
 }

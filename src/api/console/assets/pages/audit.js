@@ -72,10 +72,11 @@ export function auditPage({ params, redraw, isOpen }) {
 
 /**
  * A filter scans the log, so a read that was slow is repeated less often, unless `version` changes.
- * @returns {(read: () => Promise<AuditPage>, version?: string) => Promise<AuditPage>}
+ * @template [T=AuditPage]
+ * @returns {(read: () => Promise<T>, version?: string) => Promise<T>}
  */
 export function pacedReader() {
-  /** @type {{page: AuditPage, version: string, until: number} | undefined} */
+  /** @type {{page: T, version: string, until: number} | undefined} */
   let last;
   return async (read, version = "") => {
     const started = performance.now();

@@ -19,6 +19,10 @@ import { actionButtons } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { CAUSES, cause, plural, withQuery } from "../format.js";
 import { lookupSummary, mayBePending, recordLink } from "../record-state.js";
+import { groupsCard, progressSummary } from "../steps.js";
+import { pacedReader } from "./audit.js";
+
+/** @typedef {ReturnType<typeof pacedReader<StepGroups>>} Reader */
 
 const PATH = "#/indeterminate";
 const PAGE_SIZE = 100;
@@ -52,8 +56,11 @@ export function queuePage(context) {
       h("input", { type: "checkbox", "aria-label": label, checked, onchange })
     );
   };
+  /** @type {Reader} */
+  const paced = pacedReader();
   return async () => {
     const { items: records, next } = await loadPage(params);
+    const groups = await loadGroups(paced, params, records, next);
     return () => {
       const chosen = records.filter((it) => selected.has(identity(it)));
       const title =
@@ -78,6 +85,7 @@ export function queuePage(context) {
           "These requests may or may not have executed. Unless they can resume, retries are blocked.",
         ),
         filters(params),
+        groupsCard(context, groups),
         h(
           "div.queue",
           {},
@@ -98,6 +106,18 @@ function loadPage(params) {
     const page = await api.records(query);
     return [page.records, page.next];
   });
+}
+
+/**
+ * Counting reads the whole queue, so it is paced, and its failure does not hide the list.
+ * @param {Reader} paced
+ * @param {Record<string, string>} params
+ * @param {AdminRecord[]} records
+ * @param {string} next
+ */
+function loadGroups(paced, params, records, next) {
+  if (!next && !records.some((it) => it.progress)) return null;
+  return paced(() => api.stepGroups({ ...params, after: "" })).catch(() => null);
 }
 
 /** @type {(params: Record<string, string>, next: string) => Element} */
@@ -129,6 +149,7 @@ function filters(params) {
     ),
     field("Operation", input("operation", params.operation, { placeholder: "Any" })),
     field("Request ID", input("request_id", params.request_id, { placeholder: "Any" })),
+    params.step && field("Step", input("step", params.step)),
     field("Cause", select("cause", params.cause, CAUSES)),
     field("Older than", select("older_than", params.older_than, AGES)),
     h("button", {}, "Filter"),
@@ -153,8 +174,7 @@ function row(record, checkbox) {
       lookup(record),
       releaseState(record),
       [
-        record.blocked_step ? ["Blocked on ", code(record.blocked_step)] : cause(record),
-        record.resumable && detail("A retry resumes it"),
+        progressSummary(record) ?? cause(record),
         since && h("small.muted", {}, ago(since)),
         detail(record.gateway),
       ],
@@ -185,6 +205,7 @@ function releaseState(record) {
       h("small.muted", {}, `Requested by ${pending_approval.by}`),
     ];
   if (mayBePending(record)) return badge("bad", "Unsafe");
+  if (record.progress?.finished) return badge("warn", "Partly done");
   const isEarly = releasable_at && Date.parse(releasable_at) > api.now();
   return isEarly ? badge("warn", ["Allowed ", ago(releasable_at)]) : badge("neutral", "Allowed");
 }

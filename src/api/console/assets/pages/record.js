@@ -8,25 +8,26 @@ import {
   card,
   cells,
   code,
+  copyable,
   empty,
   facts,
   field,
-  iconButton,
   input,
   notice,
   pageHeader,
   table,
-  toast,
 } from "../components.js";
 import { actionButtons, approvalRequests } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, utc, withQuery } from "../format.js";
 import { LOOKUPS, STATES, mayBePending, recordLink } from "../record-state.js";
+import { describeFinding } from "../repairs.js";
+import { diagnosis, outlook, stepsCard } from "../steps.js";
 import { httpText } from "../template.js";
 import { AUDIT_PATH, auditTimeline, pacedReader } from "./audit.js";
 import { SUMMARY_COLUMNS, summaryCells } from "./search.js";
 
-/** @typedef {ReturnType<typeof pacedReader>} Reader */
+/** @typedef {ReturnType<typeof pacedReader<AuditPage>>} Reader */
 
 const AUDIT_ENTRIES_SHOWN = "10";
 const RECENT_SHOWN = "25";
@@ -47,7 +48,8 @@ async function load(context, paced) {
   if (params.record || params.key) {
     try {
       const record = await api.record(params);
-      const version = JSON.stringify([record.state, record.history, record.pending_approval]);
+      const { state, history, pending_approval, progress } = record;
+      const version = JSON.stringify([state, history, pending_approval, progress]);
       const entries = await loadAudit(paced, record.record, version);
       return () => details(context, record, entries());
     } catch (error) {
@@ -161,11 +163,12 @@ function details(context, record, audit) {
   return [
     pageHeader(
       code(record.key),
-      [badge(tone, record.state), " ", record.resumable ? "The next retry resumes it." : effect],
+      [badge(tone, record.state), " ", outlook(record) ?? effect],
       actionButtons(context, [record]),
     ),
     warnings(record),
     approvalRequests([record]),
+    stepsCard(context, record),
     h(
       "div.columns",
       {},
@@ -183,7 +186,7 @@ function details(context, record, audit) {
 
 /** @param {AdminRecord} record */
 const warnings = (record) => [
-  record.journal && record.state === "indeterminate" && unfinishedJournal(record),
+  diagnosis(record),
   mayBePending(record) &&
     notice(
       "bad",
@@ -208,19 +211,6 @@ const warnings = (record) => [
       ),
     ),
 ];
-
-/** @param {AdminRecord} record */
-function unfinishedJournal({ blocked_step: step }) {
-  const title = step
-    ? ["The request is blocked on the step ", code(step), "."]
-    : "The request is unfinished.";
-  const advice = step
-    ? "Find out whether that step took effect. In the application, close the journal, resolve " +
-      "the step and reopen the journal. Then release this key, and the next retry finishes."
-    : "Close its journal in the application before you complete this key, so that a handler " +
-      "that is still running starts no further step.";
-  return notice("warn", h("strong", {}, title), h("p", {}, advice));
-}
 
 /** @param {AdminRecord} record */
 function reconciler({ reconciler: it, state }) {
@@ -269,17 +259,6 @@ function request(record) {
   });
 }
 
-/** @param {string | null} [value] */
-function copyable(value) {
-  if (!value) return null;
-  const copy = () =>
-    navigator.clipboard
-      .writeText(value)
-      .then(() => "Copied", message)
-      .then(toast);
-  return h("span.copyable", {}, code(value), isSecureContext && iconButton("copy", "Copy", copy));
-}
-
 /** @param {AttemptView} it */
 function attempt(it) {
   /** @type {Record<string, string | undefined>} */
@@ -293,6 +272,8 @@ function attempt(it) {
   const line = (label, value) => value && [h("br", {}), h("span.muted", {}, label), code(value)];
   return [
     outcomes[it.outcome] ?? it.outcome,
+    line("Step ", it.step),
+    line("Error ", it.error),
     line("Key ", it.upstream_key),
     line("Request ID ", it.request_id),
     line("Gateway ", it.gateway),
@@ -308,8 +289,14 @@ function history(record) {
     if (at) events.push({ at, tone, title, detail });
   };
   if (!record.timeline) add(record.first_granted_at, "accent", "Created");
-  for (const it of record.timeline ?? [])
-    add(it.at, it.cause ? "warn" : "accent", `Attempt ${it.attempt}`, attempt(it));
+  for (const it of record.timeline ?? []) {
+    const run = record.attempt_runs?.find(({ last }) => it.attempt <= last);
+    const { first = it.attempt, last = it.attempt } = run ?? {};
+    const title = first < last ? `Attempts ${first} to ${last}` : `Attempt ${last}`;
+    if (it.attempt === last) add(it.at, it.cause ? "warn" : "accent", title, attempt(it));
+  }
+  const decision = record.progress?.decision;
+  if (decision) add(decision.at, "neutral", `Decided by ${decision.by}`, describeFinding(decision));
   add(record.indeterminate_since, "warn", "Became indeterminate", cause(record));
   const { last_at, result } = record.reconciler ?? {};
   add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result ?? ""]?.summary);

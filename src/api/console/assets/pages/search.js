@@ -64,7 +64,7 @@ export function searchBox(text = "") {
     icon("search"),
     input("q", text, {
       type: "search",
-      placeholder: "Order number, key, request or trace ID",
+      placeholder: "Order number, key, provider key, request or trace ID",
       "aria-label": "Search records",
       "aria-keyshortcuts": "/",
       "data-key": text,
@@ -224,6 +224,8 @@ function matchOf(record, text) {
     ["Key sent upstream", record.upstream_key],
     ["Request ID", record.request_id],
     ["Trace ID", record.trace_id],
+    ["New provider key", record.progress?.decision?.provider_key],
+    ...(record.progress?.steps ?? []).map((it) => [`Provider key of ${it.name}`, it.provider_key]),
     ...(record.timeline ?? []).flatMap((it) => [
       [`Key of attempt ${it.attempt}`, it.upstream_key],
       [`Request ID of attempt ${it.attempt}`, it.request_id],
