@@ -8,6 +8,8 @@
 mod cluster;
 #[path = "journal_model/config.rs"]
 mod config;
+#[path = "journal_model/decisions.rs"]
+mod decisions;
 #[path = "journal_model/handler.rs"]
 mod handler;
 #[path = "journal_model/stored.rs"]

@@ -1,5 +1,7 @@
 """Checks real responses against /openapi.json."""
 
+import base64
+import json
 import socket
 
 import pytest
@@ -157,6 +159,20 @@ def console(api):
     wait_for(lambda: api.get("admin/stats")["samples"])
 
 
+def repairs(api: Api) -> None:
+    steps = [{"name": "a", "state": "open", "start": "1"}]
+    report = base64.urlsafe_b64encode(json.dumps({"steps": steps}).encode()).decode().rstrip("=")
+    api.post("claims/unknown", **api.claim("h", "journaled"), journal=f'blocked; report="{report}"')
+    [record] = wait_for(lambda: api.get("admin/records", operation="journaled")["records"])
+    assert api.get("admin/records/steps")["groups"]
+    named = {"record": record["record"], "reason": "checked"}
+    api.post("admin/records/resume", **named)
+    api.post("admin/records/pause", **named)
+    finding = dict(step="a", start="1", verdict="happened", result_json="1")
+    api.post("admin/records/decide", **named, **finding, fence=record["fence"])
+    api.get("admin/record", record=record["record"])
+
+
 def administration(api):
     api.get("admin/policy")
     passthrough = '[auth.passthrough]\ntenant = "app"\ncredentials = "stable"\n'
@@ -168,11 +184,16 @@ def administration(api):
         reconcile.url = "{api.url}/healthz?key={{upstream_key}}"
         reconcile.found."/status" = "paid"
         reconcile.response.status = 201
+        [[operation]]
+        name = "journaled"
+        match = "POST /journaled"
+        on_unknown = "resume"
     """
     api.post("admin/policy", policy=(HERE / "policy.toml").read_text() + passthrough + reconciled)
     api.post("claims/unknown", **api.claim("g", "reconciled"))
     [record] = wait_for(lambda: api.get("admin/records", operation="reconciled")["records"])
     api.post("admin/records/lookup", record=record["record"])
+    repairs(api)
     api.get("admin/policy/history")
     api.post_until_accepted("admin/policy/abandon", id=1)
     api.post_until_accepted("admin/credential", headers={"authorization": "Token a"})

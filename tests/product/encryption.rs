@@ -70,7 +70,7 @@ async fn json_of(cluster: &Cluster, command: &str) -> Value {
 }
 
 /// Whether any data, backup or log file contains `text`.
-fn on_disk(cluster: &Cluster, text: &str) -> bool {
+pub(crate) fn on_disk(cluster: &Cluster, text: &str) -> bool {
     Command::new("grep").args(["-rqF", text]).arg(cluster.folder.path()).status().unwrap().success()
 }
 

@@ -20,7 +20,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
 use crate::support::http::Order;
 use crate::support::policy::{admin, policy};
-use crate::support::upstream::Upstream;
+use crate::support::upstream::{Upstream, whole};
 use crate::support::{run, until};
 
 /// The lease, `max_execution` and the allowance for clock skew, less rounding.
@@ -83,6 +83,11 @@ async fn start(lookups: &Lookups, encryption: &str) -> (Cluster, Upstream) {
         + encryption
         + &operation("derived", api, "[operation.forward]\nkey = 'derived'")
         + &operation("orders", api, "release_after = '1s'\nconfirmations = 2")
+        + &operation("resumed", api, "release_after = '1s'").replacen(
+            "lease",
+            "on_unknown = 'resume'\nlease",
+            1,
+        )
         + &operation("kept", api, "rate = 1")
         + &operation("aged", api, "max_age = '1s'");
     let mut setup = Setup::single(policy(&["a"], &rest), upstream.address);
@@ -97,6 +102,24 @@ async fn start(lookups: &Lookups, encryption: &str) -> (Cluster, Upstream) {
     cluster.start(0, &[]);
     cluster.ready().await;
     (cluster, upstream)
+}
+
+#[test]
+fn reconciler_never_releases_a_partly_done_request() {
+    run(async {
+        let (cluster, upstream) = start(&Lookups::default(), "").await;
+        let ops = Admin("ops", cluster.api(0));
+        ops.features_active().await;
+        upstream.on("/resumed", |_, _| {
+            let response = Response::builder().header("idempotency-journal", "blocked; step=\"a\"");
+            response.body(whole("")).unwrap()
+        });
+        Order::new("lost-1").path("/resumed").post(cluster.gateway(0)).await;
+        until("a miss proves nothing", async || {
+            ops.get("records").await["records"][0]["reconciler"]["result"] == "unproven"
+        })
+        .await;
+    });
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod faults;
 mod identity;
 mod protocols;
 mod rejections;
+mod repairs;
 
 use std::time::Duration;
 

@@ -7,31 +7,31 @@ use crate::support::fresh_key;
 use crate::support::http::claims;
 
 /// Lets middleware claim without a caller, and so share records with the gateway.
-const ANONYMOUS: &str = "tenant = 'a'";
+pub(super) const ANONYMOUS: &str = "tenant = 'a'";
 
-async fn call(cluster: &Cluster, path: &str, mut body: Value, more: Value) -> Value {
+pub(super) async fn call(cluster: &Cluster, path: &str, mut body: Value, more: Value) -> Value {
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     claims(cluster.api(0), "a", &format!("/v1/claims{path}"), &body).await.unwrap().json()
 }
 
 /// Claims `key` as middleware that has received these further headers.
-async fn claim_http(cluster: &Cluster, key: &str, headers: &[(&str, &str)]) -> Value {
+pub(super) async fn claim_http(cluster: &Cluster, key: &str, headers: &[(&str, &str)]) -> Value {
     let headers =
         [headers, &[("idempotency-key", key), ("content-type", "application/json")]].concat();
     let request = json!({ "method": "POST", "target": "/orders", "body_base64": "e30=" });
     call(cluster, "/http", request, json!({ "attempt": fresh_key(), "headers": headers })).await
 }
 
-async fn complete_http(cluster: &Cluster, grant: &Value, fields: Value) -> Value {
+pub(super) async fn complete_http(cluster: &Cluster, grant: &Value, fields: Value) -> Value {
     call(cluster, "/http/complete", json!({ "handle": grant["handle"] }), fields).await
 }
 
-fn response(status: u16, marker: Option<&str>) -> Value {
+pub(super) fn response(status: u16, marker: Option<&str>) -> Value {
     let headers = Vec::from_iter(marker.map(|it| (JOURNAL, it)));
     json!({ "response": { "status": status, "headers": headers, "body_base64": "" } })
 }
 
-fn marker(message: &Value) -> Option<&str> {
+pub(super) fn marker(message: &Value) -> Option<&str> {
     message["headers"].as_array().unwrap().iter().find(|it| it[0] == JOURNAL)?[1].as_str()
 }
 

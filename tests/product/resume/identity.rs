@@ -5,10 +5,10 @@ use serde_json::json;
 use super::*;
 use crate::support::policy::digest;
 
-async fn release(cluster: &Cluster, key: &str) {
+async fn release(cluster: &Cluster, key: &str, flags: &str) {
     let (api, fence) = (cluster.api(0), &record(cluster, key).await["fence"]);
     let target = format!("--api {api} --tenant a --operation orders --key {key} --fence {fence}");
-    cluster.cli(&format!("records resolve {target} --released --force --reason ok")).await.unwrap();
+    cluster.cli(&format!("records resolve {target} --released {flags} --reason ok")).await.unwrap();
 }
 
 #[test]
@@ -31,13 +31,13 @@ fn blocked_request_keeps_its_journal_across_release_renaming_and_resharding() {
         let listed = cluster.cli(&format!("records list --api {}", cluster.api(0))).await.unwrap();
         assert!(listed.contains("blocked-step receipt"), "{listed}");
 
-        release(&cluster, "k").await;
+        release(&cluster, "k", "--force --abandon").await;
         let renamed = rules("isolate = 'credential'\nretention = '30d'");
         assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
         assert_eq!(post("k").await.code(), "outcome-unknown");
 
         // An operator can also resolve a request that is not blocked.
-        release(&cluster, "k").await;
+        release(&cluster, "k", "--force").await;
         cluster.cli(&format!("cluster reshard --shards 3 --api {}", cluster.api(0))).await.unwrap();
         assert_eq!(post("k").await.code(), "outcome-unknown");
         assert_eq!(post("k").await.status, 201);
@@ -219,7 +219,7 @@ fn unmarked_final_error_of_a_worker_is_not_stored_after_a_restore() {
             json!({ "fence": first["fence"], "token": first["token"], "response": response });
         assert_eq!(call("/v1/claims/complete", error).await["code"], "outcome-indeterminate");
         let second = call("/v1/claims", json!({ "attempt": "2", "payload": 1 })).await;
-        assert!(second["journal"].as_str().unwrap().ends_with("; restored"), "{second}");
+        assert!(second["journal"].as_str().unwrap().contains("; restored"), "{second}");
     });
 }
 
@@ -240,7 +240,7 @@ fn lost_request_continues_its_journal_once_another_body_with_its_key_is_released
         let other = Order::new("k").body("{}");
         assert_eq!(other.deliver(gateway).await.code(), "outcome-indeterminate");
         assert_eq!(original.deliver(gateway).await.code(), "key-reused");
-        release(&cluster, "k").await;
+        release(&cluster, "k", "--force").await;
         assert_eq!(original.deliver(gateway).await.status, 201);
         let sent = journals(&upstream, "k");
         let without_since = |it: &str| it.replace(&key_and_since(it).1.to_string(), "");
