@@ -35,6 +35,7 @@ pub(crate) use operation::callers::{CallerKind, Callers};
 pub(crate) use operation::lint::is_name;
 pub use operation::profile::{Profile, ReplayMode};
 pub(crate) use operation::redelivery::Redelivery;
+pub(crate) use operation::resume::STORED_BODY_MAX;
 pub use operation::scope_by::Field;
 pub(crate) use operation::scope_by::Source;
 pub(crate) use operation::settings::OperationSettings;
@@ -140,7 +141,7 @@ pub struct GatewaySettings {
     pub upstream: Uri,
     /// Verifies the upstream's certificate. Present for `https` upstreams.
     pub upstream_tls: Option<ClientTls>,
-    /// The gateway's region, for logs only. Proximity is measured.
+    /// The gateway's region, whose stored requests it resends. Proximity is measured.
     pub region: String,
     /// Whether a proxy in front of the application can generate responses.
     pub answers_from: ResponseSource,

@@ -3,6 +3,7 @@
 //! This file holds the state that requests share. `pipeline` lists the stages of a request.
 
 mod admission;
+pub(crate) mod background;
 mod body_digest;
 mod cancellation;
 mod compression;
@@ -25,6 +26,7 @@ mod request;
 mod response;
 mod shadow;
 mod store_policy;
+mod stored_request;
 mod streaming_body;
 mod upstream;
 mod upstream_cors;
@@ -190,8 +192,9 @@ impl<B> Gateway<B> {
     /// become protected since.
     pub(crate) fn router_for_reads(&self) -> Router {
         let reads = MethodFilter::GET.or(MethodFilter::HEAD).or(MethodFilter::OPTIONS);
-        Router::new()
-            .fallback_service(any_service(without_policy()).on_service(reads, self.router()))
+        Router::new().fallback_service(
+            any_service(without_policy(&self.shared.backend)).on_service(reads, self.router()),
+        )
     }
 
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this
@@ -203,9 +206,12 @@ impl<B> Gateway<B> {
 }
 
 /// Rejects all requests. Used until the cluster's policy, which authentication needs, is loaded.
-pub(crate) fn without_policy() -> Router {
+pub(crate) fn without_policy(store: &Store) -> Router {
+    // Only a cluster with encryption keys can have `resume_for`.
+    let problem = Problem::policy_missing();
+    let problem = if store.seals_requests() { problem.may_be_stored() } else { problem };
     Router::new().fallback(|headers: HeaderMap| async move {
-        Audience::of(&headers).adapt(Problem::policy_missing().into_response())
+        Audience::of(&headers).adapt(problem.into_response())
     })
 }
 

@@ -208,6 +208,27 @@ impl Problem {
         }
     }
 
+    /// Adapts the problem to a request that the cluster may have stored, at this attempt or an
+    /// earlier one. `executed: "no"` remains where the record or the request itself proves it.
+    #[must_use]
+    pub(crate) fn may_be_stored(self) -> Self {
+        let is_open = match self.code {
+            Code::Unauthenticated | Code::Forbidden => true,
+            Code::UpstreamUnreachable => self.executed != Executed::No,
+            code => code.retryable(),
+        };
+        if !is_open {
+            return self;
+        }
+        let is_denial = |it: &&str| it.contains("nothing was") || it.contains("not executed");
+        let causes =
+            self.detail.split("; ").filter(|it| !is_denial(it) && !it.starts_with("retry"));
+        let advice =
+            "a request with this key may still be finished, so retry only with the same key";
+        let detail = Vec::from_iter(causes.chain([advice])).join("; ");
+        Self { detail, ..self.may_have_executed() }
+    }
+
     /// Replaces the human-readable detail.
     #[must_use]
     pub(crate) fn with_detail(self, detail: &str) -> Self {

@@ -233,6 +233,14 @@ impl Tenants {
         Ok(Identity { tenant, credential: ANONYMOUS_CREDENTIAL.into() })
     }
 
+    /// Whether `caller` was named by a token or an auth endpoint, and a fresh token would be too.
+    pub(crate) fn accepts_tokens_of(&self, caller: &Identity) -> bool {
+        let is_named = |prefix| caller.credential.starts_with(prefix);
+        let has_method = (is_named(JWT_PREFIX) && self.shared.tokens.is_some())
+            || (is_named(CALLER_PREFIX) && self.shared.forwarder.is_some());
+        has_method && self.tenant(&caller.tenant).is_ok()
+    }
+
     /// Removes `Authorization`, and the API key header if it holds a key of the policy.
     pub(crate) fn remove_credentials(&self, headers: &mut HeaderMap) {
         headers.remove(AUTHORIZATION);

@@ -24,7 +24,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::policy::ResponseSource;
 use tracing::Level;
 
-use self::data_dir::{node_dir, secret, shard_count};
+use self::data_dir::{encryption, node_dir, secret, shard_count};
 use self::sample_api::SampleApi;
 use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
@@ -106,8 +106,12 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     let first = InitialPolicy::of(&policy, text);
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
-    http_runtime(options().resources.http_threads(ports.nodes.len()))?
-        .block_on(serve(args, first, ports))
+    http_runtime(options().resources.http_threads(ports.nodes.len()))?.block_on(serve(
+        args,
+        first,
+        ports,
+        policy.stores_requests(),
+    ))
 }
 
 /// The nodes share one machine, so each gets a single engine thread.
@@ -136,7 +140,12 @@ fn context(
     }
 }
 
-async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), CliError> {
+async fn serve(
+    args: DevArgs,
+    first: InitialPolicy,
+    ports: Ports,
+    stores_requests: bool,
+) -> Result<(), CliError> {
     let limits = ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() })?;
     let (edge, stop) = shutdown::channel();
     let Ports { gateway, nodes } = ports;
@@ -144,7 +153,8 @@ async fn serve(args: DevArgs, first: InitialPolicy, ports: Ports) -> Result<(), 
     let apis: Vec<SocketAddr> =
         nodes.iter().filter_map(|ports| ports.api.local_addr().ok()).collect();
     let plans = plans(&args.data_dir, nodes, &first)?;
-    let shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), limits);
+    let mut shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), limits);
+    shared.encryption = encryption(&args.data_dir, stores_requests)?;
     let nodes = start_nodes(plans, &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, FINISH_WITHIN.to_std())?;

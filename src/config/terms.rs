@@ -208,6 +208,9 @@ struct Mismatch {
 #[schema(as = UnknownTerms)]
 struct Unknown {
     on_unknown: &'static str,
+    /// For how long an unfinished request is resent, even if its client never retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resume_for_ms: Option<u64>,
     #[serde(flatten)]
     refusal: Refusal,
 }
@@ -446,6 +449,7 @@ impl Unknown {
                 OnUnknown::FailClosed | OnUnknown::Forget => "fail_closed",
                 OnUnknown::Takeover { .. } => "takeover",
             },
+            resume_for_ms: operation.resume_for().map(|it| it.get()),
             refusal: Refusal::of(Code::OutcomeIndeterminate, *indeterminate_status, operation),
         }
     }

@@ -11,14 +11,13 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use cluster::SubmitError;
-use cluster::features::RELEASE_0_5;
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use http::header::RETRY_AFTER;
 use protocol::Millis;
 use protocol::internal::command::{Claim, Command, Grant, Replay};
-use protocol::internal::execution::resend::{Input, OperationState, Output, Resender, Schedule};
+use protocol::internal::execution::resend::{Input, OperationState, Output, Resender};
 use protocol::internal::execution::{
     Action, ClientResponse, Disposition, Event, Upstream as UpstreamEvent,
 };
@@ -131,16 +130,7 @@ impl Job {
         client: oneshot::Sender<Reply>,
         in_flight: InFlight,
     ) -> BoxFuture<()> {
-        if let Some(journal) = &mut self.claim.journal {
-            journal.limits_crashes = self.backend.supports(RELEASE_0_5);
-        }
-        let schedule = Schedule {
-            answer_within: self.answer_within,
-            resend_for: self.claim.terms.max_execution,
-            responds_early: self.timing.early,
-            seed: rand::random(),
-        };
-        let (resender, outputs) = Resender::begin(self.claim.clone(), schedule, now(&self.backend));
+        let (resender, outputs) = self.resender();
         let mut driver = Box::new(Driver {
             operation: self.resumes.as_deref().map(journal::ResumingOperation::named),
             job: self,
@@ -170,7 +160,7 @@ impl Driver {
                     continue;
                 };
                 if self.execute(action).is_break() {
-                    return;
+                    return self.keep_retry_after();
                 }
             }
             let mut input = match prepared {
@@ -215,6 +205,8 @@ impl Driver {
                 (self.exchange, self.frozen, self.upstream_reply) = (Exchange::Idle, None, None);
             }
             Action::Answer(_) if self.stream().is_some() => {}
+            // The scheduler only learns whether the request has finished.
+            Action::Answer(it) if self.job.claim.is_background() && !resend::is_finished(&it) => {}
             Action::Answer(response) => self.respond(response),
             Action::Finish if self.resender.execution().has_lost_early_response() => {
                 let record = self.job.backend.log_id(&self.job.claim.name);
@@ -317,6 +309,7 @@ impl Driver {
             self.measure(upstream_reply);
         }
         let response = match (reply, self.refusal.take()) {
+            (reply, _) if let Some(it) = self.promise(&reply) => self.job.terms.style.render(it),
             (ClientResponse::ShardUnavailable, _) if self.is_retry => {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }
@@ -342,7 +335,7 @@ impl Driver {
             response.headers_mut().insert(RETRY_AFTER, pause.div_ceil(1000).into());
         }
         tracing::debug!(status = response.status().as_u16(), "answered");
-        if took_over && !client.is_closed() {
+        if took_over && !client.is_closed() && !self.job.claim.is_background() {
             return self.report_expiry(client, response);
         }
         // The outcome is unaffected if the client has disconnected.

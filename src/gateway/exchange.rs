@@ -49,7 +49,7 @@ pub(crate) struct UpstreamRequest {
 }
 
 /// Tracks whether the client is still waiting for the response.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ClientPresence(Weak<()>);
 
 impl ClientPresence {

@@ -118,7 +118,7 @@ impl ExecutionSlots {
         problem
     }
 
-    fn is_overloaded(&self) -> bool {
+    pub(super) fn is_overloaded(&self) -> bool {
         let refused_at = *self.refused_at.lock().expect("no holder panics");
         refused_at.is_some_and(|at| at.elapsed() < OVERLOADED_FOR)
     }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use cluster::SubmitError;
 use futures_util::FutureExt;
 use http::StatusCode;
@@ -37,17 +38,19 @@ use super::driver::Job;
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
 use super::metrics::InFlight;
+use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
 use super::{Gateway, cors, grant_proof, live_stream, passthrough, request, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
+use crate::net::body::budget::BodyMemory;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 use crate::protocols::{Message, Recipient, grpc};
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
-use crate::service::naming::Subject;
+use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::{self, BufferedRequest, Next};
 use crate::service::request_log;
 use crate::service::traffic::Traffic;
@@ -64,6 +67,11 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// For a stored request, which `client` once sent.
+    pub(super) fn without_client(matched: &'a RouteMatch<'a>, client: &'a Client) -> Self {
+        Self { matched, client, is_former: false, message: &Message::Plain }
+    }
+
     fn recipient(&self) -> Recipient<'a> {
         Recipient::new(self.matched.settings.protocol, self.message.call())
     }
@@ -230,20 +238,17 @@ impl Gateway {
         &self,
         head: Parts,
         body: Body,
-        Context { matched, client, is_former, message }: Context<'_>,
+        route: Context<'_>,
         identity: Identity,
         answer_within: Millis,
     ) -> Result<Step, Problem> {
-        let (operation, origin) = (matched.settings, Origin::of(&head.headers));
+        let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
+        let origin = Origin::of(&head.headers);
         request_log::note_request_id(&origin.request_id.0);
         let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
         let reserve = |body| self.reserve(&identity.tenant, &memory, body, operation);
         let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
-        let subject = Subject::Request(self.decode(&head, &body, &memory).await?);
-        let search = self.search(&head, Ok(&identity), Mode::Enforce);
-        let located = search.locate_if(!is_former, subject).await;
-        // Without a record, the former one has just ended, and the request is served again.
-        let located = match located.and_then(|it| it.ok_or(SubmitError::ConfigMismatch.into())) {
+        let located = match self.locate(&head, &body, route, &identity, &memory).await {
             Ok(located) => located,
             Err(problem) => {
                 let response = operation.render_problem(problem);
@@ -251,35 +256,69 @@ impl Gateway {
                 return Ok(Step::Done(next));
             }
         };
-        let (PreparedClaim { claim, input }, backend, key) = self.prepare(located, &origin).await?;
+        let prepared = self.prepare(located, &origin).await?;
+        let mut job = self.job((&head, body.clone()), route, &identity, prepared, memory).await;
+        origin.request_id.add_to(&mut job.outgoing.headers);
+        if operation.resume_for().is_some() {
+            Box::pin(self.store_request(&mut job, &head, matched, (client, &identity))).await?;
+        }
+        let running = self.shared.resources.running_calls.register(&head.headers, message.call());
+        let buffered = BufferedRequest::new(head, body);
+        // Dropped with this future, on response or client disconnect.
+        let (_waits, waiting) = ClientPresence::new();
+        (job.waiting, job.answer_within, job.reservation) =
+            (waiting, answer_within, Some(reservation));
+        Ok(Step::after(execute(job, matched, slot, running)?.await?, buffered, identity))
+    }
+
+    /// Finds the record that decides a buffered request.
+    pub(super) async fn locate(
+        &self,
+        head: &Parts,
+        body: &Bytes,
+        route: Context<'_>,
+        identity: &Identity,
+        memory: &BodyMemory,
+    ) -> Result<Located, Problem> {
+        let subject = Subject::Request(self.decode(head, body, memory).await?);
+        let search = self.search(head, Ok(identity), Mode::Enforce);
+        let located = search.locate_if(!route.is_former, subject).await?;
+        // Without a record, the former one has just ended, and the request is served again.
+        located.ok_or_else(|| SubmitError::ConfigMismatch.into())
+    }
+
+    /// The inputs of stages 8 to 11, as if no client waited.
+    pub(super) async fn job(
+        &self,
+        (head, body): (&Parts, Bytes),
+        Context { matched, client, .. }: Context<'_>,
+        identity: &Identity,
+        (PreparedClaim { claim, input }, backend, key): Prepared,
+        memory: BodyMemory,
+    ) -> Job {
+        let operation = matched.settings;
         let store_policy = self
-            .store_policy(matched, &identity, input.shape().await, memory)
+            .store_policy(matched, identity, input.shape().await, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let mut headers = headers::request_headers(&head.headers, &caller);
-        origin.request_id.add_to(&mut headers);
         headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
         grpc::adapt_headers(&mut headers, operation.max_execution);
-        let (method, target) = (head.method.clone(), request::target(&head));
-        let running = self.shared.resources.running_calls.register(&head.headers, message.call());
-        let buffered = BufferedRequest::new(head, body.clone());
-        // Dropped with this future, on response or client disconnect.
-        let (_waits, waiting) = ClientPresence::new();
-        let job = Job {
+        let (method, target) = (head.method.clone(), request::target(head));
+        Job {
             backend,
-            upstream: self.upstream_for(matched, &identity, &headers),
+            upstream: self.upstream_for(matched, identity, &headers),
             claim,
             input,
-            answer_within,
+            answer_within: operation.max_execution.plus(operation.lease),
             timing: matched.settings.timing,
             resumes: matched.settings.resume.map(|_| operation.name.clone()),
             outgoing: UpstreamRequest { target, headers, method, key, body },
             store_policy,
             terms: response_options(operation, &self.shared.traffic),
-            waiting,
-            reservation: Some(reservation),
-        };
-        Ok(Step::after(execute(job, matched, slot, running)?.await?, buffered, identity))
+            waiting: ClientPresence::default(),
+            reservation: None,
+        }
     }
 
     fn caller<'a>(

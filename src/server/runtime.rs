@@ -217,7 +217,7 @@ impl HostedNode {
 /// A running gateway.
 pub(crate) struct HostedGateway {
     /// The gateway for the latest policy, or `None` until one is loaded.
-    gateway: watch::Receiver<Option<Gateway>>,
+    gateway: watch::Receiver<gateway::background::Active>,
     served: tokio::task::JoinHandle<bool>,
     finish_within: Duration,
 }
@@ -237,7 +237,7 @@ impl HostedGateway {
         let listener =
             port(listener, limits.clients)?.proxy(context.options.gateway.client_timeouts);
         let backend = context.backend(client);
-        let reloadable = ReloadableRouter::new(gateway::without_policy());
+        let reloadable = ReloadableRouter::new(gateway::without_policy(&backend));
         let (options, clock) = (&context.options.gateway, backend.boot_clock());
         let upstreams = Arc::new(Upstreams::new(
             &settings,
@@ -265,18 +265,18 @@ impl HostedGateway {
         );
         let (loaded, active) = watch::channel(None);
         let router = public_health::wrap(router, backend.clone(), active);
-        let served = listener::serve_routes(listener, router, edge, finish_within);
-        let served = tokio::spawn(served);
         let (sender, gateway) = watch::channel(None);
+        tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
+        let served = tokio::spawn(listener::serve_routes(listener, router, edge, finish_within));
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
             let next = match &*sender.borrow() {
-                Some(present) => {
+                Some((present, _)) => {
                     Gateway::under(present, Arc::clone(&policy), Tenants::new(&policy))
                 }
                 None => first(Arc::clone(&policy)),
             };
             reloadable.put(next.router(), version);
-            sender.send_replace(Some(next));
+            sender.send_replace(Some((next, version)));
             loaded.send_replace(Some(policy));
             if let Some(serves) = &gateway_serves {
                 serves.send_replace(true);
@@ -297,7 +297,7 @@ impl HostedGateway {
         let gateway = self.gateway.borrow().clone();
         let left = self.finish_within.saturating_sub(stop_began.elapsed());
         let drained = match gateway {
-            Some(gateway) => gateway.drain(left).await,
+            Some((gateway, _)) => gateway.drain(left).await,
             None => true,
         };
         if !(responded && drained) {

@@ -5,6 +5,7 @@
 
 mod calls;
 mod metadata;
+mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 

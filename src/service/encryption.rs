@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cluster::SubmitError;
 use protocol::internal::command::Verdict;
 use protocol::internal::steps::Steering;
+use protocol::internal::stored::Sealed;
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::record::State;
 use protocol::{Fence, RecordName};
@@ -24,6 +25,7 @@ use self::envelope::{
     DecryptError, decrypt_details, decrypt_response, decrypt_value, encrypt_details,
     encrypt_response, encrypt_value,
 };
+pub(crate) use self::envelope::{put_field, take_field};
 pub(crate) use self::key_check::KeyCheck;
 use crate::config::Policy;
 use crate::config::encryption::{EncryptionPolicy, EncryptionSettings};
@@ -31,11 +33,18 @@ use crate::config::keyring::{KeyId, Keyring};
 use crate::net::file_watch::{Files, Watched};
 use crate::telemetry::metrics::api::DECRYPTION_FAILURES;
 
+/// Why a process cannot store requests.
+pub(crate) const NO_REQUEST_KEY: &str = "resume_for stores requests, which needs encryption at \
+    rest; set [encryption] key_file, without decrypt_only, on every node and gateway";
+
 /// The keys of a process, under one policy. Without keys it still recognises encrypted records.
 #[derive(Clone, Default)]
 pub(crate) struct Encryption {
     keys: Option<Arc<Watched<Keyring>>>,
     encrypts: bool,
+    /// Whether it encrypts stored requests, even if nothing else. `None` in a command that loads no
+    /// keys, and so cannot tell whether the gateways have any.
+    pub(crate) seals_requests: Option<bool>,
     policy: EncryptionPolicy,
     /// Set while records may remain under other digest keys.
     former: Option<Arc<FormerDigests>>,
@@ -69,7 +78,18 @@ impl Encryption {
     /// Loads the key file, if any, and reloads it when it changes.
     pub(crate) fn start(settings: Option<&EncryptionSettings>) -> Result<Self, String> {
         let keys = settings.cloned().map(Watched::start).transpose()?.map(Arc::new);
-        Ok(Self { keys, encrypts: settings.is_some_and(|it| !it.decrypt_only), ..Self::default() })
+        let encrypts = settings.is_some_and(|it| !it.decrypt_only);
+        Ok(Self { keys, encrypts, seals_requests: Some(encrypts), ..Self::default() })
+    }
+
+    pub(super) fn seal_request(&self, name: &RecordName, plain: &[u8]) -> Option<Sealed> {
+        let keys = self.keyring().filter(|_| self.seals_requests == Some(true))?;
+        Some(Sealed(envelope::seal(keys.primary(), name, envelope::REQUEST, plain).into()))
+    }
+
+    pub(super) fn open_request(&self, name: &RecordName, sealed: &Sealed) -> Option<Vec<u8>> {
+        let opened = envelope::open(self.keyring().as_deref(), name, envelope::REQUEST, &sealed.0);
+        opened.map_err(|error| report(name, &error)).ok()
     }
 
     pub(super) fn under(&self, policy: &Policy) -> Self {

@@ -96,6 +96,14 @@ pub(crate) fn blocked(status: http::StatusCode) -> Problem {
     problem.with_retryable(true).retry_after(BLOCKED_RETRY)
 }
 
+/// The error for the client of a stored request that the cluster resends for `span`.
+pub(crate) fn will_finish(span: Millis) -> Problem {
+    let detail = "the request has begun and will be finished without you; sending it with a new \
+                  key would execute it twice, so retry with the same key to get its outcome";
+    let problem = Problem::new(Code::OutcomePending, detail).member("resume_for_ms", span.get());
+    problem.retry_after(Millis::from_secs(1))
+}
+
 /// Exports an operation's counters at zero, so that an alert detects the first event.
 pub(super) fn register(operation: &str) {
     resends(operation).increment(0);

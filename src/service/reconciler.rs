@@ -243,6 +243,8 @@ async fn scan(
             let at = target * QUEUES + usize::from(is_new && !settings.has_own_rate);
             if lookup.is_none_or(|it| it.next_at.is_some() || it.at < began_at)
                 && now.since(generation.first_granted_at) <= settings.max_age
+                // A verdict would delete a request that is about to be finished.
+                && !generation.is_scheduled(now)
                 && found[at].len() < CANDIDATES_MAX
                 // A name that was abandoned for key digests can no longer be read.
                 && backend.stored_name(&listed.name).is_ok_and(|stored| stored == listed.name)

@@ -43,7 +43,7 @@ pub(crate) struct EraseBody {
 pub(crate) struct EraseStep {
     /// Completed records whose content this step erased.
     pub(crate) erased: usize,
-    /// Records that were skipped because they have no outcome yet.
+    /// Records that have no outcome yet. They only lose their stored requests.
     pub(crate) unfinished: usize,
     /// `null` after the last step.
     pub(crate) next: Option<String>,
@@ -73,10 +73,10 @@ pub(in crate::api) async fn erase(
         let detail = "erasing requires cluster feature version 6; upgrade every node and gateway";
         return Err(Problem::new(Code::StateConflict, detail).with_executed(Executed::No));
     };
-    let (commands, unfinished) = plan(page.records);
-    let mut erased = commands.len();
+    let (commands, unfinished, requests) = plan(page.records);
+    let mut erased = commands.len() - requests;
     // The first step records that an erasure was made, even if it finds nothing.
-    if !dry_run && (erased > 0 || after.is_none()) {
+    if !dry_run && (!commands.is_empty() || after.is_none()) {
         let entry = call.entry("record.erase", Some(reason))?.tenant(&tenant);
         call.audit(entry.detail("records", erased).detail("unfinished", unfinished)).await?;
         let admin = &call.admin.name;
@@ -91,11 +91,12 @@ pub(in crate::api) async fn erase(
     Ok(rendered(&EraseStep { erased, unfinished, next: page.next.as_ref().map(encode) }))
 }
 
-/// The commands for records that still have content, and the number of unfinished records.
-fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize) {
+/// The commands for records that still have content, the number of unfinished records, and how many
+/// of those lose a stored request.
+fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize, usize) {
     let has_content =
         |it: &Revision| !it.response.headers.is_empty() || it.response.body != StoredBody::Omitted;
-    let (mut commands, mut unfinished) = (Vec::new(), 0);
+    let (mut commands, mut unfinished, mut requests) = (Vec::new(), 0, 0);
     for (name, record) in records {
         let Record::Live(generation) = record else { continue };
         let has_details = generation.print.details().is_some()
@@ -112,10 +113,16 @@ fn plan(records: Vec<(RecordName, Record)>) -> (Vec<Command>, usize) {
                 commands.push(Command::Erase { name, generation: generation.id });
             }
             record::State::Forgotten { .. } => {}
-            _ => unfinished += 1,
+            _ => {
+                unfinished += 1;
+                if generation.stored.as_ref().is_some_and(|it| it.is_kept()) {
+                    requests += 1;
+                    commands.push(Command::Erase { name, generation: generation.id });
+                }
+            }
         }
     }
-    (commands, unfinished)
+    (commands, unfinished, requests)
 }
 
 fn encode(cursor: &ScanCursor) -> String {

@@ -239,6 +239,7 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         | ApplyError::SettingPending(..)
         | ApplyError::NamingsPending(_)
         | ApplyError::SetsPending
+        | ApplyError::NoRequestKey
         | ApplyError::TooManyNamings
         | ApplyError::UnreadableNamings(_)
         | ApplyError::RestoredKeys(_)

@@ -10,6 +10,8 @@ use cluster::meta::Home;
 use cluster::placement::SLOTS;
 
 use crate::cli::{CliError, hex};
+use crate::config::encryption::EncryptionSettings;
+use crate::service::encryption::Encryption;
 
 /// The size of the generated cluster secret.
 const SECRET_BYTES: usize = 32;
@@ -49,9 +51,10 @@ pub(super) fn shard_count(data_dir: &Path, nodes: usize, homes: &[Home]) -> Resu
     }
 }
 
-/// Loads the cluster secret. The first start creates the directory, and the secret with mode 0600.
-pub(super) fn secret(data_dir: &Path) -> Result<Secret, CliError> {
-    let path = data_dir.join("cluster.secret");
+/// The path of a file with a secret. The first start creates the directory, and the file with mode
+/// 0600.
+fn secret_file(data_dir: &Path, name: &str) -> Result<PathBuf, CliError> {
+    let path = data_dir.join(name);
     let at_path = |error: io::Error| failed(&path, &error);
     fs::create_dir_all(data_dir).map_err(at_path)?;
     let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
@@ -65,7 +68,23 @@ pub(super) fn secret(data_dir: &Path) -> Result<Secret, CliError> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(at_path(error)),
     }
-    let bytes = fs::read(&path).map_err(at_path)?;
+    Ok(path)
+}
+
+/// Loads the key for `resume_for`. Unless the policy has that setting from the start, the key
+/// encrypts nothing but stored requests, so that other backups open without it.
+pub(super) fn encryption(data_dir: &Path, stores_requests: bool) -> Result<Encryption, CliError> {
+    let key_file = secret_file(data_dir, "records.key")?;
+    let settings = EncryptionSettings { key_file, decrypt_only: !stores_requests };
+    let mut encryption = Encryption::start(Some(&settings)).map_err(CliError::Message)?;
+    encryption.seals_requests = Some(true);
+    Ok(encryption)
+}
+
+/// Loads the cluster secret.
+pub(super) fn secret(data_dir: &Path) -> Result<Secret, CliError> {
+    let path = secret_file(data_dir, "cluster.secret")?;
+    let bytes = fs::read(&path).map_err(|error| failed(&path, &error))?;
     Secret::new(bytes.trim_ascii().to_vec())
         .ok_or_else(|| failed(&path, &"too short to be a secret; delete it to generate a new one"))
 }

@@ -83,6 +83,12 @@ fn rows(operation: &OperationTerms) -> Vec<(&'static str, String)> {
         (
             "unknown outcome",
             match unknown.on_unknown {
+                _ if let Some(span) = unknown.resume_for_ms => format!(
+                    "the request (at most {} KiB) is stored and resent for up to {}, even without \
+                     a retry; sending it with a new key would execute it twice",
+                    crate::config::STORED_BODY_MAX >> 10,
+                    duration_text(Millis::new(span))
+                ),
                 "resume" => "a retry continues the request where it stopped".to_owned(),
                 "takeover" => "the request may run again, because the API is idempotent".to_owned(),
                 _ => format!("{}, until an operator resolves it", refusal(unknown.refusal)),

@@ -3,16 +3,21 @@
 use std::time::Duration;
 
 use chrono::DateTime;
+use cluster::features::RELEASE_0_5;
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};
-use protocol::internal::execution::resend::Input;
-use protocol::internal::execution::{Disposition, Event, Upstream};
+use protocol::internal::Command;
+use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
+use protocol::internal::execution::{ClientResponse, Disposition, Event, UnknownCause, Upstream};
+use protocol::internal::journal::Progress;
 use protocol::{HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
 
-use super::Driver;
+use super::submission::SUBMIT_WAIT;
+use super::{Driver, Job, now};
 use crate::gateway::exchange::{self, ExchangeEvent, UpstreamResponse};
 use crate::gateway::{grant_proof, headers, upstream};
+use crate::problem::Problem;
 use crate::service::journal;
 
 /// How long a new request waits for a replica, and how often it tries to connect meanwhile.
@@ -32,7 +37,61 @@ pub(super) async fn connect_across_restart(api: upstream::Upstream, fresh: bool)
     }
 }
 
+/// Whether the response is this attempt's own outcome.
+pub(super) fn is_finished(response: &ClientResponse) -> bool {
+    matches!(response, ClientResponse::Own | ClientResponse::PassThrough)
+}
+
+impl Job {
+    /// Begins the first attempt. In the background, the scheduler times any further one.
+    pub(super) fn resender(&mut self) -> (Resender, Vec<Output>) {
+        if let Some(journal) = &mut self.claim.journal {
+            journal.limits_crashes = self.backend.supports(RELEASE_0_5);
+        }
+        let resend_for = match self.claim.stored_request() {
+            Some(_) => self.answer_within,
+            None if self.claim.is_background() => Millis::ZERO,
+            None => self.claim.terms.max_execution,
+        };
+        let (answer_within, responds_early) = (self.answer_within, self.timing.early);
+        let schedule = Schedule { answer_within, resend_for, responds_early, seed: rand::random() };
+        Resender::begin(self.claim.clone(), schedule, now(&self.backend))
+    }
+}
+
 impl Driver {
+    /// The error that replaces `response` if the cluster is going to finish the request.
+    pub(super) fn promise(&self, response: &ClientResponse) -> Option<Problem> {
+        let span = self.job.claim.stored_request()?.resume_for;
+        let journal = self.resender.journal().filter(|it| it.stop.is_none())?;
+        let is_unfinished = match response {
+            ClientResponse::OutcomeUnknown(cause) => *cause != UnknownCause::GrantLost,
+            ClientResponse::Unreachable { .. } => journal.is_continued,
+            other => *other == ClientResponse::OutcomePending,
+        };
+        let was_sent = journal.is_continued || self.job.store_policy.continues_journal.is_some();
+        let resumes =
+            self.operation.as_ref()?.with_state(&self.job.backend, |it| it.has_journal)?
+                && self.resender.progress().is_none_or(Progress::invites_resend);
+        (is_unfinished && was_sent && resumes).then(|| journal::will_finish(span))
+    }
+
+    /// Makes background attempts respect the API's `Retry-After`. Losing this costs one attempt.
+    pub(super) fn keep_retry_after(&self) {
+        let Job { claim, backend, .. } = &self.job;
+        if (claim.is_background() || claim.stored_request().is_some())
+            && let pause = self.resender.retry_after(now(backend))
+            && let Some(attempt) = self.attempt.filter(|_| pause > Millis::ZERO)
+            && let Ok(name) = backend.stored_name(&claim.name)
+        {
+            let (store, retry_at) = (backend.clone(), Some(backend.time().plus(pause)));
+            let command =
+                Command::Postpone { name, fence: attempt.fence, obstacle: None, retry_at };
+            let deadline = (Instant::now() + SUBMIT_WAIT).into_std();
+            tokio::spawn(async move { store.submit(command, deadline).await });
+        }
+    }
+
     /// Gives the next attempt its own holder and token.
     pub(super) fn prepare_resend(&mut self) -> Input {
         let job = &mut self.job;

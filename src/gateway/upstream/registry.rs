@@ -42,6 +42,11 @@ impl Upstreams {
         self.by_service.get(service.unwrap_or_default()).unwrap_or(&self.fallback)
     }
 
+    /// Whether this process has an address for `service`.
+    pub(crate) fn has(&self, service: Option<&str>) -> bool {
+        self.by_service.is_empty() || self.by_service.contains_key(service.unwrap_or_default())
+    }
+
     /// Warns about services that only the policy or only the process file defines.
     pub(crate) fn warn_about_mismatches(&self, policy: &Policy) {
         if self.by_service.is_empty() {

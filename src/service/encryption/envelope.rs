@@ -31,6 +31,9 @@ const DETAILS: u16 = 0;
 /// Likewise for a cluster constant, whose name takes the place of the record's.
 const CONSTANT: u16 = 1;
 
+/// Likewise for a stored request, so that nothing which reads other values can decrypt one.
+pub(super) const REQUEST: u16 = 2;
+
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(super) enum DecryptError {
     #[error("key {0} is missing; add it to the file in [encryption] key_file")]
@@ -43,11 +46,11 @@ pub(super) fn encrypt_response(key: &Key, name: &RecordName, response: &mut Stor
     // Names and values in pairs; an odd last field is the body.
     let mut plain = Vec::with_capacity(response.bytes() + 8 * response.headers.len() + 4);
     for header in &response.headers {
-        put(&mut plain, header.name.as_bytes());
-        put(&mut plain, &header.value);
+        put_field(&mut plain, header.name.as_bytes());
+        put_field(&mut plain, &header.value);
     }
     if let StoredBody::Whole(body) = &response.body {
-        put(&mut plain, body);
+        put_field(&mut plain, body);
         response.body = StoredBody::Omitted;
     }
     if !plain.is_empty() {
@@ -67,6 +70,7 @@ pub(super) fn decrypt_response(
     };
     let plain = open(keys, name, response.status, &envelope.value)?;
     let mut rest = plain.as_slice();
+    let take = |rest: &mut &[u8]| take_field(rest).ok_or(DecryptError::Corrupt);
     response.headers.clear();
     while !rest.is_empty() {
         let field = take(&mut rest)?;
@@ -129,6 +133,8 @@ pub(super) fn verify_record(
     let earlier = earlier.chain(steps.opaque_values_mut().map(|it| &it[..]));
     let details = earlier.chain(generation.print.details()).filter(|it| it.starts_with(&[FORMAT]));
     let mut envelopes = Vec::from_iter(details.map(|envelope| (DETAILS, envelope)));
+    let request = generation.stored.as_ref().filter(|it| !it.sealed.0.is_empty());
+    envelopes.extend(request.map(|it| (REQUEST, &it.sealed.0[..])));
     if let State::Done { revisions, .. } = &generation.state {
         for response in revisions.iter().map(|it| &it.response) {
             let header = response.headers.first().filter(|it| it.name == HEADER);
@@ -156,13 +162,13 @@ pub(super) fn open_constant(
     Ok((split(envelope)?.0, value.try_into().map_err(|_| DecryptError::Corrupt)?))
 }
 
-fn seal(key: &Key, name: &RecordName, status: u16, plain: &[u8]) -> Vec<u8> {
+pub(super) fn seal(key: &Key, name: &RecordName, status: u16, plain: &[u8]) -> Vec<u8> {
     let (nonce, aad) = binding(name, status);
     let sealed = key.cipher.encrypt(&nonce, Payload { msg: plain, aad: &aad });
     [&[FORMAT][..], &key.id.0, &sealed.expect("values are far below 64 GiB")].concat()
 }
 
-fn open(
+pub(super) fn open(
     keys: Option<&Keyring>,
     name: &RecordName,
     status: u16,
@@ -187,16 +193,17 @@ fn binding(name: &RecordName, status: u16) -> (Nonce, Vec<u8>) {
     (Nonce::from_fn(|at| hash.as_ref()[at]), aad)
 }
 
-fn put(bytes: &mut Vec<u8>, field: &[u8]) {
+/// Appends a field with its length.
+pub(crate) fn put_field(bytes: &mut Vec<u8>, field: &[u8]) {
     bytes.extend_from_slice(&(field.len() as u32).to_be_bytes());
     bytes.extend_from_slice(field);
 }
 
-fn take(rest: &mut &[u8]) -> Result<Vec<u8>, DecryptError> {
-    let (length, after) = rest.split_first_chunk().ok_or(DecryptError::Corrupt)?;
+/// Reverses [`put_field`].
+pub(crate) fn take_field(rest: &mut &[u8]) -> Option<Vec<u8>> {
+    let (length, after) = rest.split_first_chunk()?;
     *rest = after;
-    let field = rest.split_off(..u32::from_be_bytes(*length) as usize);
-    field.map(<[u8]>::to_vec).ok_or(DecryptError::Corrupt)
+    rest.split_off(..u32::from_be_bytes(*length) as usize).map(<[u8]>::to_vec)
 }
 
 #[cfg(test)]

@@ -164,6 +164,9 @@ pub(crate) enum ApplyError {
          apply the policy without it"
     )]
     SettingPending(String, u16),
+    /// The policy adds `resume_for`, and this process has no key.
+    #[error("{}", crate::service::encryption::NO_REQUEST_KEY)]
+    NoRequestKey,
     /// Some members could not follow a change of the shard sets.
     #[error(
         "changing homes or shard counts requires cluster feature version {SHARD_SETS}; upgrade \
@@ -209,6 +212,21 @@ impl ApplyError {
     }
 }
 
+/// Refuses to begin storing requests without a key, which would fail every one of them.
+fn require_request_key(
+    backend: &Store,
+    policy: &Policy,
+    active: Option<&cluster::meta::PolicyDocument>,
+) -> Result<(), ApplyError> {
+    let is_keyless = policy.stores_requests() && backend.lacks_request_key();
+    let had_setting = |it| super::read(it, "".as_ref()).is_ok_and(|it| it.0.stores_requests());
+    if is_keyless && !active.is_some_and(had_setting) {
+        Err(ApplyError::NoRequestKey)
+    } else {
+        Ok(())
+    }
+}
+
 /// Validates and activates a policy, and records that in the audit log.
 ///
 /// # Errors
@@ -225,9 +243,7 @@ pub(crate) async fn apply(
     let (parsed, update) = offload::run_unqueued(bytes, work).await;
     let (mut policy, mut warnings) = parsed?;
     policy.place_homes(&update.placements);
-    if let Some(terms) = &update.from_backup {
-        warnings.extend(pin_meaning(&mut policy, terms));
-    }
+    warnings.extend(update.from_backup.iter().flat_map(|terms| pin_meaning(&mut policy, terms)));
     if let Some(client) = backend.client() {
         super::spellings::let_pass(client).await;
     }
@@ -245,6 +261,7 @@ pub(crate) async fn apply(
     if let Some(next) = &mut plan.next {
         keep_compatible(backend, next, &plan.policy, &mut plan.report.warnings).await?;
     }
+    require_request_key(backend, &plan.policy, metadata.policy.as_ref())?;
     let sets = match backend.client() {
         Some(_) if plan.next.is_none() => SetPlan::default(),
         Some(client) => {

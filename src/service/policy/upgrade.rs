@@ -93,6 +93,7 @@ fn route_after_0_4(policy: &Policy) -> Option<&'static str> {
             policy.listed().any(|it| it.resume.is_some() && it.timing.early),
             "operation.respond = \"early\" with \"resume\"",
         ),
+        (policy.stores_requests(), "operation.resume_for"),
         (policy.routes.has_crossing, "operation.match with routes that tie"),
         (policy.routes.merges_spellings, "for path spellings in a backup of 0.5.0"),
     ];

@@ -4,6 +4,10 @@ use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 
+pub(crate) const STORED_REQUESTS: &str = "oncegate_stored_requests";
+pub(crate) const STORED_AGE: &str = "oncegate_stored_request_oldest_seconds";
+pub(crate) const BACKGROUND_ATTEMPTS: &str = "oncegate_background_attempts_total";
+
 /// Protected requests that executed and had their response stored.
 pub const EXECUTED: &str = "oncegate_gateway_executed_total";
 
@@ -57,6 +61,9 @@ pub(crate) const WEBSOCKETS: &str = "oncegate_gateway_websockets";
 
 /// Registers metric descriptions. Call it after installing the recorder.
 pub fn describe() {
+    describe_gauge!(STORED_REQUESTS, "Stored requests that await an attempt, by operation");
+    describe_gauge!(STORED_AGE, "The age of the oldest such request, by operation");
+    describe_counter!(BACKGROUND_ATTEMPTS, "Attempts of stored requests, by operation and result");
     describe_counter!(EXECUTED, "Protected requests executed and stored by this gateway");
     describe_counter!(REPLAYED, "Protected requests answered with a stored response");
     describe_counter!(RELEASED, "Protected requests that the upstream declared not executed");

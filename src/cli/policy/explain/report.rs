@@ -250,6 +250,11 @@ fn crash(settings: &OperationSettings) -> String {
     let lookup = if settings.reconcile.is_some() { "the reconciler or " } else { "" };
     let blocked = format!("get {error} until {lookup}an operator resolves the key");
     let next = match settings.on_unknown {
+        _ if let Some(span) = settings.resume_for() => format!(
+            "The request is stored, and any gateway resends it for up to {}. If the handler cannot \
+             continue from its journal, retries {blocked}",
+            duration_text(span)
+        ),
         _ if settings.resume.is_some() => format!(
             "The request is sent again, and the handler continues from its journal. If it cannot, \
              retries {blocked}"

@@ -1,0 +1,196 @@
+//! One background attempt. It passes the stages of a client's retry, under the active policy, and
+//! is made only if they lead to the same tenant, service and record.
+
+use std::time::{Duration, Instant};
+
+use cluster::SubmitError;
+use protocol::Millis;
+use protocol::internal::record::Generation;
+use protocol::internal::stored::{JournalEvidence, Obstacle};
+use protocol::internal::{Command, Record};
+use tokio::sync::oneshot;
+use tracing::Instrument;
+
+use super::queue::Candidate;
+use crate::auth::tenant::Identity;
+use crate::config::RouteMatch;
+use crate::gateway::Gateway;
+use crate::gateway::pipeline::Context;
+use crate::gateway::stored_request::Original;
+use crate::problem::{Code, Problem};
+use crate::service::backend::latest_metadata;
+use crate::service::details::Origin;
+use crate::service::journal::ResumingOperation;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Bounds on the pause before an obstacle is checked again, which is a quarter of the request's
+/// age. A credential seldom becomes valid again, and checking it may call the API.
+const RECHECK_MIN: Millis = Millis::from_secs(2);
+const RECHECK_MAX: Millis = Millis::from_secs(20);
+const CREDENTIAL_RECHECK_MAX: Millis = Millis::from_secs(600);
+
+#[derive(Clone, Copy)]
+pub(super) enum Conclusion {
+    /// The request has an outcome.
+    Finished,
+    Failed,
+    /// The record has changed since the scan.
+    Overtaken,
+    Postponed(Obstacle),
+}
+
+impl Conclusion {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Finished => "finished",
+            Self::Failed => "failed",
+            Self::Overtaken => "overtaken",
+            Self::Postponed(obstacle) => obstacle.name(),
+        }
+    }
+}
+
+/// Why a request is not sent.
+enum Refusal {
+    /// This gateway cannot tell yet.
+    Unavailable,
+    ForNow(Obstacle),
+    /// Until a client or an operator asks for it.
+    UntilAsked(Obstacle),
+}
+
+impl From<Problem> for Refusal {
+    fn from(problem: Problem) -> Self {
+        match problem.code() {
+            Code::Unauthenticated | Code::Forbidden => Self::ForNow(Obstacle::CredentialRejected),
+            code if code.retryable() => Self::Unavailable,
+            _ => Self::ForNow(Obstacle::Rerouted),
+        }
+    }
+}
+
+impl From<SubmitError> for Refusal {
+    fn from(_: SubmitError) -> Self {
+        Self::Unavailable
+    }
+}
+
+impl Gateway {
+    /// Resends a stored request, or notes in its record why not. `version` is the policy's.
+    pub(super) async fn resend(&self, candidate: &Candidate, version: u64) -> Conclusion {
+        let (store, Candidate { name, fence, since, .. }) = (&self.shared.backend, candidate);
+        let Ok(read) = store.read_stored(name, Instant::now() + TIMEOUT).await else {
+            return Conclusion::Failed;
+        };
+        let (record, now) = (read.record.filter(Record::awaits_attempt), read.basis.time);
+        let generation = record
+            .as_ref()
+            .and_then(Record::generation)
+            .filter(|it| it.fence == *fence && it.stored.iter().all(|it| it.retry_at <= Some(now)));
+        let Some(generation) = generation else { return Conclusion::Overtaken };
+        let (obstacle, longest) = match self.send_stored(candidate, generation, version).await {
+            Ok(conclusion) => return conclusion,
+            Err(Refusal::Unavailable) => return Conclusion::Failed,
+            Err(Refusal::ForNow(it @ Obstacle::CredentialRejected)) => {
+                (it, Some(CREDENTIAL_RECHECK_MAX))
+            }
+            Err(Refusal::ForNow(it)) => (it, Some(RECHECK_MAX)),
+            Err(Refusal::UntilAsked(it)) => (it, None),
+        };
+        if generation.stored_obstacle(now) != Some(obstacle) {
+            let (log_id, reason) = (name.log_id(), obstacle.name());
+            tracing::warn!(log_id, reason, "a stored request is not resent");
+        }
+        let pause = Millis::new(now.since(*since).get() / 4);
+        let retry_at = longest.map(|longest| now.plus(pause.clamp(RECHECK_MIN, longest)));
+        let (name, fence) = (name.clone(), *fence);
+        let command = Command::Postpone { name, fence, obstacle: Some(obstacle), retry_at };
+        let noted = store.submit(command, Instant::now() + TIMEOUT).await;
+        noted.map_or(Conclusion::Failed, |_| Conclusion::Postponed(obstacle))
+    }
+
+    async fn send_stored(
+        &self,
+        Candidate { name, fence, .. }: &Candidate,
+        generation: &Generation,
+        version: u64,
+    ) -> Result<Conclusion, Refusal> {
+        let (store, policy) = (&self.shared.backend, &self.shared.policy);
+        let plain = generation.stored.as_ref().and_then(|it| store.open_request(name, &it.sealed));
+        let original = plain.as_deref().and_then(Original::decode);
+        let original = original.ok_or(Refusal::ForNow(Obstacle::Unreadable))?;
+        let head = &original.head;
+        policy.disabled.check_request(&head.method, head.uri.path())?;
+        let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
+        if route.service.unwrap_or_default() != original.service {
+            return Err(Refusal::ForNow(Obstacle::Rerouted));
+        }
+        self.check_operation(&route, generation, version).await?;
+        let identity = self.identify_again(&original, &route).await?;
+        let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
+        let body = original.body.clone().into();
+        let (body, slot, reservation) =
+            self.reserve(&identity.tenant, &memory, body, route.settings).await?;
+        let context = Context::without_client(&route, &original.client);
+        let located = self.locate(head, &body, context, &identity, &memory).await?;
+        let origin = Origin::of(&head.headers);
+        let prepared = self.prepare(located, &origin).await?;
+        let mut job = self.job((head, body), context, &identity, prepared, memory).await;
+        origin.request_id.add_to(&mut job.outgoing.headers);
+        let is_same = identity.tenant == original.identity.tenant
+            && job.backend.stored_name(&job.claim.name)? == *name;
+        let journal = job.claim.journal.as_mut().filter(|_| is_same);
+        let journal = journal.ok_or(Refusal::ForNow(Obstacle::Rerouted))?;
+        (journal.resends, journal.is_background) = (Some(*fence), true);
+        (job.reservation, job.timing.early) = (Some(reservation), false);
+        let (client, outcome) = oneshot::channel();
+        let span = tracing::info_span!("execution", operation = %route.name);
+        job.run(client, slot).instrument(span).await;
+        Ok(outcome.await.map_or(Conclusion::Failed, |_| Conclusion::Finished))
+    }
+
+    /// Checks that the operation still stores requests, and that this gateway can resume them.
+    async fn check_operation(
+        &self,
+        route: &RouteMatch<'_>,
+        generation: &Generation,
+        version: u64,
+    ) -> Result<(), Refusal> {
+        let store = &self.shared.backend;
+        if route.settings.resume_for().is_none() {
+            // The request may have been stored under a policy that this gateway has yet to load.
+            let latest = latest_metadata(store, Instant::now() + TIMEOUT).await?;
+            return Err(match latest.policy.as_ref().is_some_and(|it| it.version == version) {
+                true => Refusal::UntilAsked(Obstacle::SettingRemoved),
+                false => Refusal::Unavailable,
+            });
+        }
+        let operation = ResumingOperation::named(&route.settings.name);
+        match generation.journal_evidence(operation.with_state(store, |it| it.has_journal)) {
+            JournalEvidence::Shown if self.shared.resources.upstreams.has(route.service) => Ok(()),
+            JournalEvidence::Shown => Err(Refusal::Unavailable),
+            JournalEvidence::Awaited => Err(Refusal::ForNow(Obstacle::NoJournal)),
+            JournalEvidence::Lacking => Err(Refusal::UntilAsked(Obstacle::NoJournal)),
+        }
+    }
+
+    /// Authenticates the request again. With `resume_auth = "first_attempt"`, a token need not
+    /// still be valid.
+    async fn identify_again(
+        &self,
+        original: &Original,
+        route: &RouteMatch<'_>,
+    ) -> Result<Identity, Problem> {
+        match self.identity(&original.head, route).await {
+            Err(problem)
+                if problem.code() == Code::Unauthenticated
+                    && route.settings.resume.is_some_and(|it| it.keeps_identity)
+                    && self.shared.tenants.accepts_tokens_of(&original.identity) =>
+            {
+                Ok(original.identity.clone())
+            }
+            identified => identified,
+        }
+    }
+}
