@@ -68,13 +68,18 @@ class Inferred:
     def encode(self, result: object) -> object:
         return result
 
-    def decode(self, stored: Any) -> object:
+    def restore(self, stored: Any) -> object:
+        """Like `decode`, but raises if the value does not fit."""
         try:
             hint = _return_type(self._function)
             return _restore(stored, hint, is_strict=False) if _exceeds_json(hint) else stored
         except NameError:
             # The annotation names a local class, or one that only a type checker imports.
             return stored
+
+    def decode(self, stored: Any) -> object:
+        try:
+            return self.restore(stored)
         except Exception as error:
             # The message could quote the result.
             log.warning("a result does not fit its annotation (%s)", type(error).__name__)

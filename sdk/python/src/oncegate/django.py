@@ -21,3 +21,7 @@ class JournalMiddleware:
         if marker := slot.finish_blocking(effective_status(response.status_code, response.items())):
             response[HEADER] = marker
         return response
+
+    def process_exception(self, request: Any, exception: Exception) -> None:
+        """Django calls this with a view's exception."""
+        request.META[SLOT].note(exception)

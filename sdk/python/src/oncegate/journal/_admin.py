@@ -1,7 +1,7 @@
 """Reads, repairs and prunes journals."""
 
 import secrets
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from .._recovery import log
@@ -27,6 +27,8 @@ class Step:
     """The key that a `call` gave its provider."""
     error: str | None = None
     """The JSON text of a final error."""
+    started_by: str | None = field(default=None, compare=False)
+    """The ID of the last attempt that began the step's work."""
 
 
 @dataclass(frozen=True)
@@ -46,11 +48,11 @@ async def load(connect: Connect, key: str) -> Entry | None:
     if not (rows := (await run_alone(connect, "load", {"key": key})).rows):
         return None
     holder, state, began, since, digest = rows[0][:5]
-    steps = {
-        name: Step(kind, result, age, provider_key(key, began, name) if kind == "call" else None)
-        for *_, name, kind, result, age in rows
-        if name is not None
-    }
+    steps = {}
+    for *_, name, kind, result, age, started_by in rows:
+        if name is not None:
+            sent = provider_key(key, began, name) if kind == "call" else None
+            steps[name] = Step(kind, result, age, sent, started_by=started_by)
     if detailed := {name for name, it in steps.items() if it.kind in ("keyed_call", "failed")}:
         details = await run_alone(connect, "details", {"key": key, "began": began})
         for name, sent, error in details.rows:

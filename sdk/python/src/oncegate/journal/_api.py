@@ -129,14 +129,17 @@ class AsyncAttempt:
 class _Base:
     _is_async: ClassVar[bool]
 
-    def __init__(self, database: object, *, idle_timeout: float = 10) -> None:
+    def __init__(
+        self, database: object, *, idle_timeout: float = 10, report_details: bool = False
+    ) -> None:
         if not 0 < idle_timeout <= 86_400:
             raise ValueError("idle_timeout must be positive, and at most 86,400 seconds")
         self._connect, self._idle_timeout = connector(database, self._is_async), idle_timeout
+        self._has_details = report_details
 
     async def _begin(self, source: object) -> Core:
         slot = slot_of(source)
-        slot.fill(core := Core(self._connect, slot.header, self._idle_timeout))
+        slot.fill(core := Core(self._connect, slot.header, self._idle_timeout, self._has_details))
         try:
             await core.begin()
         except Exception:
@@ -154,6 +157,9 @@ class Journal(_Base):
     manager that lends one or an `Adapter`. Do not share a pool with requests that hold a connection
     while they run steps. The database ends a transaction step that is idle for `idle_timeout`
     seconds, so that a frozen handler cannot keep its locks.
+
+    Operators see the steps of an unfinished request, with provider keys and the types of errors.
+    `report_details` adds the beginnings of results and error messages, which the cluster stores.
 
     A `journal` argument is a journal key, or the whole value of the request header.
     """

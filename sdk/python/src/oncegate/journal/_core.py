@@ -15,10 +15,12 @@ from .._serializer import Serializer
 from ._admin import Kind, Step
 from ._connection import pause
 from ._deferred import Deferred
-from ._errors import BlockedError, JournalError, warn_once
+from ._errors import BlockedError, JournalError, blocked, warn_once
 from ._final import FinalOn
-from ._header import NAME, Header, provider_key
+from ._header import NAME, Header
 from ._pools import Pool
+from ._report import Report
+from ._resume import resume
 from ._sessions import REMEDY
 from ._step import Work
 from ._store import Store
@@ -27,19 +29,16 @@ from ._store import Store
 FINAL_ERROR = -1
 # These statuses invite a retry, which must find the journal open.
 _TRANSIENT = frozenset({307, 308, 401, 407, 408, 421, 425, 429})
-_REPEATABLE = frozenset({"call", "keyed_call"})
-# The rest of a provider's memory is left for the call to reach it.
-_REPEATABLE_SHARE = 0.9
 _QUIET_SECONDS, _DRAIN_SECONDS, _POLL_SECONDS = 1, 5, 0.005
-_COMMIT_POLLS, _COMMIT_POLL_SECONDS = 20, 0.1
 _inside: ContextVar[tuple["Core", ...]] = ContextVar("oncegate_steps", default=())
 
 
 class Core:
-    def __init__(self, pool: Pool, header: str | None, idle: float) -> None:
+    def __init__(self, pool: Pool, header: str | None, idle: float, has_details: bool) -> None:
         self.is_async, self.is_recorded = pool.is_async, header is not None
         self.failure: BaseException | None = None
         self.marker: str | None = None
+        self.report = Report(has_details)
         self._pool, self._text, self._idle = pool, header, idle
         self._store: Store | None = None
         self._failed_step: str | None = None
@@ -72,6 +71,7 @@ class Core:
         fallback_key: str | None = None,
     ) -> Any:
         with self._visiting(name), self._failing(name):
+            self.report.reached[name] = kind
             work = Work(
                 self._pool, store := self._store, kind, name, function, serializer, final_on, key
             )
@@ -109,7 +109,10 @@ class Core:
                 self._require_visited(self._store)
                 self._require_committed(status)
                 await self._store.hold("finish")
-                self.marker = "complete; effects" if self._has_effects(status) else "complete"
+                marker = "complete; effects" if self._has_effects(status) else "complete"
+                if self._store.header.verify:
+                    marker += f'; report="{self.report.encode(self._store, None, None)}"'
+                self.marker = marker
         self.deferred.follow(self._store, self.is_async)
         return self.abandon(status)
 
@@ -124,6 +127,9 @@ class Core:
             if error:
                 key = self._store and self._store.header.key
                 log.warning("journal %s is %s: %s", key, self.marker, self._explanation())
+            if (store := self._store) and (store.header.report or store.header.verify):
+                cause = self.report.handler_error if error is None else error
+                self.marker += f'; report="{self.report.encode(store, cause, self._failed_step)}"'
         return self.marker
 
     def _warn_if_stuck(self, status: int) -> None:
@@ -148,6 +154,8 @@ class Core:
             yield
         except BaseException as error:
             with self._lock:
+                if step:
+                    self.report.errors[step] = error
                 was_blocked = isinstance(self.failure, BlockedError)
                 if self.failure is None or (isinstance(error, BlockedError) and not was_blocked):
                     self.failure, self._failed_step = error, step
@@ -182,33 +190,15 @@ class Core:
 
     async def _run(self, store: Store, work: Work) -> Step:
         await self.deferred.record(store)
+        store.interruption.reach("before", work.name)
         lost = self.deferred.names("lost")
-        step = await self._resume(store, work) or await self._start(store, work)
+        step = await resume(store, work, self.is_async) or await self._start(store, work)
         if step.result and work.left:
             self.deferred.add(work.name, step.result, work.left)
         elif step.result and work.kind != "transaction":
             self._compensated.update(lost)
+        store.interruption.reach("after", work.name)
         return step
-
-    async def _resume(self, store: Store, work: Work) -> Step | None:
-        """Return the outcome of a step that an earlier attempt started, or None for a new one."""
-        step = store.entry.steps.get(name := work.name)
-        if step and not (step.result or step.error):
-            step = (await store.reload()).get(name)
-        for _ in range(_COMMIT_POLLS):  # The last attempt may be about to record a deferred result.
-            if not step or step.kind != "transaction" or step.result:
-                break
-            await pause(_COMMIT_POLL_SECONDS, self.is_async)
-            step = (await store.reload()).get(name)
-        if not step or step.result or step.error:
-            return step
-        if step.kind == "transaction":
-            raise BlockedError(f"may have lost its changes in another session; {REMEDY}", name)
-        if not ({work.kind, step.kind} <= _REPEATABLE and step.provider_key):
-            raise BlockedError("may have taken effect, and cannot be repeated", name)
-        if step.age_ms >= _REPEATABLE_SHARE * store.header.provider_ms:
-            raise BlockedError("is so old that its provider may have forgotten the key", name)
-        return await work.call(step.provider_key)
 
     async def _start(self, store: Store, work: Work) -> Step:
         await self._wait_for_recorded(store, work.name)
@@ -216,11 +206,8 @@ class Core:
         if work.kind == "transaction" and (is_open or not entry.steps):
             return await self._transact(work, is_rehearsal=not is_open)
         if not is_open:
-            raise BlockedError("is new, but the request has already finished", work.name)
-        await work.start()
-        if work.kind == "call":
-            return await work.call(provider_key(entry.key, entry.began, work.name))
-        return await work.call(work.key)
+            raise blocked("new", "is new, but the request has already finished", work.name)
+        return await work.run_new(store)
 
     async def _transact(self, work: Work, is_rehearsal: bool = False) -> Step:
         try:
@@ -247,7 +234,7 @@ class Core:
     def _require_visited(self, store: Store) -> None:
         for name in store.entry.steps:
             if name not in self._visited:
-                raise BlockedError("is in the journal, but this attempt skipped it", name)
+                raise blocked("skipped", "is in the journal, but this attempt skipped it", name)
 
     def _require_settled(self, status: int) -> None:
         if running := sorted(self._running):
@@ -266,7 +253,8 @@ class Core:
             if status >= 400 and (is_harmless or name in self._compensated):
                 continue
             if state == "lost":
-                raise BlockedError(f"lost its changes in another session; {REMEDY}", name)
+                problem = f"lost its changes in another session; {REMEDY}"
+                raise blocked("unrepeatable", problem, name)
             raise JournalError(f"step {name!r} awaits another session's commit; {REMEDY}")
 
     def _has_effects(self, status: int) -> bool:

@@ -17,6 +17,8 @@ class SupersededError(JournalError):
 class BlockedError(JournalError):
     """Going on could repeat an effect, so an operator must resolve the request."""
 
+    _reason: str | None = None
+
     def __init__(self, message: str, step: str | None = None) -> None:
         super().__init__(f"step {step!r} {message}" if step else message)
         self.step = step
@@ -26,9 +28,18 @@ class BlockedError(JournalError):
 class UnrecordableError(BlockedError, TypeError, ValueError):
     """A step's result has no stored form."""
 
+    _reason = "unrecordable"
+
 
 class MigrationError(JournalError):
     """The table lacks a column that the step needs."""
+
+
+def blocked(reason: str, message: str, step: str | None = None) -> BlockedError:
+    """`reason` is the word for the attempt's report."""
+    error = BlockedError(message, step)
+    error._reason = reason
+    return error
 
 
 def warn_once(step: str, mistake: str) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Self
 from uuid import UUID
 
+from . import _verify
 from ._errors import JournalError
 
 # These characters need no escape in a header's string.
@@ -15,6 +16,16 @@ _INTEGER = re.compile("([0-9]{1,15})")
 _BOOLEAN = re.compile(r"\?([01])")
 _PARAMETER = re.compile(r'; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;,"\s]+))?')
 _ITEM = re.compile(f"{_STRING.pattern}((?:{_PARAMETER.pattern})*)")
+_DEFAULTS = {"restored": "?0", "released": "?0", "finished": "0"}
+
+
+@dataclass(frozen=True)
+class Decision:
+    action: str
+    step: str
+    start: str
+    result: str
+    """JSON text in Base64url."""
 
 
 @dataclass(frozen=True)
@@ -26,28 +37,44 @@ class Header:
     provider_ms: int
     restored: int
     released: bool
+    report: bool
+    finished: int
+    decision: Decision | None
+    verify: bool
+    interrupt: str | None
+    at: str | None
 
     @classmethod
     def parse(cls, value: str) -> Self:
         if not (item := _ITEM.fullmatch(value.strip(" \t"))):
             raise JournalError("the Idempotency-Journal header is malformed")
-        parameters = {"restored": "?0", "released": "?0"} | {
-            k: v or "?1" for k, v in _PARAMETER.findall(item[2])
-        }
+        parameters = _DEFAULTS | {k: v or "?1" for k, v in _PARAMETER.findall(item[2])}
 
         def read(name: str, syntax: re.Pattern[str]) -> str:
             if not (found := syntax.fullmatch(parameters.get(name, ""))):
                 raise JournalError(f"the Idempotency-Journal header has no valid {name!r}")
             return found[1]
 
+        decision = None
+        if action := parameters.get("decision"):
+            result = parameters.get("result", "").strip('"')
+            decision = Decision(action, read("step", _STRING), read("start", _STRING), result)
+        verify = _verify.IS_ENABLED and parameters.get("verify") == "?1"
+        interrupt = parameters.get("interrupt") if verify else None
         return cls(
             key=item[1],
             since=int(read("since", _INTEGER)),
             digest=read("digest", _STRING),
             retention_ms=1000 * int(read("retention", _INTEGER)),
-            provider_ms=1000 * int(read("provider", _INTEGER)),
+            provider_ms=1000 * int(read("remembered" if decision else "provider", _INTEGER)),
             restored=int(read("restored", _BOOLEAN)),
             released=read("released", _BOOLEAN) == "1",
+            report=parameters.get("report") == "?1",
+            finished=int(read("finished", _INTEGER)),
+            decision=decision,
+            verify=verify,
+            interrupt=interrupt,
+            at=interrupt and read("at", _STRING),
         )
 
     def parameters(self) -> dict[str, object]:

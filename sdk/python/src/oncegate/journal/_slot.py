@@ -1,6 +1,7 @@
 """Passes an attempt from the handler that begins it to the layer that finishes it."""
 
 import asyncio
+import sys
 from collections.abc import Iterable, Mapping
 
 from .._grant import Grant
@@ -34,7 +35,13 @@ class Slot:
             raise JournalError("begin one attempt for each request, before its response starts")
         self.core = core
 
+    def note(self, error: BaseException | None) -> None:
+        """Keep the handler's exception for the report."""
+        if self.core and error is not None:
+            self.core.report.handler_error = error
+
     def finish_blocking(self, status: int) -> str | None:
+        self.note(sys.exception())
         self._is_over = True
         if not self.core:
             return None
@@ -45,6 +52,7 @@ class Slot:
         return run_blocking(self.core.finish(status))
 
     async def finish(self, status: int) -> str | None:
+        self.note(sys.exception())
         self._is_over = True
         if not self.core:
             return None

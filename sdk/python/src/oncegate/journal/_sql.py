@@ -74,7 +74,7 @@ STATEMENTS = {
     """,
     "load": """
         SELECT j.holder, j.state, j.began, j.since, j.digest,
-            s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms
+            s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms, s.started_by
         FROM oncegate_journals j
         LEFT JOIN oncegate_steps s ON s.journal_key = j.journal_key AND s.began = j.began
         WHERE j.journal_key = :key
@@ -118,6 +118,43 @@ STATEMENTS = {
         DELETE FROM oncegate_steps
         WHERE journal_key = :key AND began = :began AND name = :name
             AND started_by = :attempt AND result IS NULL
+    """,
+    "restart": """
+        UPDATE oncegate_steps SET started_by = :attempt
+        WHERE journal_key = :key AND began = :began AND name = :name
+            AND EXISTS (
+                SELECT 1 FROM oncegate_journals
+                WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+            )
+    """,
+    "settle": """
+        UPDATE oncegate_steps SET result = :result
+        WHERE journal_key = :key AND began = :began AND name = :name
+            AND started_by = :start AND result IS NULL AND kind <> 'failed'
+            AND EXISTS (
+                SELECT 1 FROM oncegate_journals
+                WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+            )
+    """,
+    "renew": """
+        UPDATE oncegate_steps
+        SET kind = 'keyed_call', provider_key = :provider_key, started_by = :attempt,
+            started_at = NOW_MS
+        WHERE journal_key = :key AND began = :began AND name = :name
+            AND started_by = :start AND result IS NULL AND kind <> 'failed'
+            AND EXISTS (
+                SELECT 1 FROM oncegate_journals
+                WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+            )
+    """,
+    "forget": """
+        DELETE FROM oncegate_steps
+        WHERE journal_key = :key AND began = :began AND name = :name
+            AND started_by = :start AND result IS NULL AND kind <> 'failed'
+            AND EXISTS (
+                SELECT 1 FROM oncegate_journals
+                WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+            )
     """,
     "limit": """
         SELECT set_config('idle_in_transaction_session_timeout', :idle_ms, true)
@@ -168,8 +205,11 @@ _MYSQL = {
     .replace("WHERE", "FROM DUAL WHERE")
     .replace("ON CONFLICT DO NOTHING", ""),
     # With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal.
-    "discard": STATEMENTS["discard"].replace("FOR UPDATE", "LOCK IN SHARE MODE"),
-    "fail": STATEMENTS["fail"].replace("FOR UPDATE", "LOCK IN SHARE MODE"),
+    **{
+        name: text.replace("FOR UPDATE", "LOCK IN SHARE MODE")
+        for name, text in STATEMENTS.items()
+        if "AND EXISTS" in text
+    },
     "columns": """
         SELECT column_name FROM information_schema.columns
         WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'

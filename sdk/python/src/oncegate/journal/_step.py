@@ -13,10 +13,12 @@ from . import _final
 from ._admin import Kind, Step
 from ._changes import Change
 from ._connection import Connection, resolved
-from ._errors import BlockedError, JournalError, MigrationError, UnrecordableError
+from ._errors import JournalError, MigrationError, UnrecordableError, blocked
+from ._header import provider_key
 from ._pools import Pool
 from ._store import Store
 from ._values import from_text, to_text
+from ._verify import Interruption
 
 _KEY = re.compile("[ -~]{1,255}")
 
@@ -48,11 +50,26 @@ class Work:
         self._pool, self._store, self._function = pool, store, function
         self._codec = serializer or Inferred(function)
         self._is_committing = False
+        self._interruption = store.interruption if store else Interruption()
 
     def decode(self, text: str) -> Any:
         return self._codec.decode(from_text(text))
 
-    async def start(self, on: Connection | None = None) -> None:
+    def check(self, text: str) -> None:
+        """Raise unless the text is a result of this step's type."""
+        codec = self._codec
+        (codec.restore if isinstance(codec, Inferred) else codec.decode)(from_text(text))
+
+    async def run_new(self, store: Store) -> Step:
+        if self.kind == "transaction":
+            return await self.transact()
+        await self._start()
+        entry = store.entry
+        key = provider_key(entry.key, entry.began, self.name) if self.kind == "call" else self.key
+        store.note_start(self.name, self.kind, key)
+        return await self.call(key)
+
+    async def _start(self, on: Connection | None = None) -> None:
         if not self._store:
             return
         statement = "start_with" if self.key or self.rule.is_given else "start"
@@ -63,24 +80,26 @@ class Work:
         except BaseException as error:
             if self.kind == "call_once" and not isinstance(error, JournalError | GeneratorExit):
                 with suppress(Exception):  # Only the reply may have been lost.
-                    await self._store.save("withdraw", name=self.name)
+                    await self._store.withdraw(self.name)
             raise
 
     async def call(self, key: str | None) -> Step:
+        sent = f"{key}\nx" if key and self._interruption.is_at("unsendable", self.name) else key
         try:
-            result = await (self._invoke() if self.kind == "call_once" else self._invoke(key))
+            result = await (self._invoke() if self.kind == "call_once" else self._invoke(sent))
         except NothingSent as error:
             if self._store and self.kind == "call_once" and not error._consumed:
-                await self._store.save("withdraw", name=self.name)
+                await self._store.withdraw(self.name)
             raise
         except Exception as error:
             if not self.rule.covers(error):
                 raise
             return await self._fail(error, key)
+        self._interruption.reach("inside", self.name)
         text = self._encode(result)
-        return Step(
-            self.kind, await self._store.record(self.name, text) if self._store else text, 0, key
-        )
+        if not self._store:
+            return Step(self.kind, text, 0, key)
+        return await self._store.record(self.name, text)
 
     async def transact(self, is_rehearsal: bool = False) -> Step:
         """A rehearsal only finds out whether the work is still rejected, and always raises."""
@@ -100,6 +119,10 @@ class Work:
             return await self._fail(error, None)
         if text is None:
             raise JournalError(f"step {self.name!r} rolled its transaction back")
+        if self._store:
+            self._store.note_start(self.name, self.kind, None)
+            if not self.left:
+                self._store.note_result(self.name, text)
         return Step(self.kind, text, 0, None)
 
     async def _commit(self, connection: Connection, is_rehearsal: bool) -> str | None:
@@ -109,7 +132,7 @@ class Work:
             if store and connection.dialect != "sqlite":
                 await store.run("limit", connection)
             if not is_rehearsal:
-                await self.start(connection)
+                await self._start(connection)
             try:
                 async with connection.working(self.name, native) as self.left:
                     # The flush that follows could expire the result's attributes.
@@ -117,8 +140,10 @@ class Work:
             except Exception as error:
                 self.rolled_back = None if isinstance(error, JournalError) else error
                 raise
+            self._interruption.reach("inside", self.name)
             if is_rehearsal:
-                raise BlockedError("would succeed, but the request was already rejected", self.name)
+                problem = "would succeed, but the request was already rejected"
+                raise blocked("new", problem, self.name)
             text = encoded
             if not store:
                 # After an error that the work caught, COMMIT would roll back without saying so.
@@ -135,6 +160,7 @@ class Work:
         return bool((await store.run("record", on, name=self.name, result=text)).changed)
 
     async def _invoke(self, *arguments: object) -> object:
+        self._interruption.reach("error", self.name)
         result = self._function(*arguments)
         if not self._pool.is_async and inspect.iscoroutine(result):
             result.close()

@@ -7,13 +7,15 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
-from ._admin import Entry, Step, load
+from ._admin import Entry, Kind, Step, load
 from ._connection import Connection, Result, pause, run_alone
-from ._errors import BlockedError, JournalError, MigrationError, SupersededError
+from ._errors import JournalError, MigrationError, SupersededError, blocked
 from ._header import Header
 from ._pools import Pool
 from ._sql import MIGRATION_ADVICE
+from ._verify import Interruption
 
 _SUPERSEDED = "a later attempt has taken over this request, or its journal was closed"
 _RETRY_SECONDS = 5
@@ -36,10 +38,33 @@ class Store:
             "provider_key": None,
             "error": None,
         }
+        self.interruption = Interruption(header.interrupt, header.at)
+        self.has_begun = False
+        self.loaded: list[str] = []
+        self.rows: dict[str, Step] = {}
+        """What this attempt knows to be committed, for its report."""
+        self.verdict: str | None = None
+        """What became of the operator's decision."""
 
     async def begin(self) -> None:
         self.entry = await self._create() or await self._continue()
         self._values["began"] = self.entry.began
+        self.rows, self.loaded = dict(self.entry.steps), list(self.entry.steps)
+        self.has_begun = True
+
+    def note_start(self, name: str, kind: Kind, key: str | None) -> None:
+        self.rows[name] = Step(kind, None, 0, key, started_by=self._id)
+
+    def note_result(self, name: str, text: str) -> Step:
+        self.rows[name] = step = replace(self.rows[name], result=text)
+        return step
+
+    async def refresh(self, name: str) -> Step | None:
+        if step := (await self.reload()).get(name):
+            self.rows[name] = step
+        else:
+            self.rows.pop(name, None)
+        return step
 
     async def reload(self) -> dict[str, Step]:
         entry = await load(self._pool, self.header.key)
@@ -60,13 +85,13 @@ class Store:
         if (await self.run(statement, on, **values)).changed != 1:
             raise SupersededError(_SUPERSEDED)
 
-    async def record(self, name: str, text: str) -> str:
-        """Return the call's first result."""
+    async def record(self, name: str, text: str) -> Step:
+        """Return the step with its first result."""
         if (await self.save("record", name=name, result=text)).changed:
-            return text
+            return self.note_result(name, text)
         match (await self.save("result", name=name)).rows:
             case [(str(first),)]:
-                return first
+                return self.note_result(name, first)
         raise SupersededError(_SUPERSEDED)
 
     async def fail(self, name: str, kind: str, key: str | None, text: str) -> Step:
@@ -78,15 +103,20 @@ class Store:
             else:
                 result = await self.save("fail", name=name, provider_key=key, error=text)
             if result.changed:
-                return Step("failed", None, 0, key, text)
+                self.rows[name] = Step("failed", None, 0, key, text)
+                return self.rows[name]
         except JournalError:
             raise
         except Exception as error:  # A transaction whose COMMIT seemed to fail has its row.
             cause = error
-        step = (await self.reload()).get(name)
+        step = await self.refresh(name)
         if step and (step.result or step.error):
             return step
         raise JournalError(f"the error of step {name!r} could not be recorded") from cause
+
+    async def withdraw(self, name: str) -> None:
+        await self.save("withdraw", name=name)
+        self.rows.pop(name, None)
 
     async def save(self, statement: str, **values: object) -> Result:
         """Write what only this process knows, despite a broken connection or a cancellation."""
@@ -113,7 +143,7 @@ class Store:
             await pause(delay := delay + 0.005, self._pool.is_async)
 
     async def _create(self) -> Entry | None:
-        if not (await self.run("create")).changed:
+        if self.header.finished or not (await self.run("create")).changed:
             return None
         header = self.header
         return Entry(header.key, self._id, "open", header.since, header.since, header.digest, {})
@@ -121,18 +151,28 @@ class Store:
     async def _continue(self) -> Entry:
         if self.header.released:
             await self.run("revive")
-        if not (await self.run("take_over")).changed and (await self.run("replace")).changed:
+        is_held = (await self.run("take_over")).changed
+        if not (is_held or self.header.finished) and (await self.run("replace")).changed:
             await self.run("clear")
         entry = await load(self._pool, self.header.key) or await self._create()
+        if self.header.finished and self._is_behind(entry):
+            problem = "the journal lacks steps that have finished"
+            raise blocked("behind", f"{problem}; this is another database, or it has lost commits")
         if not entry:
-            raise BlockedError("the request is older than the retention and has no journal")
+            raise blocked("pruned", "the request is older than the retention and has no journal")
         if entry.holder == self._id:
             return entry
         if entry.state == "closed":
-            raise BlockedError("an operator has closed the journal")
+            raise blocked("closed", "an operator has closed the journal")
         if entry.since > self.header.since or entry.digest != self.header.digest:
-            raise BlockedError("the journal belongs to another request with the same key")
+            raise blocked("reused", "the journal belongs to another request with the same key")
         raise SupersededError(_SUPERSEDED)
+
+    def _is_behind(self, entry: Entry | None) -> bool:
+        if not entry or (entry.since < self.header.since and entry.state == "finished"):
+            return True
+        results = sum(it.result is not None for it in entry.steps.values())
+        return entry.since == self.header.since and results < self.header.finished
 
 
 @contextmanager

@@ -24,6 +24,22 @@ _RESERVED = re.compile(r"\$+oncegate")
 _RESPONSE_HEADERS = ("content-type", "location", "retry-after")
 
 
+class Entered(dict[str, Any]):
+    """An operator's result. It can stand for a provider's object, so `charge.id` works too."""
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in self:
+            raise AttributeError(f"the operator's result has no member {name!r}")
+        return self[name]
+
+
+def entered_text(text: str) -> str:
+    """Return the stored form of JSON that an operator has entered."""
+    value = json.loads(text)
+    tagged = {_TAG: ["entered"]} | value if isinstance(value, dict) else value
+    return json.dumps(tagged, separators=(",", ":"), allow_nan=False)
+
+
 def packages(value: object) -> set[str]:
     """Libraries are recognised by their classes' packages, so that none has to be imported."""
     return {kind.__module__.partition(".")[0] for kind in type(value).__mro__}
@@ -59,6 +75,8 @@ def revive(tag: object, fields: JsonObject) -> object:
             stripe = import_module("stripe")
             home = stripe if hasattr(stripe, "convert_to_stripe_object") else stripe.util
             return home.convert_to_stripe_object(fields, stripe_account=account, **mode)
+        case ["entered"]:
+            return json.loads(json.dumps(fields), object_hook=Entered)
         case ["cursor"]:
             return SimpleNamespace(**fields)
         case ["rest_framework"]:

@@ -1,0 +1,31 @@
+"""The interruptions that `oncegate verify` asks of a test instance."""
+
+import os
+
+from ._errors import JournalError
+
+IS_ENABLED = os.environ.get("ONCEGATE_VERIFY") == "1"
+
+
+class SimulatedCrash(JournalError):
+    """Ends the attempt, and leaves the database as the death of its process would."""
+
+
+class InjectedError(Exception):
+    """Stands for a failure that proves nothing, such as a timeout."""
+
+
+class Interruption:
+    def __init__(self, point: str | None = None, step: str | None = None) -> None:
+        self._place = point, step
+        self.has_happened = False
+
+    def is_at(self, point: str, step: str) -> bool:
+        if is_here := self._place == (point, step):
+            self.has_happened = True
+        return is_here
+
+    def reach(self, point: str, step: str) -> None:
+        if self.is_at(point, step):
+            kind = InjectedError if point == "error" else SimulatedCrash
+            raise kind(f"oncegate verify has interrupted step {step!r}")
