@@ -132,7 +132,7 @@ async function runWork(
   }
   attemptSlots.delete(lease.grant);
   const isKnown = effect === "result" || effect === "final";
-  const ending = slot.attempt?.end(isKnown ? 200 : 500, effect === "final");
+  const ending = slot.attempt?.end(isKnown ? 200 : 500, effect === "final", outcome);
   const { marker, failure } = ending ? await ending : {};
   lease.marker = marker;
   if (isKnown && failure) [outcome, effect] = [failure, "unknown"];

@@ -6,7 +6,7 @@ import { holdResponse } from "./buffering.js";
 import type { ErrorClass } from "./failures.js";
 import type { Adapter } from "./journal/adapter.js";
 import { type Connection, pgAdapter, type Pool } from "./journal/adapters/drivers.js";
-import { Attempt } from "./journal/attempt.js";
+import { Attempt, type Settings } from "./journal/attempt.js";
 import { Database, type Loaded, type StepKind } from "./journal/database.js";
 import { JournalError } from "./journal/errors.js";
 import { checkRules } from "./journal/final.js";
@@ -40,6 +40,11 @@ export interface JournalOptions {
   poolTimeoutMs?: number;
   /** The `errorClasses` of every step. */
   errorClasses?: readonly ErrorClass[];
+  /**
+   * Operators see the steps of an unfinished request, with provider keys and the types of errors.
+   * This adds the beginnings of results and error messages, which the cluster stores.
+   */
+  reportDetails?: boolean;
 }
 
 /** The journal of one request. */
@@ -65,7 +70,7 @@ const begun = new WeakSet<ServerResponse>();
  */
 export class Journal<C = Connection> {
   readonly #database: Database<C>;
-  readonly #errorClasses: readonly ErrorClass[];
+  readonly #settings: Settings;
 
   /** Takes a `Pool` of `pg`, or an adapter such as `prismaAdapter(prisma)`. */
   constructor(source: Pool<C> | Adapter<C>, options: JournalOptions = {}) {
@@ -77,7 +82,7 @@ export class Journal<C = Connection> {
     }
     checkRules({ errorClasses });
     this.#database = new Database(adapterOf(source), idleTimeoutMs, poolTimeoutMs);
-    this.#errorClasses = errorClasses;
+    this.#settings = { errorClasses, reportDetails: options.reportDetails === true };
   }
 
   /**
@@ -100,7 +105,10 @@ export class Journal<C = Connection> {
    * `marker` of the error that this throws.
    */
   beginHeader(header: string | null | undefined): Promise<Attempt<C>> {
-    return this.#attempt(header ?? undefined).begin();
+    const attempt = this.#attempt(header ?? undefined);
+    return attempt.begin().catch(async (error: JournalError) => {
+      throw Object.assign(error, { marker: await attempt.finish(500) });
+    });
   }
 
   /** Creates the tables, or adds the columns that they lack. Replicas may call it together. */
@@ -165,7 +173,7 @@ export class Journal<C = Connection> {
   }
 
   #attempt(header?: string): Attempt<C> {
-    return new Attempt(this.#database, this.#errorClasses, header);
+    return new Attempt(this.#database, this.#settings, header);
   }
 
   #beginResponse(res: ServerResponse): Promise<Attempt<C>> {

@@ -28,7 +28,7 @@ export interface Ending {
 }
 
 export interface AttemptSlot {
-  attempt?: { end(status: number, isRejection?: boolean): Promise<Ending> };
+  attempt?: { end(status: number, isRejection?: boolean, thrown?: unknown): Promise<Ending> };
 }
 
 /** Where running work leaves the attempt that it began, for the client to finish. */

@@ -14,7 +14,7 @@ interface Step {
   kind: "call" | "call_once" | "transaction";
   name: string;
   key?: string;
-  final?: boolean;
+  final?: boolean | "all";
   undo?: Step[];
 }
 
@@ -26,6 +26,7 @@ interface Plan {
   throw?: boolean;
   reject?: number;
   together?: boolean;
+  details?: boolean;
 }
 
 interface Command {
@@ -44,6 +45,7 @@ class Declined extends Error {
 const { ADAPTER, DATABASE_URL, CONTROL_URL, ONCEGATE_URL, IDLE_SECONDS } = process.env;
 const library = await open(ADAPTER || "pg", String(DATABASE_URL), 20);
 const journal = new Journal(library.source, { idleTimeoutMs: 1000 * Number(IDLE_SECONDS) });
+const detailed = new Journal(library.source, { reportDetails: true });
 const client = new Client(String(ONCEGATE_URL), { apiKey: "dev" });
 
 async function control<T>(path: string, body: object): Promise<T> {
@@ -56,7 +58,7 @@ async function control<T>(path: string, body: object): Promise<T> {
 
 function perform(id: string, run: string, step: Step, attempt: Attempt<unknown>): Promise<unknown> {
   const { kind, name, key, final } = step;
-  const finalOn = final ? [Declined] : undefined;
+  const finalOn = final === "all" ? () => true : final ? [Declined] : undefined;
   const effect = async (key?: string): Promise<unknown> => {
     const result = await control("/effect", { run, name, key });
     return result === "unrecordable" ? Symbol() : result;
@@ -103,7 +105,7 @@ app.post(["/plain/pay", "/guarded/pay"], async (req, res) => {
   const { id } = req.body as { id: string };
   const plan = await control<Plan>("/plan", { id });
   if (plan.reject) return void res.sendStatus(plan.reject);
-  const results = await follow(id, plan, await journal.begin(res));
+  const results = await follow(id, plan, await (plan.details ? detailed : journal).begin(res));
   res.status(plan.status).json(results);
 });
 app.post("/worker/pay", async (req, res) => {

@@ -43,3 +43,18 @@ test("the old client blocks on an application's key and on a final error", async
     await assert.rejects(second.call("charge", never), { marker: 'blocked; step="charge"' });
   }
 });
+
+test("the old client blocks on a step that an operator has decided", async () => {
+  const header = `${newHeader()}; report`;
+  const first = await current.beginHeader(header);
+  await assert.rejects(first.call("charge", () => Promise.reject(new Error())));
+  const decision = 'provider=0; decision=new_key; step="charge"; start="5d1c"; remembered=86400';
+  const second = await old.beginHeader(`${header}; ${decision}`);
+  await assert.rejects(second.call("charge", never), { marker: 'blocked; step="charge"' });
+});
+
+test("an attempt that cannot begin is told from an old client by its report", async () => {
+  const header = `${newHeader()}; report; finished=1`;
+  await assert.rejects(current.beginHeader(header), { marker: /^blocked; report="[\w-]+"$/ });
+  assert.equal(await (await old.beginHeader(header)).finish(500), "incomplete");
+});

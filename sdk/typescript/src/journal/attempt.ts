@@ -10,9 +10,11 @@ import { Activity } from "./activity.js";
 import type { Connection } from "./adapters/drivers.js";
 import { currentStep, insideStep } from "./context.js";
 import { CommitError, type Database, type Run } from "./database.js";
-import { BlockedError, JournalError, STEP_NAME, warn } from "./errors.js";
+import { blocked, BlockedError, JournalError, STEP_NAME, warn } from "./errors.js";
 import { checkRules, decodeError, encodeError, isFinal, type StepOptions } from "./final.js";
+import { identify, type Identity } from "./header.js";
 import { type Intent, type Outcome, Recorder } from "./recorder.js";
+import { Report } from "./report.js";
 import { isMissingColumn } from "./sqlstate.js";
 import * as sql from "./statements.js";
 import { decode, encodeResult } from "./values.js";
@@ -30,6 +32,12 @@ export interface CallOptions extends StepOptions {
   fallbackKey?: string;
 }
 
+/** What a journal passes on to its attempts. */
+export interface Settings {
+  errorClasses: readonly ErrorClass[];
+  reportDetails: boolean;
+}
+
 type Step = Intent & StepOptions;
 
 /** The first step's transaction was rolled back, so the handler may still reject the request. */
@@ -44,18 +52,20 @@ export class Attempt<C = Connection> {
   readonly #database: Database<C>;
   readonly #errorClasses: readonly ErrorClass[];
   readonly #header?: string;
-  readonly #names = new Set<string>();
+  readonly #report: Report;
   readonly #activity = new Activity();
   readonly #outcomes = { calls: 0, transactions: 0, errors: 0 };
+  #own?: Identity;
   #recorder?: Recorder;
   #failure?: JournalError;
   #ending?: Promise<Ending>;
 
   /** @internal */
-  constructor(database: Database<C>, errorClasses: readonly ErrorClass[], header?: string) {
+  constructor(database: Database<C>, { errorClasses, reportDetails }: Settings, header?: string) {
     this.#database = database;
     this.#errorClasses = errorClasses;
     this.#header = header;
+    this.#report = new Report(reportDetails);
   }
 
   /**
@@ -72,8 +82,9 @@ export class Attempt<C = Connection> {
       if (this.#recorder && fallbackKey !== undefined && key === undefined) {
         warn("the journal replaces fallbackKey with its own key; to send yours, pass it as `key`");
       }
-      const sent = this.#recorder?.providerKey(step) ?? key ?? fallbackKey ?? randomUUID();
-      return this.#call(step, () => work(sent));
+      const sent = this.#recorder?.providerKey(name) ?? key ?? fallbackKey ?? randomUUID();
+      const isUnsendable = this.#own?.verify?.isAt("unsendable", name);
+      return this.#call(step, () => work(isUnsendable ? `${sent}\nx` : sent));
     });
   }
 
@@ -113,7 +124,8 @@ export class Attempt<C = Connection> {
   async begin(): Promise<this> {
     if (this.#header === undefined) return this;
     try {
-      this.#recorder = await Recorder.open(this.#database, this.#header);
+      this.#own = identify(this.#header);
+      this.#recorder = await Recorder.open(this.#database, this.#own);
       return this;
     } catch (error) {
       throw this.#fail(error as JournalError);
@@ -121,8 +133,8 @@ export class Attempt<C = Connection> {
   }
 
   /** @internal */
-  end(status: number, isRejection = status >= 400): Promise<Ending> {
-    return (this.#ending ??= this.#end(status, isRejection));
+  end(status: number, isRejection = status >= 400, thrown?: unknown): Promise<Ending> {
+    return (this.#ending ??= this.#end(status, isRejection, thrown));
   }
 
   /**
@@ -135,7 +147,7 @@ export class Attempt<C = Connection> {
     warn(`with on_unknown = "resume", this request would not finish: ${obstacle.message}`);
   }
 
-  async #end(status: number, isRejection: boolean): Promise<Ending> {
+  async #end(status: number, isRejection: boolean, thrown: unknown): Promise<Ending> {
     if (this.#header === undefined) {
       this.review(status, isRejection);
       return {};
@@ -148,12 +160,19 @@ export class Attempt<C = Connection> {
       await this.#recorder.finish();
       const late = this.#obstacle(isRejection);
       if (late) throw late;
-      return { marker: this.#hasEffects(status) ? "complete; effects" : "complete" };
+      const marker = this.#hasEffects(status) ? "complete; effects" : "complete";
+      return { marker: this.#own?.verify ? this.#withReport(marker) : marker };
     } catch (error) {
       await this.#activity.drain(DRAIN_MS);
+      const isHandlers = !this.#failure && !isFinalStatus(status);
       const failure = this.#fail(error as JournalError);
-      return { marker: failure.marker, failure };
+      return { marker: this.#withReport(failure.marker, isHandlers ? thrown : failure), failure };
     }
+  }
+
+  #withReport(marker: string, failure?: unknown): string {
+    if (!this.#own?.report && !this.#own?.verify) return marker;
+    return `${marker}; report="${this.#report.encode(this.#recorder, this.#own.verify, failure)}"`;
   }
 
   #obstacle(isRejection: boolean): JournalError | undefined {
@@ -180,9 +199,12 @@ export class Attempt<C = Connection> {
     perform: (step: Step) => Promise<Outcome>,
   ): Promise<T> {
     let final: Error;
+    let step: Step | undefined;
     try {
-      const step = this.#admit(intent, options);
+      step = this.#admit(intent, options);
+      this.#own?.verify?.reach("before", step.name);
       const outcome = this.#recorder?.visit(step.name) ?? (await this.#run(step, perform));
+      this.#own?.verify?.reach("after", step.name);
       if ("result" in outcome) {
         this.#outcomes[step.kind === "transaction" ? "transactions" : "calls"]++;
         return decode(outcome.result) as T;
@@ -192,6 +214,7 @@ export class Attempt<C = Connection> {
     } catch (cause) {
       // A step that sent nothing says nothing about the request's other steps.
       consume(cause);
+      if (step) this.#report.errors.set(step.name, cause);
       const isOwn = cause instanceof JournalError;
       this.#fail(isOwn ? cause : new JournalError(describe(intent.name, cause), { cause }));
       throw cause;
@@ -213,7 +236,7 @@ export class Attempt<C = Connection> {
       const rule = "1 to 128 printable ASCII characters, without spaces, quotes or backslashes";
       throw new JournalError(`${subject} must have ${rule}`);
     }
-    if (this.#names.has(name)) throw new JournalError(`${subject} is used twice`);
+    if (this.#report.reached.has(name)) throw new JournalError(`${subject} is used twice`);
     const outer = currentStep();
     if (outer?.attempt === this) {
       throw new JournalError(`the step "${name}" is inside "${outer.name}"; run it afterwards`);
@@ -222,7 +245,7 @@ export class Attempt<C = Connection> {
       throw new JournalError(`the key of "${name}" must have 1 to 255 printable ASCII characters`);
     }
     checkRules({ finalOn, errorClasses });
-    this.#names.add(name);
+    this.#report.reached.set(name, intent.kind);
     return { ...intent, finalOn, errorClasses: [...errorClasses, ...this.#errorClasses] };
   }
 
@@ -232,16 +255,21 @@ export class Attempt<C = Connection> {
     const recorder = this.#recorder;
     if (!recorder) return perform(step);
     const found = await recorder.resume(step);
-    if (found !== "new") return found === "repeat" ? perform(step) : found;
+    if (typeof found === "object") return found;
+    if (found === "new") await this.#awaitTurn(recorder, step);
+    if (found !== "repeat" && step.kind !== "transaction") await recorder.start(step);
+    return perform(step);
+  }
+
+  /** Throws unless a new step may start. */
+  async #awaitTurn(recorder: Recorder, step: Step): Promise<void> {
     await this.#activity.until(() => recorder.hasVisitedAll || this.#failure !== undefined);
     if (this.#failure) throw this.#failure;
     recorder.checkAllVisited();
     const { state, steps } = recorder.journal;
     if (state !== "open" && (steps.size || step.kind !== "transaction")) {
-      throw new BlockedError("the journal finished without it", step.name);
+      throw blocked("new", "the journal finished without it", step.name);
     }
-    if (step.kind !== "transaction") await recorder.start(step);
-    return perform(step);
   }
 
   async #call(step: Step, work: () => unknown): Promise<Outcome> {
@@ -275,7 +303,9 @@ export class Attempt<C = Connection> {
       return result;
     };
     try {
-      return { result: await this.#database.transact(recorder && sql.LIMIT, body) };
+      const result = await this.#database.transact(recorder && sql.LIMIT, body);
+      recorder?.note(step, { result });
+      return { result };
     } catch (thrown) {
       return this.#afterRollback(step, thrown);
     }
@@ -287,7 +317,9 @@ export class Attempt<C = Connection> {
     const cause = thrown instanceof CommitError ? thrown.cause : thrown;
     const error = isFinal(cause, step) && encodeError(cause, step.name, step);
     const canReject = (): boolean =>
-      !(thrown instanceof JournalError) && this.#names.size === 1 && !recorder?.journal.steps.size;
+      !(thrown instanceof JournalError) &&
+      this.#report.reached.size === 1 &&
+      !recorder?.journal.steps.size;
     if (error && !recorder) return { error };
     if (error && recorder?.journal.state === "open") {
       try {
@@ -305,12 +337,14 @@ export class Attempt<C = Connection> {
   /** Returns the stored form of the work's result. */
   async #work({ name, kind }: Step, work: () => unknown): Promise<string> {
     const isTransaction = kind === "transaction";
+    this.#own?.verify?.reach("error", name);
     const value = await insideStep({ attempt: this, name, isTransaction }, work);
+    this.#own?.verify?.reach("inside", name);
     try {
       return encodeResult(value, name);
     } catch (cause) {
       const reason = `its result cannot be recorded, so return plain data (${String(cause)})`;
-      throw new BlockedError(reason, name);
+      throw blocked("unrecordable", reason, name);
     }
   }
 }

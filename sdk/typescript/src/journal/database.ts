@@ -27,6 +27,7 @@ export interface StoredStep {
   kind: StepKind;
   result: string | null;
   ageMs: number;
+  startedBy: string;
   sentKey?: string;
   error?: string;
 }
@@ -42,7 +43,7 @@ export interface Loaded {
 }
 
 type Row = Pick<Loaded, "holder" | "state" | "digest"> &
-  Record<"began" | "since" | "agems", string> &
+  Record<"began" | "since" | "agems" | "startedby", string> &
   Record<"name" | "result", string | null> & { kind: StepKind };
 type Details = { name: string } & Record<"providerkey" | "error", string | null>;
 
@@ -92,11 +93,11 @@ export class Database<C> {
     const found = hasDetails ? await this.rows<Details>(sql.DETAILS, { key, began }) : [];
     const details = new Map(found.map((it) => [it.name, it]));
     const steps: Loaded["steps"] = new Map();
-    for (const { name, kind, result, agems } of rows) {
+    for (const { name, kind, result, agems, startedby } of rows) {
       if (name === null) continue;
       const { providerkey, error } = details.get(name) ?? {};
       const rest = { sentKey: providerkey ?? undefined, error: error ?? undefined };
-      steps.set(name, { kind, result, ageMs: Number(agems), ...rest });
+      steps.set(name, { kind, result, ageMs: Number(agems), startedBy: startedby, ...rest });
     }
     return { holder, state, began, since: BigInt(since), digest, steps };
   }

@@ -16,7 +16,7 @@ export const RESTORE_LIMITS =
 export const EARLY_COMMIT = "COMMIT AND CHAIN";
 export const EARLY_ROLLBACK = "ROLLBACK AND CHAIN";
 
-const MYSQL = new Map([
+const MYSQL = new Map<string, string>([
   [
     sql.CREATE,
     sql.CREATE.replace("INSERT", "INSERT IGNORE")
@@ -24,8 +24,9 @@ const MYSQL = new Map([
       .replace("ON CONFLICT DO NOTHING", ""),
   ],
   // With FOR UPDATE, MySQL also deletes the row that the subquery locks.
-  [sql.DISCARD, sql.DISCARD.replace("FOR UPDATE", "LOCK IN SHARE MODE")],
-  [sql.FAIL, sql.FAIL.replace("FOR UPDATE", "LOCK IN SHARE MODE")],
+  ...[sql.DISCARD, sql.FAIL, sql.RESTART, sql.SETTLE, sql.RENEW, sql.FORGET].map(
+    (it) => [it, it.replace("FOR UPDATE", "LOCK IN SHARE MODE")] as const,
+  ),
   [sql.LIMIT, `${SAVE_LIMITS}, SESSION wait_timeout = (:idle_ms + 999) DIV 1000`],
   [sql.LIMIT_LOCK, `${SAVE_LIMITS}, SESSION lock_wait_timeout = 2`],
   [

@@ -13,12 +13,19 @@ export class BlockedError extends JournalError {
   override readonly marker: string;
   /** Missing if the attempt could not begin. */
   readonly step?: string;
+  /** @internal */
+  reportedAs?: string;
 
   constructor(reason: string, step?: string) {
     super(`the request is blocked${step ? ` on step ${JSON.stringify(step)}` : ""}: ${reason}`);
     this.step = step;
     this.marker = STEP_NAME.test(step ?? "") ? `blocked; step="${step}"` : "blocked";
   }
+}
+
+/** `reportedAs` is the `reason` in the attempt's report. */
+export function blocked(reportedAs: string, reason: string, step?: string): BlockedError {
+  return Object.assign(new BlockedError(reason, step), { reportedAs });
 }
 
 /** Another attempt or an operator has taken the journal. */

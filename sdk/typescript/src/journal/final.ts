@@ -160,7 +160,7 @@ function sizeOf(value: unknown): number {
   return toAscii(encode(value)).length;
 }
 
-function orNothing<T>(read: () => T): T | undefined {
+export function orNothing<T>(read: () => T): T | undefined {
   try {
     return read();
   } catch {

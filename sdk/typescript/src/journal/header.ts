@@ -3,10 +3,21 @@
 import { createHash, randomBytes } from "node:crypto";
 
 import { JournalError } from "./errors.js";
+import { Interruption, IS_VERIFIABLE } from "./verify.js";
 
 const IDENTIFIER = /"([ !#-[\]-~]{1,128})"/;
 const PARAMETER = /; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;", ]+))?/g;
 const ITEM = new RegExp(`^${IDENTIFIER.source}((?:${PARAMETER.source})*)$`);
+const DEFAULTS = Object.entries({ restored: "?0", released: "?0", finished: "0" });
+
+/** An operator's decision about one start of a step. */
+export interface Decision {
+  action: string;
+  name: string;
+  start: string;
+  /** JSON text in Base64url. */
+  result: string;
+}
 
 /** One attempt of a request. The members are named like the parameters of the statements. */
 export interface Identity {
@@ -19,6 +30,10 @@ export interface Identity {
   restored: number;
   released: number;
   attempt: string;
+  report: boolean;
+  finished: number;
+  decision?: Decision;
+  verify?: Interruption;
 }
 
 /** Parses the header, and gives the attempt a new ID. */
@@ -28,7 +43,7 @@ export function identify(header: string): Identity {
     throw new JournalError(`the Idempotency-Journal header is malformed: ${shown}`);
   };
   const [, key, parameters] = ITEM.exec(header.trim()) ?? malformed();
-  const given = new Map(["restored", "released"].map((flag) => [flag, "?0"]));
+  const given = new Map(DEFAULTS);
   for (const [, name, value = "?1"] of parameters.matchAll(PARAMETER)) given.set(name, value);
   const read = (name: string, form: RegExp): string => {
     const match = given.get(name)?.match(form);
@@ -36,16 +51,28 @@ export function identify(header: string): Identity {
   };
   const integer = (name: string): bigint => BigInt(read(name, /(\d{1,15})/));
   const [since, retention_ms] = [integer("since"), 1000n * integer("retention")];
+  const [action, point] = [given.get("decision"), given.get("interrupt")];
+  const isVerified = IS_VERIFIABLE && given.get("verify") === "?1";
+  const decision = (action: string): Decision => ({
+    action,
+    name: read("step", IDENTIFIER),
+    start: read("start", IDENTIFIER),
+    result: given.get("result")?.slice(1, -1) ?? "",
+  });
   return {
     key,
     digest: read("digest", IDENTIFIER),
     since,
     retention_ms,
-    provider_ms: 1000n * integer("provider"),
+    provider_ms: 1000n * integer(action ? "remembered" : "provider"),
     expires_at: since + retention_ms,
     restored: Number(read("restored", /\?([01])/)),
     released: Number(read("released", /\?([01])/)),
     attempt: randomBytes(16).toString("hex"),
+    report: given.get("report") === "?1",
+    finished: Number(integer("finished")),
+    decision: action ? decision(action) : undefined,
+    verify: isVerified ? new Interruption(point, point && read("at", IDENTIFIER)) : undefined,
   };
 }
 

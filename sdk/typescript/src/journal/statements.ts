@@ -63,7 +63,7 @@ DELETE FROM oncegate_steps WHERE journal_key = :key AND began < :since`;
 
 export const LOAD = `
 SELECT j.holder, j.state, j.began, j.since, j.digest,
-    s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms
+    s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms, s.started_by
 FROM oncegate_journals j
 LEFT JOIN oncegate_steps s ON s.journal_key = j.journal_key AND s.began = j.began
 WHERE j.journal_key = :key
@@ -105,6 +105,42 @@ export const WITHDRAW = `
 DELETE FROM oncegate_steps
 WHERE journal_key = :key AND began = :began AND name = :name
     AND started_by = :attempt AND result IS NULL`;
+
+export const RESTART = `
+UPDATE oncegate_steps SET started_by = :attempt
+WHERE journal_key = :key AND began = :began AND name = :name
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`;
+
+export const SETTLE = `
+UPDATE oncegate_steps SET result = :result
+WHERE journal_key = :key AND began = :began AND name = :name
+    AND started_by = :start AND result IS NULL AND kind <> 'failed'
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`;
+
+export const RENEW = `
+UPDATE oncegate_steps
+SET kind = 'keyed_call', provider_key = :provider_key, started_by = :attempt, started_at = NOW_MS
+WHERE journal_key = :key AND began = :began AND name = :name
+    AND started_by = :start AND result IS NULL AND kind <> 'failed'
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`;
+
+export const FORGET = `
+DELETE FROM oncegate_steps
+WHERE journal_key = :key AND began = :began AND name = :name
+    AND started_by = :start AND result IS NULL AND kind <> 'failed'
+    AND EXISTS (
+        SELECT 1 FROM oncegate_journals
+        WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+    )`;
 
 export const LIMIT = `
 SELECT set_config('idle_in_transaction_session_timeout', :idle_ms, true)`;

@@ -1,0 +1,34 @@
+/** The interruptions that `oncegate verify` asks of a test instance. */
+
+import { JournalError } from "./errors.js";
+
+export const IS_VERIFIABLE = process.env.ONCEGATE_VERIFY === "1";
+
+type Point = "before" | "inside" | "after" | "error" | "unsendable";
+
+/** Ends the attempt, and leaves the database as the death of its process would. */
+class SimulatedCrash extends JournalError {}
+
+/** Stands for a failure that proves nothing, such as a timeout. */
+class InjectedError extends Error {}
+
+export class Interruption {
+  hasHappened = false;
+
+  constructor(
+    private readonly point?: string,
+    private readonly step?: string,
+  ) {}
+
+  isAt(point: Point, step: string): boolean {
+    const isHere = point === this.point && step === this.step;
+    this.hasHappened ||= isHere;
+    return isHere;
+  }
+
+  reach(point: Point, step: string): void {
+    if (!this.isAt(point, step)) return;
+    const message = `oncegate verify has interrupted the step "${step}"`;
+    throw point === "error" ? new InjectedError(message) : new SimulatedCrash(message);
+  }
+}
