@@ -97,6 +97,7 @@ class Declined(Exception):
 
 def options(step: Json) -> Json:
     rule = Declined if FRAMEWORK == "asyncio" else lambda error: isinstance(error, Declined)
+    rule = Exception if step.get("final") == "all" else rule
     key = {"key": step["key"]} if "key" in step else {}
     return key | ({"final_on": rule} if step.get("final") else {})
 
@@ -117,7 +118,8 @@ def administer(journal: Journal | AsyncJournal, body: Json) -> Any:
 
 class Blocking:
     def __init__(self) -> None:
-        self.journal = Journal(database(), idle_timeout=IDLE)
+        self.journal = Journal(source := database(), idle_timeout=IDLE)
+        self.detailed = partial(Journal, source, report_details=True)
         self.journal.create_tables()
         self.client = oncegate.Client(*CLUSTER)
 
@@ -139,7 +141,8 @@ class Blocking:
         plan = self.control("/plan", id=payment)
         if plan["reject"]:
             return {}, plan["reject"]
-        attempt, run, results = self.journal.begin(source), plan["run"], {}
+        journal = self.detailed() if plan.get("details") else self.journal
+        attempt, run, results = journal.begin(source), plan["run"], {}
 
         def work(kind: str, name: str, argument: Any = None) -> Any:
             if kind == "transaction":
@@ -177,8 +180,9 @@ class Blocking:
 
 
 class Asynchronous:
-    def __init__(self, journal: AsyncJournal) -> None:
-        self.journal = journal
+    def __init__(self, source: object) -> None:
+        self.journal = AsyncJournal(source, idle_timeout=IDLE)
+        self.detailed = partial(AsyncJournal, source, report_details=True)
         self.client = oncegate.AsyncClient(*CLUSTER)
 
     async def control(self, path: str, **body: object) -> Any:
@@ -200,7 +204,8 @@ class Asynchronous:
         plan = await self.control("/plan", id=payment)
         if plan["reject"]:
             return {}, plan["reject"]
-        attempt, run, results = await self.journal.begin(source), plan["run"], {}
+        journal = self.detailed() if plan.get("details") else self.journal
+        attempt, run, results = await journal.begin(source), plan["run"], {}
 
         async def work(kind: str, name: str, argument: Any = None) -> Any:
             if kind == "transaction":
@@ -246,9 +251,9 @@ async def serve_starlette() -> None:
 
     handle: Callable[..., Any]
     if FRAMEWORK == "asyncio":
-        journal = AsyncJournal(await async_database(), idle_timeout=IDLE)
-        await journal.create_tables()
-        handle = Asynchronous(journal).handle
+        handler = Asynchronous(await async_database())
+        await handler.journal.create_tables()
+        handle = handler.handle
     else:
         handle = partial(to_thread.run_sync, Blocking().handle, limiter=CapacityLimiter(200))
 

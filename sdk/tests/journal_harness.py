@@ -1,5 +1,6 @@
 """Runs the journal applications, and plays their providers. It can hold a handler at any point."""
 
+import base64
 import json
 import os
 import ssl
@@ -216,6 +217,7 @@ class Application:
         language, adapter, _ = parts_of(variant)
         python = [sys.executable, HERE / "journal_app.py", language, adapter]
         settings = {"DATABASE_URL": database, "CONTROL_URL": control.url, "IDLE_SECONDS": str(idle)}
+        settings["ONCEGATE_VERIFY"] = os.environ.get("ONCEGATE_VERIFY", "1")
         env = os.environ | settings | {"ONCEGATE_URL": cluster or control.url, "ADAPTER": adapter}
         command = COMMANDS.get(language, python)
         if language == "java" and adapter:
@@ -251,6 +253,10 @@ class Request(Payment):
         self.response = self.post(header)
         return marker(self.response)
 
+    def report(self, extra: str = "", **run: Any) -> dict[str, Any]:
+        """Makes an attempt, and returns its report with the rest of its `marker`."""
+        return decoded(self.send(self.header(extra=f"; report{extra}"), **run))
+
     def hold(self, point: str, **plan: Any) -> Callable[[], httpx.Response]:
         """Makes an attempt up to a point. The returned function lets it go on to its response."""
         self.script = [run := Run(point, **plan)]
@@ -275,6 +281,20 @@ class Request(Payment):
 
 def marker(response: httpx.Response) -> str | None:
     return response.headers.get("idempotency-journal")
+
+
+def decide(action: str, step: dict[str, Any], result: str = "") -> str:
+    """The parameters for a decision about a reported step. The last `provider` counts."""
+    text = base64.urlsafe_b64encode(result.encode()).decode().rstrip("=")
+    named = f'step="{step["name"]}"; start="{step["start"]}"'
+    named += f'; result="{text}"' if result else ""
+    return f"; provider=0; decision={action}; {named}; remembered={DAY}"
+
+
+def decoded(value: str | None) -> dict[str, Any]:
+    bare, _, text = (value or "").partition('; report="')
+    assert "=" not in text
+    return {"marker": bare} | json.loads(base64.urlsafe_b64decode(f"{text[:-1]}==") or "{}")
 
 
 def blocked(step: str) -> str:

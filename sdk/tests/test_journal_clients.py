@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 from harness import HERE, Driver, Server, http
-from journal_harness import COMMANDS, Application, Payment, Run, create_database
+from journal_harness import COMMANDS, Application, Payment, Run, create_database, decoded
 
 BLOCKED = 'blocked; step="receipt"'
 
@@ -95,6 +95,15 @@ def test_every_outcome_is_reported_with_its_marker(app, claims, payment, entry, 
     for action in ("close", "resolve", "reopen"):
         assert app.admin(action, journal=payment.id, step="receipt", result=None)
     assert (marker(), payment.effects(app.database)) == ("complete", (1, 1, 1))
+
+
+@pytest.mark.parametrize("entry", ["worker", "guarded"])
+def test_the_report_reaches_the_cluster(
+    app: Application, claims: Claims, payment: Payment, entry: str
+) -> None:
+    claims.journal = payment.header(extra="; report")
+    pay(app, entry, payment, fails={"sent:receipt": 500})
+    assert decoded(claims.marker()).items() >= {"step": "receipt", "finished": 1}.items()
 
 
 def test_middleware_drops_the_journal_header_of_a_client(app, claims, payment):

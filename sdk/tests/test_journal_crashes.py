@@ -275,7 +275,8 @@ def test_a_client_cannot_choose_its_journal(site):
     assert other.keys
     for entry in HTTP_ENTRIES:
         it = Client(site, entry)
-        it.headers = header
+        crash = '; verify; interrupt=inside; at="receipt"'
+        it.headers = {"idempotency-journal": other.header(extra=crash)}
         it.assert_paid()
 
 

@@ -19,6 +19,7 @@ from journal_harness import (
     Request,
     blocked,
     create_database,
+    decide,
 )
 
 RELEASED = Path(os.environ["GO_DRIVER"]).parent / "released"
@@ -62,6 +63,12 @@ def test_a_journal_is_shared_with_the_released_library(
                 it.url = second.url
                 assert it.send() == "complete"
                 it.assert_paid_once(database, it.response)
+        it = Request(new, control)
+        [charge] = it.report(fails={"sent:charge": 500})["steps"]
+        it.url = old.url
+        for action, result in (("new_key", ""), ("happened", f'"{"x" * 2046}"')):
+            assert it.report(decide(action, charge, result)) == {"marker": blocked("charge")}
+        assert it.report("; finished=0; verify") == {"marker": "complete"}
         keyed, refused = Request(new, control), Request(new, control)
         keyed.send(steps=[(*CHARGE, {"key": "own"})], fails={"sent:charge": 500})
         refused.send(steps=REFUNDING, fails=REFUSED, status=500)

@@ -28,6 +28,7 @@ from journal_harness import (
     background,
     blocked,
     create_database,
+    decide,
     marker,
 )
 from oncegate.asgi import JournalMiddleware
@@ -310,3 +311,7 @@ def test_the_released_library_shares_a_journal(
             it.url = second.url
             plain = {"steps": [step[:2] for step in plan["steps"]]} if "steps" in plan else {}
             assert (it.send(**plain), it.count()) == (expected, effects)
+        it = Request(new, control)
+        [charge] = it.report(fails=lost)["steps"]
+        it.url = old.url
+        assert it.report(decide("new_key", charge)) == {"marker": blocked("charge")}

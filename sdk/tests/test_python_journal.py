@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from databases import connect, query
 from harness import HERE
-from journal_harness import HEADER, background
+from journal_harness import HEADER, background, decide, decoded
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import AsyncJournal, BlockedError, Journal, JournalError, _sql, schema
 from oncegate.testing import InMemoryClient
@@ -57,6 +57,29 @@ def test_every_attempt_gets_the_same_types(journal):
         assert attempt.call("annotated", price) == Decimal("1.10")
         assert attempt.call("plain", lambda _: (Decimal("1.10"),)) == ["1.10"]
         assert attempt.call_once("typed", lambda: {1}, serializer=as_set) == {1}
+
+
+def happened(journal: Journal, result: str) -> str:
+    """Leaves a charge open, and returns the header with a decision about it."""
+    attempt = journal.begin(header := f"{HEADER}; report")
+    with pytest.raises(ValueError):
+        attempt.call("charge", int)
+    return header + decide("happened", decoded(attempt.finish(500))["steps"][0], result)
+
+
+def test_an_operators_result_must_fit_the_annotation(journal: Journal) -> None:
+    def price(key: str) -> Decimal:
+        raise AssertionError
+
+    with pytest.raises(BlockedError, match="decision"):
+        journal.begin(happened(journal, "{}")).call("charge", price)
+    assert journal.begin(happened(journal, '"1.10"')).call("charge", price) == Decimal("1.10")
+
+
+def test_an_operators_result_can_stand_for_a_providers_object(journal: Journal) -> None:
+    for header in (happened(journal, '{"id": "pi_1", "card": {"last4": "4242"}}'), HEADER):
+        charge = journal.begin(header).call("charge", pytest.fail)
+        assert (charge.id, charge["id"], charge.card.last4) == ("pi_1", "pi_1", "4242")
 
 
 def test_the_fallback_key_applies_only_without_a_journal(journal, caplog):

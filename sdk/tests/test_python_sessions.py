@@ -9,9 +9,9 @@ import flask
 import pytest
 from databases import query
 from fastapi import Depends, FastAPI, Request
-from journal_harness import HEADER, blocked, marker
+from journal_harness import HEADER, blocked, decide, decoded, marker
 from oncegate import asgi, wsgi
-from oncegate.journal import AsyncJournal, BlockedError, Journal, _core, _deferred, _errors
+from oncegate.journal import AsyncJournal, BlockedError, Journal, _deferred, _errors, _resume
 from oncegate.journal._sessions import tracking
 from sqlalchemy import create_engine, orm, text
 from sqlalchemy.exc import DBAPIError
@@ -104,7 +104,7 @@ def test_only_committed_changes_complete_a_request(
 def test_a_later_attempt_blocks_until_the_commit_is_recorded(
     journal: Journal, db: orm.Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_core, "_COMMIT_POLLS", 1)
+    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 1)
     journal.begin(HEADER).transaction("save", lambda _: db.add(Order(1)))
     with pytest.raises(BlockedError, match="another session"):
         journal.begin(HEADER).transaction("save", pytest.fail)
@@ -113,6 +113,23 @@ def test_a_later_attempt_blocks_until_the_commit_is_recorded(
     db.commit()
     attempt.call("ship", str)
     assert journal.begin(other).transaction("save", pytest.fail) == 2
+
+
+def test_lost_changes_are_reported_as_open_and_can_be_made_again(
+    journal: Journal, db: orm.Session, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def pay(extra: str, end: Ending) -> str | None:
+        attempt = journal.begin(f"{HEADER}; report{extra}")
+        attempt.transaction("save", lambda _: db.add(Order(1)))
+        attempt.call("ship", str)
+        end(db)
+        return attempt.finish(201)
+
+    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 1)
+    report = decoded(pay("", orm.Session.rollback))
+    assert (report["finished"], report["reason"]) == (1, "unrepeatable")
+    assert pay(decide("again", report["steps"][0]), orm.Session.commit) == "complete"
+    assert rows(url) == [(1, None)]
 
 
 def test_without_a_journal_the_step_only_warns(
@@ -191,7 +208,7 @@ def test_the_response_waits_for_the_teardown(
 def test_a_commit_after_the_end_lets_the_next_attempt_finish(
     journal: Journal, db: orm.Session, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_core, "_COMMIT_POLLS", 600)
+    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 600)
     monkeypatch.setattr(_deferred, "_LATE_SECONDS", 60)
 
     async def main() -> None:
