@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the npm package of oncegate-server from release archives, one for each architecture.
+# Builds the npm package of oncegate-server from release archives. Of two Linux archives for one
+# architecture it takes the static one, which runs on every distribution.
 #
 # usage: packaging/npm.sh OUTDIR ARCHIVE...
 set -euo pipefail
@@ -7,17 +8,24 @@ set -euo pipefail
 out=$(realpath -m "$1") root=$(realpath "$(dirname "$0")/..")
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
-declare -A npm_cpu=([x86_64]=x64 [aarch64]=arm64)
+declare -A npm_cpu=([x86_64]=x64 [aarch64]=arm64) fields=() packed=()
 
 cp "$root"/{LICENSE,packaging/README.md} "$root"/packaging/npm/* "$stage"
 for archive in "${@:2}"; do
     name=$(basename "$archive" .tar.gz)
-    [[ $name =~ ^oncegate-(.+)-([^-]+)-unknown-linux- ]] ||
+    [[ $name =~ ^oncegate-(.+)-([^-]+)-(unknown-linux|apple)-([a-z]+)$ ]] ||
         { echo "$archive is not named like an archive of scripts/release.sh" >&2 && exit 1; }
-    version=${BASH_REMATCH[1]} machine=${BASH_REMATCH[2]}
-    mkdir -p "$stage/bin/$machine"
-    tar -xzf "$archive" -C "$stage/bin/$machine" --strip-components 1 "$name/oncegate"
-    env -C "$stage" npm pkg set "version=$version" "cpu[]=${npm_cpu[$machine]:-$machine}"
+    version=${BASH_REMATCH[1]} machine=${BASH_REMATCH[2]} kind=${BASH_REMATCH[4]}
+    # The launcher finds its directory with uname.
+    os=linux platform=Linux-$machine
+    [[ $kind != darwin ]] || os=darwin platform=Darwin-${machine/aarch64/arm64}
+    [[ ${packed[$platform]-} != musl ]] || continue
+    packed[$platform]=$kind
+    fields+=(["os[]=$os"]=1 ["cpu[]=${npm_cpu[$machine]:-$machine}"]=1)
+    mkdir -p "$stage/bin/$platform"
+    tar -xzf "$archive" -C "$stage/bin/$platform" --strip-components 1 "$name/oncegate"
 done
+[[ ${packed[*]} =~ musl|darwin ]] || fields+=(["libc[]=glibc"]=1)
+env -C "$stage" npm pkg set "version=$version" "${!fields[@]}"
 mkdir -p "$out"
 env -C "$stage" npm pack --loglevel error --pack-destination "$out"

@@ -1,10 +1,20 @@
 #!/usr/bin/env bash
-# Builds the wheel of oncegate-server around a binary for this machine.
+# Builds the wheel of oncegate-server around a binary. One that does not run on this machine, or
+# that is static, needs its target and version.
 #
-# usage: packaging/wheel.sh OUTDIR BINARY
+# usage: packaging/wheel.sh OUTDIR BINARY [TARGET VERSION]
 set -euo pipefail
-(($# == 2)) || { echo "usage: $0 OUTDIR BINARY" >&2 && exit 2; }
+(($# == 2 || $# == 4)) || { echo "usage: $0 OUTDIR BINARY [TARGET VERSION]" >&2 && exit 2; }
 out=$(realpath -m "$1") binary=$(realpath -e "$2")
+target=${3:-$(uname -m)-unknown-linux-gnu} version=${4:-$("$binary" --version | cut -d ' ' -f 2)}
+machine=${target%%-*}
+case $target in
+*-linux-gnu) tag=linux_$machine ;;
+# A static binary also serves the systems whose glibc is too old for the other wheel.
+*-linux-musl) tag=manylinux2014_$machine.musllinux_1_1_$machine ;;
+*-apple-darwin) tag=macosx_13_0_${machine/aarch64/arm64} ;;
+*) echo "$target is not a target for Linux or macOS" >&2 && exit 2 ;;
+esac
 cd "$(dirname "$0")/.."
 scripts/test-tools.sh packaging
 PATH=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/packaging/bin:$PATH
@@ -13,7 +23,11 @@ trap 'rm -rf "$stage"' EXIT
 
 cp LICENSE packaging/README.md packaging/wheel/* "$stage"
 install "$binary" "$stage/oncegate"
-ONCEGATE_VERSION=$("$binary" --version | cut -d ' ' -f 2) python -m build --quiet --no-isolation --wheel "$stage"
-wheel tags --remove --platform-tag "linux_$(uname -m)" "$stage"/dist/*.whl
-# auditwheel chooses the manylinux tag from the glibc symbols that the binary uses.
-auditwheel repair --wheel-dir "$out" "$stage"/dist/*.whl
+ONCEGATE_VERSION=$version python -m build --quiet --no-isolation --wheel "$stage"
+wheel tags --remove --platform-tag "$tag" "$stage"/dist/*.whl
+if [[ $tag == linux_* ]]; then
+    # auditwheel chooses the manylinux tag from the glibc symbols that the binary uses.
+    auditwheel repair --wheel-dir "$out" "$stage"/dist/*.whl
+else
+    install -D -m 644 -t "$out" "$stage"/dist/*.whl
+fi

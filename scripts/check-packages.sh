@@ -16,32 +16,15 @@ case ${1-} in
 *) echo "usage: $0 [--release | --binary FILE]" >&2 && exit 2 ;;
 esac
 cd "$(dirname "$0")/.."
-work=$(mktemp -d) pid=''
-trap '[[ -z $pid ]] || { kill "$pid" && wait "$pid"; } || true; rm -rf "$work"' EXIT
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 
 fail() {
     echo "$0: $*" >&2
     exit 1
 }
 
-# Runs `oncegate dev` in an empty directory, and sends the first request that it suggests twice.
-check_dev() { # COMMAND...
-    local directory request deadline=$((SECONDS + 120))
-    directory=$(mktemp -dp "$work")
-    env -C "$directory" "$@" dev --listen localhost:0 --api localhost:0 >"$directory.log" &
-    pid=$!
-    until request=$(grep -sm 1 '^curl ' "$directory.log"); do
-        kill -0 "$pid" || fail "$1 dev exited"
-        ((SECONDS < deadline)) || fail "$1 dev did not start"
-        sleep 0.2
-    done
-    [[ $(sh -c "$request -sS --retry 5") == *'HTTP/1.1 201'* ]] || fail "the request failed: $request"
-    [[ $(sh -c "$request -sS --retry 5") == *'idempotent-replayed: true'* ]] || fail "no replay: $request"
-    kill "$pid"
-    wait "$pid"
-    pid=''
-    echo "ok: $1"
-}
+check_dev() { scripts/check-dev.sh --no-restart "$@"; }
 
 # Resolves the named packages as git dependencies of a new project, without compiling them.
 check_git_dependencies() {

@@ -2,17 +2,20 @@
 # Makes the tuned build, with profile-guided and link-time optimization, and prints its path.
 # It builds twice: the first binary serves a load on loopback and records the profile.
 #
-# usage: scripts/optimize.sh
+# usage: scripts/optimize.sh [TARGET]
+#   TARGET  another target that runs on this machine, such as x86_64-unknown-linux-musl
 # Environment: LLVM_PROFDATA names the llvm-profdata of rustc's LLVM version. The default is the one
 # that `rustup component add llvm-tools` installs. LTO is fat, thin or off [fat].
 set -euo pipefail
-(($# == 0)) || { echo "usage: $0" >&2 && exit 2; }
+[[ $# -le 1 && ${1-} != -* ]] || { echo "usage: $0 [TARGET]" >&2 && exit 2; }
 cd "$(dirname "$0")/.."
 host=$(rustc --print host-tuple)
+triple=${1:-$host}
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
 command -v "$profdata" >/dev/null ||
     { echo "llvm-profdata not found: run 'rustup component add llvm-tools' or set LLVM_PROFDATA" >&2 && exit 1; }
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}/optimized")
+[[ $triple == "$host" ]] || target+=-$triple
 binary=$target/dist/oncegate profile=$target/oncegate.profdata
 mkdir -p "$target/dist"
 
@@ -29,8 +32,8 @@ trap cleanup EXIT
 build() { # LTO RUSTC_FLAG...
     local IFS=$'\x1f'
     CARGO_ENCODED_RUSTFLAGS="${*:2}" cargo rustc --profile dist --locked --package oncegate --bin oncegate \
-        --target "$host" --target-dir "$target" -- "-Clto=$1"
-    install "$target/$host/dist/oncegate" "$binary"
+        --target "$triple" --target-dir "$target" -- "-Clto=$1"
+    install "$target/$triple/dist/oncegate" "$binary"
 }
 
 # Only the nodes' profiles are kept, not the load generator's.

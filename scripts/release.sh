@@ -1,50 +1,63 @@
 #!/usr/bin/env bash
 # Writes a release archive, its SHA-256, a wheel and an npm package, and prints the archive's path.
 #
-# usage: scripts/release.sh [--binary FILE] [--out DIR]
+# usage: scripts/release.sh [--binary FILE] [--target TARGET] [--with TARGET=FILE]... [--out DIR]
 #   --binary  a binary for this machine to pack, instead of building one with optimize.sh
+#   --target  its target, such as x86_64-unknown-linux-musl [that of rustc]
+#   --with    another target's binary, which gets an archive, a wheel and a place in the npm package
 #   --out     the output directory [target/dist]
 set -euo pipefail
-binary='' out=''
+usage() { sed -n 's/^# \(usage\|  --\)/\1/p' "$0" >&2 && exit 2; }
+binary='' out='' target=''
+declare -A binaries
 while (($#)); do
     case $1 in
     --binary) binary=$(realpath -e "${2:?--binary needs a file}") ;;
+    --target) target=${2:?--target needs a target} ;;
+    --with)
+        [[ ${2-} == ?*=?* ]] || usage
+        binaries[${2%%=*}]=$(realpath -e "${2#*=}")
+        ;;
     --out) out=$(realpath -m "${2:?--out needs a directory}") ;;
-    *) echo "usage: $0 [--binary FILE] [--out DIR]" >&2 && exit 2 ;;
+    *) usage ;;
     esac
     shift 2
 done
 cd "$(dirname "$0")/.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-out=${out:-$target/dist}
-if [[ -z $binary ]]; then
-    binary=$(scripts/optimize.sh)
-fi
+out=${out:-$(realpath -m "${CARGO_TARGET_DIR:-target}")/dist}
+target=${target:-$(rustc --print host-tuple)}
+binary=${binary:-$(scripts/optimize.sh "$target")}
+binaries[$target]=$binary
 
 version=$("$binary" --version | cut -d ' ' -f 2)
-name=oncegate-$version-$(rustc --print host-tuple)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
-mkdir -p "$out" "$stage/$name/completions"
-install "$binary" "$stage/$name/oncegate"
+mkdir -p "$out" "$stage/files/completions"
 for shell in bash zsh fish; do
-    "$binary" completions "$shell" >"$stage/$name/completions/oncegate.$shell"
+    "$binary" completions "$shell" >"$stage/files/completions/oncegate.$shell"
 done
-scripts/manual.sh "$stage/$name/manual" >&2
+scripts/manual.sh "$stage/files/manual" >&2
 
 contents=(LICENSE ./*.md docs deploy)
 if [[ -e .git ]]; then
     # Only tracked files: deploy/ may contain generated secrets.
-    git ls-files -z -- "${contents[@]}" | xargs -0 cp --parents -t "$stage/$name"
+    git ls-files -z -- "${contents[@]}" | xargs -0 cp --parents -t "$stage/files"
     : "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct)}"
 else
-    tar -c --exclude=secrets --exclude=.env --exclude='*.key' "${contents[@]}" | tar -xC "$stage/$name"
+    tar -c --exclude=secrets --exclude=.env --exclude='*.key' "${contents[@]}" | tar -xC "$stage/files"
 fi
 
-# Fixed order, owners and times give the same archive for the same contents.
-tar -cC "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX \
-    --mtime="@${SOURCE_DATE_EPOCH:-$(date +%s)}" "$name" | gzip -n >"$out/$name.tar.gz"
-(cd "$out" && sha256sum "$name.tar.gz" >"$name.tar.gz.sha256")
-packaging/wheel.sh "$out" "$binary" >&2
-packaging/npm.sh "$out" "$out/$name.tar.gz" >&2
-echo "$out/$name.tar.gz"
+archives=()
+for each in "${!binaries[@]}"; do
+    name=oncegate-$version-$each
+    cp -r "$stage/files" "$stage/$name"
+    install "${binaries[$each]}" "$stage/$name/oncegate"
+    # Fixed order, owners and times give the same archive for the same contents.
+    tar -cC "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX \
+        --mtime="@${SOURCE_DATE_EPOCH:-$(date +%s)}" "$name" | gzip -n >"$out/$name.tar.gz"
+    (cd "$out" && sha256sum "$name.tar.gz" >"$name.tar.gz.sha256")
+    packaging/wheel.sh "$out" "${binaries[$each]}" "$each" "$version" >&2
+    archives+=("$out/$name.tar.gz")
+done
+packaging/npm.sh "$out" "${archives[@]}" >&2
+echo "$out/oncegate-$version-$target.tar.gz"

@@ -8,29 +8,7 @@ permissions:
 
 jobs:
   build:
-    strategy:
-      matrix:
-        # The oldest runners give the binary the lowest glibc requirement.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
-    runs-on: ${{ matrix.runner }}
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.11" }
-      - uses: actions/setup-node@v5
-        with: { node-version: 24 }
-      - name: Check that the tag names this version
-        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup toolchain install && rustup component add llvm-tools
-      - run: cargo install --locked mdbook --version '^0.5'
-      - run: scripts/release.sh --out release
-      - run: scripts/check-packages.sh --binary target/optimized/dist/oncegate
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.runner }}
-          path: |
-            release/*.tar.gz*
-            release/*.whl
+    uses: ./.github/workflows/packages.yml
 
   # Each registry has its own job, so that a failed upload can be repeated alone.
   pypi:
@@ -41,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
-        with: { path: release, merge-multiple: true }
+        with: { name: release, path: release }
       - run: pipx run build --outdir dist sdk/python && cp release/*.whl dist
       - uses: pypa/gh-action-pypi-publish@release/v1
         with: { skip-existing: true }
@@ -50,23 +28,25 @@ jobs:
     needs: build
     runs-on: ubuntu-latest
     environment: release
+    # Trusted publishing needs no stored token.
+    permissions: { contents: read, id-token: write }
     strategy:
       fail-fast: false
       matrix:
-        pack:
-          - packaging/npm.sh release release/*.tar.gz
-          - cd sdk/typescript && npm ci && npm pack --pack-destination ../../release
+        publish:
+          - npm publish ./release/*.tgz
+          - |
+            cd sdk/typescript
+            npm ci
+            npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+            npm publish
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with: { node-version: 24 }
       - uses: actions/download-artifact@v5
-        with: { path: release, merge-multiple: true }
-      - run: ${{ matrix.pack }}
-      - run: |
-          registry=$(npm config get registry)
-          npm config set "${registry#https:}:_authToken=$NPM_TOKEN"
-          npm publish ./release/*.tgz
-        env:
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+        with: { name: release, path: release }
+      - run: ${{ matrix.publish }}
 
   crates:
     needs: build
@@ -88,12 +68,16 @@ jobs:
         with:
           distribution: temurin
           java-version: 17
-          server-id: release
+          server-id: central
           server-username: MAVEN_USER
           server-password: MAVEN_TOKEN
-      - run: mvn --batch-mode -f sdk/java deploy "-DaltDeploymentRepository=release::$MAVEN_URL"
+      - run: |
+          packaging/maven.sh "$MAVEN_GROUP" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+          mvn --batch-mode -f sdk/java --activate-profiles central deploy
         env:
-          MAVEN_URL: ${{ vars.MAVEN_URL }}
+          MAVEN_GROUP: ${{ vars.MAVEN_GROUP }}
+          MAVEN_GPG_KEY: ${{ secrets.MAVEN_GPG_KEY }}
+          MAVEN_GPG_PASSPHRASE: ${{ secrets.MAVEN_GPG_PASSPHRASE }}
           MAVEN_USER: ${{ vars.MAVEN_USER }}
           MAVEN_TOKEN: ${{ secrets.MAVEN_TOKEN }}
 
@@ -103,11 +87,19 @@ jobs:
     environment: release
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v5
+        with: { pattern: binary-*-gnu, path: binaries, merge-multiple: true }
+      - uses: docker/setup-qemu-action@v3
+      - name: Build the image for both architectures, around the released binaries
+        run: |
+          for pair in x86_64:amd64 aarch64:arm64; do
+            install -D "binaries/${pair%:*}-unknown-linux-gnu" "$RUNNER_TEMP/build/src/target/optimized/dist/oncegate"
+            buildah build --platform "linux/${pair#*:}" --build-context "build=$RUNNER_TEMP/build" \
+              --file deploy/Containerfile --manifest oncegate .
+          done
       - run: |
-          image=$OCI_PREFIX/oncegate:${GITHUB_REF_NAME#v}
-          docker build --file deploy/Containerfile --build-arg "ONCEGATE_COMMIT=${GITHUB_SHA:0:12}" --tag "$image" .
           docker login "${OCI_PREFIX%%/*}" --username "$OCI_USER" --password-stdin <<<"$OCI_TOKEN"
-          docker push "$image"
+          buildah manifest push --all oncegate "docker://$OCI_PREFIX/oncegate:${GITHUB_REF_NAME#v}"
           yq --inplace '.image.repository = strenv(OCI_PREFIX) + "/oncegate"' deploy/helm/oncegate/values.yaml
           helm package deploy/helm/oncegate
           helm push oncegate-*.tgz "oci://$OCI_PREFIX/charts"
@@ -124,7 +116,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
-        with: { path: release, merge-multiple: true }
+        with: { name: release, path: release }
       - name: Tag the Go module
         run: git push origin "HEAD:refs/tags/sdk/go/$GITHUB_REF_NAME"
       - name: Take the notes from the changelog
