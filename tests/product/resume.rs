@@ -6,6 +6,7 @@ mod identity;
 mod protocols;
 mod rejections;
 mod repairs;
+mod stored;
 
 use std::time::Duration;
 

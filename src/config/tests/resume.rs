@@ -43,3 +43,14 @@ fn takeover_with_money_accepts_a_provider_that_keeps_keys_for_a_day() {
     let last = terms.takeover_until(protocol::Timestamp::ZERO, Millis::from_secs(10)).unwrap();
     assert_eq!(last.as_millis(), (86_400 - 70) * 1000);
 }
+
+#[test]
+fn resume_for_needs_resume_and_a_retention_that_covers_it() {
+    for lines in ["resume_for = '8d'", "resume_auth = 'first_attempt'"] {
+        assert_refused(&operation(&format!("{RESUME}{lines}")), "wrong-value");
+    }
+    assert_refused(&operation("resume_for = '1h'"), "wrong-value");
+    let policy = policy(&operation(&format!("{RESUME}resume_for = '1h'"))).unwrap();
+    let terms = serde_json::to_string(&crate::config::terms::PublishedTerms::of(&policy, None));
+    assert_eq!(terms.unwrap().matches("\"resume_for_ms\":3600000").count(), 1);
+}
