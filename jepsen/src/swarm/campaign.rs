@@ -171,7 +171,9 @@ impl SwarmArgs {
                 Feature::Route(route) if route.is_new() => {
                     self.rejection(feature, &scratch).await?
                 }
-                Feature::Setting(Setting::Scoped) => self.rejection(feature, &scratch).await?,
+                Feature::Setting(Setting::Scoped | Setting::Stored | Setting::Early) => {
+                    self.rejection(feature, &scratch).await?
+                }
                 Feature::Action(Action::Upgrade) if self.programs.old_binary.is_none() => {
                     Some("there is no --old-binary".to_owned())
                 }
@@ -192,7 +194,9 @@ impl SwarmArgs {
 
     /// Why the binary rejects a policy with this feature, if it does.
     async fn rejection(&self, feature: Feature, scratch: &Path) -> Result<Option<String>, String> {
-        let features = [feature, Feature::Route(Route::Host), Feature::Setting(Setting::Derived)];
+        let is_of_journal = Setting::OF_JOURNAL.map(Feature::Setting).contains(&feature);
+        let route = if is_of_journal { Route::Journal } else { Route::Host };
+        let features = [feature, Feature::Route(route), Feature::Setting(Setting::Derived)];
         let plan = Plan { seed: 0, features: features.into(), steps: Vec::new() };
         let policy =
             Policy::initial(&plan).render(&plan, SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));

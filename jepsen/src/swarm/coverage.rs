@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::feature::{Action, Caller, Feature, every};
+use super::feature::{Action, Caller, Feature, Setting, every};
 use super::ledger::Ledger;
 use super::plan::Plan;
 
@@ -33,6 +33,7 @@ fn can_meet(one: Feature, other: Feature) -> bool {
         (Feature::Caller(_), Feature::Caller(_))
         | (Feature::Route(_), Feature::Route(_))
         | (Feature::Caller(Caller::Import) | Feature::Mishap(_), Feature::Mishap(_))
+        | (Feature::Setting(Setting::Stored | Setting::Early), Feature::Action(Action::Upgrade))
         | (Feature::Action(Action::Replace), Feature::Action(Action::Disk)) => false,
         _ => one != other,
     }

@@ -87,6 +87,10 @@ pub(super) enum Setting {
     Continuous,
     /// A standalone gateway runs beside the nodes
     Standalone,
+    /// Requests with a journal are stored, and half of their clients never return
+    Stored,
+    /// Requests with a journal get early responses
+    Early,
 }
 
 /// What an operator, or a fault, does in one step.
@@ -194,6 +198,11 @@ impl Route {
     pub(super) fn is_new(self) -> bool {
         matches!(self, Self::Journal | Self::JsonRpc | Self::Protobuf | Self::Event)
     }
+}
+
+impl Setting {
+    /// The settings of the journal's route. The previous release lacks them.
+    pub(super) const OF_JOURNAL: [Self; 2] = [Self::Stored, Self::Early];
 }
 
 impl Action {

@@ -41,6 +41,8 @@ pub(super) struct Effect {
 pub(super) struct Attempt {
     pub(super) intent: usize,
     pub(super) answer: Option<Answer>,
+    /// The number of attempts in the ledger when its client stopped waiting.
+    pub(super) ended_at: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -55,6 +57,8 @@ pub(super) struct Entry {
     pub(super) awaits_import: bool,
     /// Whether the request was sent in shadow mode, which promises nothing for a retry.
     pub(super) shadowed: bool,
+    /// Whether the cluster stores the request, and finishes it without its client.
+    pub(super) stored: bool,
     /// The actions since the first attempt.
     pub(super) actions: BTreeSet<Action>,
     /// The actions that a retry has followed.
@@ -80,6 +84,7 @@ impl Ledger {
             handled: false,
             awaits_import: false,
             shadowed: false,
+            stored: false,
             actions: BTreeSet::new(),
             retried_after: BTreeSet::new(),
         });
@@ -93,13 +98,14 @@ impl Ledger {
         if entry.handled {
             entry.retried_after.clone_from(&entry.actions);
         }
-        self.attempts.push(Attempt { intent, answer: None });
+        self.attempts.push(Attempt { intent, answer: None, ended_at: usize::MAX });
         self.attempts.len() - 1
     }
 
     pub(super) fn end(&mut self, attempt: usize, answer: Answer) {
         self.entry_of(attempt).running -= 1;
         self.attempts[attempt].answer = Some(answer);
+        self.attempts[attempt].ended_at = self.attempts.len();
     }
 
     pub(super) fn add_effect(&mut self, attempt: usize, name: &'static str) {

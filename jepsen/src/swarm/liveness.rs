@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::feature::{Action, Route};
 use super::intent::{Intent, TENANTS};
-use super::ledger::Answer;
+use super::ledger::{Answer, Entry};
 use super::oracle::{Rule, Violation};
 use super::policy::api_key;
 use super::records::describes;
@@ -29,6 +29,9 @@ const ROUNDS_FOR_RELEASE: u32 = 24;
 
 /// The definite answers after which an intent is stuck. They take at least 20 leases.
 const ANSWERS_MAX: u32 = 80;
+
+/// The reads of unfinished stored requests after which one is stuck. They take at least 90 s.
+const STORED_POLLS_MAX: u32 = 180;
 
 const CONCURRENT_RETRIES: usize = 16;
 
@@ -63,6 +66,34 @@ impl World {
             ("idempotency-key", format!("probe-{}", self.context.recorder.next_id())),
         ];
         Request { target: "/probe".to_owned(), content_type: "text/plain", headers, body: vec![] }
+    }
+
+    /// Waits, with no client left, until each stored request has finished or has a reason to wait.
+    pub(super) async fn await_stored(&mut self) -> Result<(), String> {
+        let (intents, mut polls) = (self.application.ledger().intents(|it| it.stored), 0);
+        for intent in intents {
+            loop {
+                let search = format!("records?request_id={}", intent.request_id());
+                let found = self.insist(&search, None).await?;
+                let record = &found["records"][0];
+                if has_come_to_rest(&self.application.ledger().entries[intent.id], record) {
+                    break;
+                }
+                polls += 1;
+                if polls == STORED_POLLS_MAX {
+                    let detail = format!("it does not finish without its client: {record}");
+                    self.violations.push(Violation {
+                        rule: Rule::Stuck,
+                        intent: Some(intent),
+                        detail,
+                    });
+                    return Ok(());
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+        self.application.note(format!("the stored requests are at rest after {polls} polls"));
+        Ok(())
     }
 
     /// Retries every intent until it has an outcome or waits in the operator's queue. This includes
@@ -106,6 +137,28 @@ impl World {
             tokio::time::sleep(PAUSE).await;
         }
         self.settle().await
+    }
+}
+
+/// Whether a stored request has all its effects or none, or the run explains why it waits.
+fn has_come_to_rest(entry: &Entry, record: &Value) -> bool {
+    let was_restored = entry.actions.iter().any(|it| it.loses_the_cluster());
+    let stored = &record["progress"]["stored_request"];
+    match stored["obstacle"].as_str() {
+        Some("restored") => was_restored,
+        Some("no_journal") => true,
+        Some("credential_rejected") => entry.actions.contains(&Action::RotateApiKeys),
+        Some("setting_removed") => entry.actions.contains(&Action::Rollback),
+        Some(_) => false,
+        None if stored.is_object() => {
+            stored["scheduled"] == false
+                && matches!(record["cause"].as_str(), Some("blocked" | "crashing"))
+        }
+        None => {
+            let is_whole = entry.effects.last().is_none_or(|it| it.name == "row");
+            let is_open = matches!(record["state"].as_str(), Some("claimable" | "indeterminate"));
+            (is_whole && !is_open) || was_restored || entry.actions.contains(&Action::Resolve)
+        }
     }
 }
 

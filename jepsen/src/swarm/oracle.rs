@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::intent::Intent;
-use super::ledger::{Answer, Entry, Ledger};
+use super::ledger::{Answer, Effect, Entry, Ledger};
 
 /// The problems that follow a read of the record, so that their `executed` covers every attempt.
 const AFTER_READING: [&str; 3] = ["upstream-unreachable", "key-reused", "operation-mismatch"];
@@ -67,7 +67,7 @@ pub(super) fn judge(ledger: &Ledger) -> Vec<Violation> {
     for (id, attempt) in ledger.attempts.iter().enumerate() {
         let entry = &ledger.entries[attempt.intent];
         if let Some(answer) = &attempt.answer
-            && let Some(rule) = broken_rule(entry, id, answer)
+            && let Some(rule) = broken_rule(ledger, entry, id, answer)
         {
             report(rule, entry, format!("attempt {id} got {answer:?}"));
         }
@@ -75,8 +75,16 @@ pub(super) fn judge(ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-fn broken_rule(entry: &Entry, attempt: usize, answer: &Answer) -> Option<Rule> {
+fn broken_rule(ledger: &Ledger, entry: &Entry, attempt: usize, answer: &Answer) -> Option<Rule> {
+    // A background attempt counts as the one that stored its request.
+    let is_covered =
+        |it: &Effect| it.attempt == attempt || ledger.attempts[it.attempt].ended_at <= attempt;
     match answer {
+        Answer::Problem { executed: Some(false), .. } | Answer::Rejection { .. }
+            if entry.stored && entry.effects.iter().any(is_covered) =>
+        {
+            Some(Rule::FalseNotExecuted)
+        }
         Answer::OtherCall => Some(Rule::ForeignResponse),
         Answer::Receipt(owner) if *owner != entry.intent.id => Some(Rule::ForeignResponse),
         Answer::Receipt(_) | Answer::Problem { executed: Some(true), .. } => {
@@ -137,6 +145,20 @@ mod tests {
         assert_eq!(broken(&[(&["row"], Answer::Lost), (&[], before)]), []);
         assert_eq!(broken(&[(&[], after.clone()), (&["row"], Answer::Lost)]), []);
         assert_eq!(broken(&[(&["row"], Answer::Lost), (&[], after)]), [Rule::FalseNotExecuted]);
+    }
+
+    #[test]
+    fn stored_request_must_not_run_after_a_retry_was_told_not_executed() {
+        let (plan, mut ledger) = (Plan::draw(1), Ledger::default());
+        let intent = Intent::draw(&plan, 1, (Caller::ApiKey, Route::Journal), &mut plan.random(""));
+        ledger.add(intent).stored = true;
+        for answer in [Answer::Lost, not_executed("rate-limited")] {
+            let attempt = ledger.begin(0);
+            ledger.end(attempt, answer);
+        }
+        assert!(judge(&ledger).is_empty());
+        ledger.add_effect(0, "charge");
+        assert_eq!(judge(&ledger)[0].rule, Rule::FalseNotExecuted);
     }
 
     #[test]

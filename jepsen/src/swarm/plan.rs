@@ -37,9 +37,14 @@ impl Plan {
         routes.extend([Route::Lookup, Route::Journal, Route::Takeover].choose(random));
         let mut features = BTreeSet::from_iter(routes.into_iter().map(Feature::Route));
         features.extend(callers.into_iter().map(Feature::Caller));
-        let optional = every().map(Feature::Mishap).chain(every().map(Feature::Setting));
+        let settings = every().filter(|it| !Setting::OF_JOURNAL.contains(it));
+        let optional = every().map(Feature::Mishap).chain(settings.map(Feature::Setting));
         features.extend(optional.filter(|_| random.random_bool(0.5)));
         let steps = actions(random).into_iter().zip(1..);
+        if features.contains(&Feature::Route(Route::Journal)) {
+            let settings = Setting::OF_JOURNAL.map(Feature::Setting);
+            features.extend(settings.into_iter().filter(|_| random.random_bool(0.5)));
+        }
         Self {
             seed,
             features,
@@ -52,6 +57,10 @@ impl Plan {
             Feature::Action(action) => self.does(action),
             Feature::Setting(Setting::Continuous) if self.does(Action::RestartEmpty) => true,
             Feature::Setting(Setting::Encryption) if self.does(Action::RotateEncryption) => true,
+            Feature::Setting(Setting::Encryption) if self.sets(Setting::Stored) => true,
+            Feature::Setting(Setting::Stored | Setting::Early) if self.does(Action::Upgrade) => {
+                false
+            }
             _ => self.features.contains(&feature),
         }
     }

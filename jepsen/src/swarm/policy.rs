@@ -154,6 +154,11 @@ impl Policy {
         let (name, path, settings) = (self.name(route)?, pattern(route), settings(route));
         let mut text =
             format!("[[operation]]\nmatch = 'POST {root}{path}'\nname = '{name}'\n{settings}\n");
+        let more =
+            [(Setting::Stored, "resume_for = '1h'\n"), (Setting::Early, "respond = 'early'\n")];
+        text.extend(
+            more.iter().filter(|it| route == Route::Journal && plan.sets(it.0)).map(|it| it.1),
+        );
         // Only a derived key tells the users of one tenant apart in a lookup.
         let has_users = every().any(|it: Caller| it.names_users() && plan.has(Feature::Caller(it)));
         let derived = self.derived || (route == Route::Lookup && (has_users || self.isolated));

@@ -6,7 +6,7 @@ use rand::RngExt;
 
 use super::application::Delivery;
 use super::callers::Call;
-use super::feature::{Caller, Feature, Setting, every};
+use super::feature::{Caller, Feature, Route, Setting, every};
 use super::intent::{Intent, Retries};
 use super::ledger::{Answer, Entry};
 use super::policy::api_key;
@@ -26,7 +26,16 @@ impl World {
                 let mut ledger = self.application.ledger();
                 let entry = ledger.add(intent);
                 (entry.awaits_import, entry.shadowed) = (imported, shadowed);
-
+                entry.stored = self.plan.sets(Setting::Stored)
+                    && !shadowed
+                    && entry.intent.route == Route::Journal
+                    && matches!(
+                        entry.intent.caller,
+                        Caller::ApiKey | Caller::Passthrough | Caller::Proxy
+                    );
+                if entry.stored && entry.intent.form < 30 {
+                    entry.intent.retries = Retries::Never;
+                }
                 entry.intent.clone()
             };
             self.application.note(format!("new {intent}"));

@@ -110,6 +110,7 @@ impl World {
         self.start().await?;
         self.import_pending().await?;
         self.check_readiness().await?;
+        self.await_stored().await?;
         self.finish_intents().await?;
         let executed = self.application.ledger().entries.iter().any(|it| it.handled);
         if executed { Ok(()) } else { Err("no request has reached the API".to_owned()) }
