@@ -98,7 +98,7 @@ def main(binary: str) -> bool:
     with Servers(is_durable=True) as servers:
         url = servers.create("postgresql")
         with running(binary, with_driver(url)) as stack:
-            policy = POLICY.replace('on_unknown = "resume"', "")
+            policy = POLICY.partition("on_unknown")[0]
             with running(binary, with_driver(url), policy) as plain:
                 report_cost({"without resume": plain, "with resume": stack}, url)
             print(f"Round trips without resume: {asyncio.run(round_trips(url, False))}")

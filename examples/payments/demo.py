@@ -5,9 +5,11 @@ import shutil
 import sys
 import time
 import uuid
+from functools import partial
 
+import abandoned
 from provider import DECLINED_CARD
-from stack import Stack, running
+from stack import POLICY, Stack, running
 
 
 def crash(stack: Stack, order: str) -> bool:
@@ -50,15 +52,31 @@ def demonstrate(stack: Stack) -> bool:
     return all(case(stack, f"order-{uuid.uuid4().hex[:8]}") for case in (crash, decline, refund))
 
 
+def abandon(stack: Stack, seconds: float) -> bool:
+    """Return whether every payment finishes without its client."""
+    outage, counts = partial(abandoned.outage, seconds=seconds), set()
+    for case in (outage, abandoned.bug, abandoned.cluster, abandoned.gateway):
+        case(stack, order := f"order-{uuid.uuid4().hex[:8]}")
+        abandoned.await_row(stack, order)
+        counts.add(count(stack, order))
+    return counts == {(1, 1, 0)}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", nargs="?", default="oncegate", help="the oncegate program")
-    parser.add_argument("--database", help="a postgresql+asyncpg:// URL [a temporary SQLite file]")
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--database", help="a postgresql+asyncpg:// URL [a temporary SQLite file]")
+    about = "show clients that never retry, beginning with an outage of this length"
+    either.add_argument("--outage", type=float, metavar="SECONDS", help=about)
     arguments = parser.parse_args()
     if not shutil.which(arguments.binary):
         parser.error(f"cannot run {arguments.binary}; build it with `cargo build --release`")
 
     print("Starting three oncegate nodes, two replicas of the application and a card provider.")
+    if arguments.outage is not None:
+        with running(arguments.binary, policy=f'{POLICY}answer_within = "5s"') as stack:
+            sys.exit(not abandon(stack, arguments.outage))
     with running(arguments.binary, arguments.database) as stack:
         sys.exit(not demonstrate(stack))
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs the example's packages into .oncegate/payments, and runs its demonstration.
 #
-# usage: examples/payments/run.sh [BINARY] [--database URL]     (default: oncegate on the PATH)
+# usage: examples/payments/run.sh [BINARY] [--database URL | --outage SECONDS]
+# BINARY defaults to oncegate on the PATH.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 environment=$here/../../.oncegate/payments

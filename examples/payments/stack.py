@@ -59,7 +59,8 @@ class Stack:
         ports = [next(self._ports) for _ in range(2)]
         self.gateways = [f"127.0.0.1:{next(self._ports)}" for _ in range(3)]
         self.nodes = list(self._nodes(binary, policy, [f"http://127.0.0.1:{it}" for it in ports]))
-        database = database or f"sqlite+aiosqlite:///{self._directory}/payments.db"
+        self.database_file = self._directory / "payments.db"
+        database = database or f"sqlite+aiosqlite:///{self.database_file}"
         self.replicas = [self._replica(command, port, database) for port in ports]
         for node in self.nodes:
             node.wait_until_ready()
@@ -104,8 +105,9 @@ class Stack:
 
     def _nodes(self, binary: str, policy: str, upstreams: list[str]) -> Iterator[Process]:
         (policy_file := self._directory / "policy.toml").write_text(policy)
-        (secret := self._directory / "secret").touch(0o600)
-        secret.write_text(secrets.token_hex())
+        for name in ("secret", "encryption.key"):
+            (secret := self._directory / name).touch(0o600)
+            secret.write_text(secrets.token_hex())
         addresses = {n: f"127.0.0.1:{next(self._ports)}" for n in (1, 2, 3)}
         peers = ",".join(f'{{id={n}, addr="{it}", region="r{n}"}}' for n, it in addresses.items())
         for n, address in addresses.items():
@@ -113,6 +115,7 @@ class Stack:
             (config := self._directory / f"{n}.toml").write_text(f"""
                 cluster = {{ name = "shop", shards = 3, secret_file = "secret", peers = [{peers}] }}
                 node = {{ id = {n}, data_dir = "data-{n}", peer_listen = "{address}" }}
+                encryption = {{ key_file = "encryption.key" }}
                 api = {{ listen = "{api}" }}
                 gateway = {{ listen = "{self.gateways[n - 1]}", upstream = {upstreams} }}
             """)

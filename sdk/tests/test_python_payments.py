@@ -73,6 +73,12 @@ def test_the_example_survives_its_crashes() -> None:
     assert counts == [("1", "1", "0"), ("1", "1", "0"), ("1", "0", "1")]
 
 
+def test_the_example_finishes_without_its_clients() -> None:
+    demo = [sys.executable, EXAMPLE / "demo.py", os.environ["ONCEGATE_BINARY"], "--outage=10"]
+    output = subprocess.check_output(demo, text=True)
+    assert (output.count("outcome-pending"), output.count("Charges: 1. Rows: 1.")) == (2, 4)
+
+
 def test_the_guide_shows_code_that_runs() -> None:
     sources = [EXAMPLE / "app.py", *HERE.glob("test_python_*.py"), HERE / "django_shop.py"]
     code = " ".join(word for it in sources for word in it.read_text().split())
