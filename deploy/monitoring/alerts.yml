@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: "The handler of {{ $labels.operation }} keeps no journal, so resuming has stopped"
 
+      - alert: OncegateStoredRequestsWaiting
+        expr: max by (namespace, job, operation) (max_over_time(oncegate_stored_request_oldest_seconds[5m])) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "A stored request of {{ $labels.operation }} has not finished in 10 minutes"
+
       - alert: OncegateStoredServerErrors
         expr: sum by (namespace, job, operation) (increase(oncegate_stored_server_errors_total[15m])) > 0
         labels: { severity: warning }

@@ -465,6 +465,20 @@ tests:
           - exp_labels: { severity: critical, job: j, instance: a, file: a.pem }
             exp_annotations: { summary: "a.pem on a expires within two days, or has expired" }
 
+  # The gauge leaves out a request during its attempts.
+  - interval: 1m
+    input_series:
+      - series: oncegate_stored_request_oldest_seconds{job="j",operation="pay"}
+        values: 0+60x12 0x10
+    alert_rule_test:
+      - { alertname: OncegateStoredRequestsWaiting, eval_time: 9m, exp_alerts: [] }
+      - alertname: OncegateStoredRequestsWaiting
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, operation: pay }
+            exp_annotations: { summary: "A stored request of pay has not finished in 10 minutes" }
+      - { alertname: OncegateStoredRequestsWaiting, eval_time: 20m, exp_alerts: [] }
+
   # One success without a marker is enough.
   - interval: 1m
     input_series:
