@@ -35,6 +35,8 @@ type JournalRecord struct {
 	holder       sql.NullString
 	key, digest  string
 	began, since int64
+	// starts has the attempt that last started each step.
+	starts map[string]string
 }
 
 // StepRecord is a step that has started.
@@ -64,6 +66,20 @@ func (r *JournalRecord) outcome(name string) outcome {
 		return outcome{step.Result, r.Errors[name]}
 	}
 	return outcome{}
+}
+
+// isBehind reports whether the journal, which may be nil, lacks results that oncegate has seen.
+func (r *JournalRecord) isBehind(request *journalRequest) bool {
+	missing := request.finished
+	if r == nil || r.since < request.since && r.State == "finished" {
+		return missing > 0
+	}
+	for _, step := range r.Steps {
+		if step.Result != nil {
+			missing--
+		}
+	}
+	return r.since == request.since && missing > 0
 }
 
 // Prune deletes the finished and closed journals whose retention has passed, and counts them.
@@ -162,7 +178,7 @@ func (j *Journal) repair(ctx context.Context, request string, change statement, 
 
 func (j *Journal) load(ctx context.Context, key string) (record *JournalRecord, err error) {
 	err = j.pool().use(ctx, func(db session) error {
-		record = &JournalRecord{key: key}
+		record = &JournalRecord{key: key, starts: map[string]string{}}
 		return record.read(ctx, db)
 	})
 	if err != nil || record.State == "" {
@@ -172,7 +188,7 @@ func (j *Journal) load(ctx context.Context, key string) (record *JournalRecord, 
 }
 
 func (r *JournalRecord) read(ctx context.Context, db session) error {
-	var name, kind, sentKey sql.NullString
+	var name, kind, start, sentKey sql.NullString
 	var result, final []byte
 	var ms sql.NullInt64
 	hasDetails := false
@@ -183,10 +199,10 @@ func (r *JournalRecord) read(ctx context.Context, db session) error {
 			step.ProviderKey = providerKey(r.key, r.began, step.Name)
 		}
 		if name.Valid {
-			r.Steps = append(r.Steps, step)
+			r.Steps, r.starts[step.Name] = append(r.Steps, step), start.String
 		}
 		hasDetails = hasDetails || step.Kind == kindKeyedCall || step.Kind == kindFailed
-	}, &r.holder, &r.State, &r.began, &r.since, &r.digest, &name, &kind, &result, &ms)
+	}, &r.holder, &r.State, &r.began, &r.since, &r.digest, &name, &kind, &result, &ms, &start)
 	if err != nil || !hasDetails {
 		return err
 	}

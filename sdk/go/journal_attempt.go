@@ -36,6 +36,8 @@ type progress struct {
 	record     *JournalRecord
 	isFinished bool
 
+	reporter reporter
+
 	mu      sync.Mutex
 	visited map[string]bool
 	// The running steps include those that are waiting for a recorded one.
@@ -104,9 +106,9 @@ func (a *Attempt) finish(status int) (string, error) {
 	switch {
 	case a.failure != nil:
 	case a.running > 0:
-		a.fail(errorf(ErrJournal, "a step is still running"))
+		a.failure = errorf(ErrJournal, "a step is still running")
 	case !isFinal:
-		a.fail(errorf(ErrJournal, "the handler has failed"))
+		a.failure = errorf(ErrJournal, "the handler has failed")
 	case isFirst:
 		if a.fail(a.commit()); a.failure != nil {
 			a.journal.log().Warn("oncegate: a journal was not finished", "error", a.failure)
@@ -116,9 +118,9 @@ func (a *Attempt) finish(status int) (string, error) {
 		if isFirst {
 			a.awaitRunningSteps()
 		}
-		return cmp.Or(a.blocked, markerIncomplete), a.failure
+		return a.reporter.appendTo(cmp.Or(a.blocked, markerIncomplete)), a.failure
 	}
-	return a.tally.marker(status), nil
+	return a.reporter.appendTo(a.tally.marker(status)), nil
 }
 
 // warnIfStuck tells of a failure that only a journal would expose. The caller holds mu.
@@ -142,7 +144,8 @@ func (a *Attempt) commit() error {
 // fail keeps the first error. The caller holds mu.
 func (a *Attempt) fail(err error) {
 	a.failure, a.isRejected = cmp.Or(a.failure, err), false
-	if block, isBlock := details(err).cause.(*BlockedError); isBlock && a.blocked == "" {
+	a.reporter.fail("", err)
+	if block := blockOf(err); block != nil && a.blocked == "" {
 		if a.blocked = markerBlocked; stepName.MatchString(block.Step) {
 			a.blocked += fmt.Sprintf("; step=%q", block.Step)
 		}
@@ -156,9 +159,21 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 	if a.request, err = parseJournalRequest(strings.Join(a.header, ", ")); err != nil {
 		return err
 	}
+	a.reporter.update(func(r *report) {
+		r.isWanted, r.Verify = a.request.wantsReport, a.request.isVerified
+	})
 	if a.values, err = a.request.newAttempt(); err != nil {
 		return err
 	}
+	if err = a.take(ctx); err == nil {
+		a.reporter.update(func(r *report) { r.begin(a.record) })
+	}
+	return err
+}
+
+// take creates the request's journal or takes it over.
+func (a *Attempt) take(ctx context.Context) (err error) {
+	mayBeNew := a.request.finished == 0
 	changes := func(next statement) (isChanged bool) {
 		if err == nil {
 			isChanged, err = a.journal.pool().changes(ctx, next, a.values)
@@ -166,13 +181,13 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 		return isChanged
 	}
 	a.record = &JournalRecord{State: "open", began: a.request.since}
-	if changes(sqlCreate) {
+	if mayBeNew && changes(sqlCreate) {
 		return nil
 	}
 	if a.request.isReleased {
 		changes(sqlRevive)
 	}
-	if !changes(sqlTakeOver) && changes(sqlReplace) {
+	if !changes(sqlTakeOver) && mayBeNew && changes(sqlReplace) {
 		changes(sqlClear)
 	}
 	if err != nil {
@@ -180,14 +195,16 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 	}
 	found, err := a.journal.load(ctx, a.request.key)
 	switch {
+	case err == nil && found.isBehind(a.request):
+		return blocked("", "behind", "finished steps are missing; is this the same database?")
 	case found == nil && (changes(sqlCreate) || err != nil):
 		return err
 	case found == nil:
-		return blocked("", "the request is older than the retention, and has no journal")
+		return blocked("", "pruned", "the request is older than the retention, and has no journal")
 	case found.State == "closed":
-		return blocked("", "an operator has closed the journal")
+		return blocked("", "closed", "an operator has closed the journal")
 	case found.since > a.request.since || found.digest != a.request.digest:
-		return blocked("", "the journal belongs to another request")
+		return blocked("", "reused", "the journal belongs to another request")
 	}
 	a.record, a.isFinished = found, found.State == "finished"
 	return asHolder(a.holds(found), nil)
@@ -209,8 +226,9 @@ func (j *Journal) log() *slog.Logger { return cmp.Or(j.Logger, slog.Default()) }
 // BlockedError is the cause of an [ErrBlocked].
 type BlockedError struct {
 	// Step is empty if the attempt could not begin.
-	Step   string
-	reason string
+	Step string
+	// word stands for the reason in reports.
+	word, reason string
 }
 
 func (e *BlockedError) Error() string {
@@ -220,8 +238,13 @@ func (e *BlockedError) Error() string {
 	return fmt.Sprintf("step %q: %s", e.Step, e.reason)
 }
 
-func blocked(step, reason string) error {
-	return &Error{Kind: ErrBlocked, cause: &BlockedError{step, reason}}
+func blocked(step, word, reason string) error {
+	return &Error{Kind: ErrBlocked, cause: &BlockedError{step, word, reason}}
+}
+
+func blockOf(err error) *BlockedError {
+	block, _ := details(err).cause.(*BlockedError)
+	return block
 }
 
 // attemptSlot passes an attempt from the handler that begins it to the code that finishes it.
@@ -262,6 +285,13 @@ func (s *attemptSlot) fill(a *Attempt) *Attempt {
 
 // seal keeps an attempt from beginning later, and reports whether one has begun.
 func (s *attemptSlot) seal() bool { return s.fill(nil) != nil }
+
+// blame names the handler's own failure in the report.
+func (s *attemptSlot) blame(err error) {
+	if s.seal() {
+		s.attempt.reporter.fail("", err)
+	}
+}
 
 // review follows a handler that has no journal, whose status is not observed.
 func (s *attemptSlot) review() {

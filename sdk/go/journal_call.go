@@ -42,6 +42,9 @@ func Call[T any](
 			return outcome{}, err
 		}
 		return callProvider(ctx, s, func(ctx context.Context) (T, error) {
+			if s.isInterruptedAt("unsendable") {
+				return work(ctx, s.key+"\nx")
+			}
 			return work(ctx, s.key)
 		})
 	})
@@ -83,6 +86,7 @@ func callProvider[T any](
 	if err := s.startCall(ctx); err != nil {
 		return outcome{}, err
 	}
+	s.noteStart()
 	result, err := perform(ctx, s, work)
 	if err == nil {
 		if result != nil && s.request != nil {
@@ -91,7 +95,9 @@ func callProvider[T any](
 		return outcome{result: result}, cmp.Or(s.unrecordable, err)
 	}
 	if _, isUnsent := marked(err).(*unsent); isUnsent {
-		err = errors.Join(err, s.withdraw(ctx))
+		if notWithdrawn := s.withdraw(ctx); notWithdrawn != nil {
+			err = errors.Join(err, notWithdrawn)
+		}
 	} else if final := s.finalForm(err); final != nil {
 		stored, notStored := s.storeError(ctx, sqlFail, final)
 		if !lacksColumns(notStored) {
@@ -102,8 +108,11 @@ func callProvider[T any](
 }
 
 func (s *step) startCall(ctx context.Context) error {
-	if s.request == nil || s.known != nil {
+	if s.request == nil || s.isRenewed {
 		return nil
+	}
+	if s.known != nil {
+		return asHolder(s.journal.pool().changes(ctx, sqlRestart, s.parameters(nil)))
 	}
 	values, isInDoubt := s.parameters(nil), false
 	if s.kind == kindKeyedCall {
@@ -127,6 +136,9 @@ func (s *step) withdraw(ctx context.Context) error {
 	}
 	return persist(ctx, func(ctx context.Context) error {
 		_, err := s.journal.pool().run(ctx, sqlWithdraw, s.parameters(nil))
+		if err == nil {
+			s.notePending()
+		}
 		return err
 	})
 }

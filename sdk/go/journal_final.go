@@ -179,7 +179,7 @@ func isCancellation(err error) bool {
 func (s *step) raise(stored json.RawMessage) error {
 	var final *FinalError
 	if !errors.As(storedError(append([]byte{recordSeparator}, stored...), !s.hasWorked), &final) {
-		return blocked(s.name, "its recorded error cannot be decoded")
+		return blocked(s.name, "unrecordable", "its recorded error cannot be decoded")
 	}
 	for _, rule := range s.rules {
 		var own error

@@ -1,7 +1,9 @@
 package oncegate
 
 import (
+	"cmp"
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -25,6 +27,7 @@ var (
 	headerParameter  = regexp.MustCompile(parameterPattern)
 	headerIdentifier = regexp.MustCompile(`^` + identifierPattern + `$`)
 	headerInteger    = regexp.MustCompile(`^[0-9]{1,15}$`)
+	headerFlag       = regexp.MustCompile(`^(\?[01])?$`)
 	stepName         = regexp.MustCompile(`^[!#-\[\]-~]{1,128}$`)
 )
 
@@ -35,8 +38,12 @@ type journalRequest struct {
 	key, digest                    string
 	since, retentionMs, providerMs int64
 	// restored is 1 or 0.
-	restored   int
-	isReleased bool
+	restored                            int
+	isReleased, wantsReport, isVerified bool
+	// finished is the number of results that the journal must have.
+	finished     int64
+	decision     stepDecision
+	interruption interruption
 }
 
 func parseJournalRequest(header string) (*journalRequest, error) {
@@ -45,31 +52,57 @@ func parseJournalRequest(header string) (*journalRequest, error) {
 	if item == nil {
 		return nil, malformed
 	}
-	given := map[string]string{"restored": "?0", "released": "?0"}
+	p := &parameters{given: map[string]string{"finished": "0"}}
 	for _, parameter := range headerParameter.FindAllStringSubmatch(item[2], -1) {
-		given[parameter[1]] = parameter[2]
-	}
-	flags := map[string]int{"?0": 0, "?1": 1, "": 1}
-	restored, isValid := flags[given["restored"]]
-	released, isFlag := flags[given["released"]]
-	integer := func(name string) int64 {
-		isValid = isValid && headerInteger.MatchString(given[name])
-		value, _ := strconv.ParseInt(given[name], 10, 64)
-		return value
+		p.given[parameter[1]] = cmp.Or(parameter[2], "?1")
 	}
 	request := &journalRequest{
 		key:         item[1],
-		digest:      strings.Trim(given["digest"], `"`),
-		since:       integer("since"),
-		retentionMs: 1000 * integer("retention"),
-		providerMs:  1000 * integer("provider"),
-		restored:    restored,
-		isReleased:  released == 1,
+		digest:      p.read("digest", headerIdentifier),
+		since:       p.integer("since"),
+		retentionMs: 1000 * p.integer("retention"),
+		providerMs:  1000 * p.integer("provider"),
+		finished:    p.integer("finished"),
+		isReleased:  p.flag("released"),
+		wantsReport: p.flag("report"),
+		isVerified:  isVerifying && p.flag("verify"),
 	}
-	if !isValid || !isFlag || !headerIdentifier.MatchString(given["digest"]) {
+	if p.flag("restored") {
+		request.restored = 1
+	}
+	if d := &request.decision; p.given["decision"] != "" {
+		d.action, request.providerMs = p.text("decision"), 1000*p.integer("remembered")
+		d.step, d.start = p.read("step", headerIdentifier), p.read("start", headerIdentifier)
+		if result, err := base64.RawURLEncoding.DecodeString(p.text("result")); err == nil {
+			d.result = result
+		}
+	}
+	if request.isVerified {
+		request.interruption = interruption{p.text("interrupt"), p.text("at")}
+	}
+	if p.isMalformed {
 		return nil, malformed
 	}
 	return request, nil
+}
+
+type parameters struct {
+	given       map[string]string
+	isMalformed bool
+}
+
+func (p *parameters) text(name string) string { return strings.Trim(p.given[name], `"`) }
+
+func (p *parameters) read(name string, form *regexp.Regexp) string {
+	p.isMalformed = p.isMalformed || !form.MatchString(p.given[name])
+	return p.text(name)
+}
+
+func (p *parameters) flag(name string) bool { return p.read(name, headerFlag) == "?1" }
+
+func (p *parameters) integer(name string) int64 {
+	value, _ := strconv.ParseInt(p.read(name, headerInteger), 10, 64)
+	return value
 }
 
 // newAttempt returns the statement parameters of another attempt of the request.

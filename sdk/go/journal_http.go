@@ -2,6 +2,7 @@ package oncegate
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"regexp"
 	"runtime/debug"
@@ -43,6 +44,9 @@ func (j *Journal) Handler(next http.Handler) http.Handler {
 			if hasReturned && r.Context().Err() == nil {
 				marking.mark(http.StatusOK)
 				return
+			}
+			if !hasReturned {
+				slot.blame(panicked{errors.New("the handler panicked")})
 			}
 			marking.mark(http.StatusInternalServerError)
 			if !hasReturned && executionFrom(r.Context()) != nil {

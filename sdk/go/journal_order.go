@@ -37,18 +37,25 @@ func (s *step) enter(ctx context.Context) error {
 	return s.failure
 }
 
-func (s *step) leave(stored outcome, failure error) {
+func (s *step) leave(failure error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
+	s.note(func(it *stepReport) {
+		isOwnError := failure != nil && failure != s.failure && blockOf(failure) == nil
+		if it.end(s.stored); isOwnError && it.State != stateFailed {
+			it.errorReport = describeError(failure)
+		}
+	})
 	switch {
 	case failure != nil:
+		s.reporter.fail(s.name, failure)
 		isAlone := s.running == 0 && len(s.visited) == 1 && len(s.record.Steps) == 0
 		isRejection := s.isRolledBack && isAlone && s.failure == nil
 		if s.fail(failure); isRejection {
 			s.isRejected, details(failure).isOfStep = true, true
 		}
-	case stored.result == nil:
+	case s.stored.result == nil:
 		s.tally.finalErrors++
 	case s.known == nil && s.kind == kindTransaction,
 		s.known != nil && s.known.Kind == kindTransaction:
@@ -105,7 +112,7 @@ func (a *progress) awaitRunningSteps() {
 func (a *progress) checkAllVisited() error {
 	for _, step := range a.record.Steps {
 		if !a.visited[step.Name] {
-			return blocked(step.Name, "an earlier attempt ran it, but this one has not")
+			return blocked(step.Name, "skipped", "an earlier attempt ran it, but this one has not")
 		}
 	}
 	return nil

@@ -30,6 +30,10 @@ var (
 				"ON CONFLICT DO NOTHING", ""),
 			sqlFail:    sharedLock,
 			sqlDiscard: sharedLock,
+			sqlRestart: sharedLock,
+			sqlSettle:  sharedLock,
+			sqlRenew:   sharedLock,
+			sqlForget:  sharedLock,
 		},
 	}
 	// With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal.

@@ -22,10 +22,14 @@ type step struct {
 	*Attempt
 	name, kind, key, fallbackKey string
 	// known is set if an earlier attempt has started the step.
-	known *StepRecord
-	// unrecordable is set if the work's result cannot pass through JSON.
-	unrecordable            error
-	hasWorked, isRolledBack bool
+	known     *StepRecord
+	startedBy string
+	// stored is the outcome that is known to be committed.
+	stored    outcome
+	canDecode func(result []byte) bool
+	// unrecordable is set if the work's result cannot pass through JSON, or verify interrupts it.
+	unrecordable                       error
+	hasWorked, isRolledBack, isRenewed bool
 }
 
 // outcome has the JSON of a result or of a final error. If it has both, the result counts.
@@ -39,22 +43,28 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 	if err := s.enter(ctx); err != nil {
 		return value, err
 	}
-	var stored outcome
-	failure := errorf(ErrWork, "step %q panicked", s.name)
-	defer func() { s.leave(stored, failure) }()
-	stored, err := s.visit(ctx)
-	if err == nil && !stored.isKnown() {
-		stored, err = execute()
+	s.canDecode = func(result []byte) bool {
+		_, err := decodeResult[T](result)
+		return err == nil
+	}
+	failure := errorf(ErrWork, "%w", panicked{fmt.Errorf("step %q panicked", s.name)})
+	defer func() { s.leave(failure) }()
+	err := s.visit(ctx)
+	if err == nil && !s.stored.isKnown() {
+		s.stored, err = execute()
+	}
+	if err == nil {
+		err = s.crashAt("after")
 	}
 	switch {
 	case err != nil:
-	case stored.result == nil:
-		if err = s.raise(stored.final); details(err).Kind == ErrFinal {
+	case s.stored.result == nil:
+		if err = s.raise(s.stored.final); details(err).Kind == ErrFinal {
 			failure = nil
 			return value, err
 		}
 	default:
-		if value, err = decodeResult[T](stored.result); err != nil {
+		if value, err = decodeResult[T](s.stored.result); err != nil {
 			err = errorf(ErrJournal, "the result of step %q cannot be decoded: %w", s.name, err)
 		}
 	}
@@ -62,28 +72,54 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 	return value, err
 }
 
-// visit returns the recorded outcome, which is unknown if the work may run.
-func (s *step) visit(ctx context.Context) (stored outcome, err error) {
-	record := s.record
-	if record.step(s.name) != nil && !record.outcome(s.name).isKnown() {
+// visit finds the recorded outcome, which stays unknown if the work may run.
+func (s *step) visit(ctx context.Context) error {
+	s.adopt(s.record)
+	if err := s.crashAt("before"); err != nil {
+		return err
+	}
+	if s.known != nil && !s.stored.isKnown() {
 		// Its attempt may have recorded or withdrawn it meanwhile.
-		if record, err = s.reload(ctx); err != nil {
-			return stored, err
+		if err := s.refresh(ctx); err != nil {
+			return err
 		}
 	}
-	switch s.known, stored = record.step(s.name), record.outcome(s.name); {
-	case stored.isKnown():
+	isDecided, err := s.decide(ctx)
+	switch {
+	case isDecided || err != nil || s.stored.isKnown():
 	case s.known == nil:
-		repeatsRejection := s.kind == kindTransaction && len(record.Steps) == 0
+		repeatsRejection := s.kind == kindTransaction && len(s.record.Steps) == 0
 		if err = s.awaitRecordedSteps(ctx); err == nil && s.isFinished && !repeatsRejection {
-			err = blocked(s.name, "the journal finished without it")
+			err = blocked(s.name, "new", "the journal finished without it")
 		}
-	case !hasKey(s.known.Kind) || !hasKey(s.kind) || s.known.ProviderKey == "":
-		err = blocked(s.name, "it may have taken effect, and cannot be repeated")
+	case !s.keepsItsKey():
+		err = blocked(s.name, "unrepeatable", "it may have taken effect, and cannot be repeated")
 	case s.known.Age.Milliseconds() >= s.request.providerMs/10*9:
-		err = blocked(s.name, "the provider may have forgotten its key")
+		err = blocked(s.name, "expired", "the provider may have forgotten its key")
 	}
-	return stored, err
+	return err
+}
+
+// keepsItsKey reports whether a started step has a provider key in both the journal and the code.
+func (s *step) keepsItsKey() bool {
+	return hasKey(s.known.Kind) && hasKey(s.kind) && s.known.ProviderKey != ""
+}
+
+func (s *step) adopt(record *JournalRecord) {
+	s.known, s.stored = record.step(s.name), record.outcome(s.name)
+	if s.startedBy = record.starts[s.name]; s.known == nil {
+		s.notePending()
+	} else {
+		s.note(func(it *stepReport) { *it = record.describe(*s.known) })
+	}
+}
+
+func (s *step) refresh(ctx context.Context) error {
+	record, err := s.reload(ctx)
+	if err == nil {
+		s.adopt(record)
+	}
+	return err
 }
 
 func (s *step) reload(ctx context.Context) (*JournalRecord, error) {
@@ -96,10 +132,15 @@ func perform[T any](
 	ctx context.Context, s *step, work func(context.Context) (T, error),
 ) (result []byte, err error) {
 	var value T
-	s.hasWorked = true
+	if s.hasWorked = true; s.isInterruptedAt("error") {
+		return nil, errInjected
+	}
 	asWork(func() { value, err = work(context.WithValue(ctx, workKey{s.progress}, true)) })
 	if err != nil {
 		return nil, err
+	}
+	if s.unrecordable = s.crashAt("inside"); s.unrecordable != nil {
+		return nil, nil
 	}
 	stored := storedForm(&value)
 	if result, err = marshal(stored); err == nil {
@@ -107,7 +148,7 @@ func perform[T any](
 	}
 	if err != nil {
 		const advice = "its result cannot be recorded (%v); return only the fields that you need"
-		s.unrecordable = blocked(s.name, fmt.Sprintf(advice, err))
+		s.unrecordable = blocked(s.name, "unrecordable", fmt.Sprintf(advice, err))
 	} else if field := lostField(reflect.ValueOf(stored)); field != "" {
 		s.warnOnce("a result is recorded without the unexported field " + field)
 	}
@@ -142,7 +183,10 @@ func (s *step) storeError(ctx context.Context, write statement, final []byte) (o
 	if lacksColumns(err) {
 		s.warnOnce(migrationAdvice)
 	}
-	return stored, err
+	if err != nil {
+		return outcome{}, err
+	}
+	return stored, nil
 }
 
 // startStatement names the newer columns only if the step needs them, so older tables still work.

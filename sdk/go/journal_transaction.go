@@ -38,8 +38,11 @@ func (t *transaction) run(ctx context.Context) (outcome, error) {
 		}
 		return t.startLimited(ctx, conn, tx)
 	})
+	if err == nil {
+		return outcome{result: t.result}, nil
+	}
 	if t.refusal == nil {
-		return outcome{result: t.result}, err
+		return outcome{}, err
 	}
 	final := t.finalForm(t.refusal)
 	if final == nil {
@@ -90,7 +93,7 @@ func (t *transaction) execute(ctx context.Context, tx *sql.Tx) (err error) {
 	case t.unrecordable != nil:
 		return t.unrecordable
 	case t.isFinished:
-		return blocked(t.name, "the request was rejected, but the step would now succeed")
+		return blocked(t.name, "new", "the request was rejected, but the step would now succeed")
 	case t.request != nil:
 		db, values := session{t.journal.pool(), tx}, object{"result": string(t.result)}
 		if err := asHolder(db.changes(ctx, sqlRecord, t.parameters(values))); err != nil {

@@ -88,6 +88,7 @@ func Execute[K Key, T any](
 	}()
 	value, err := work(ctx, held.grant)
 	if err != nil {
+		held.grant.slot.blame(err)
 		err = classify(err, j.policy)
 		isClassified = true
 		return Outcome[T]{}, fail(held, err)

@@ -5,8 +5,11 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -41,9 +44,10 @@ func needsOneDialect(t *testing.T) {
 	}
 }
 
-func begin(t *testing.T, j *oncegate.Journal) (*oncegate.Attempt, error) {
+func begin(t *testing.T, j *oncegate.Journal, more ...string) (*oncegate.Attempt, error) {
 	const header = `%q; since=%d; digest="d"; retention=9999; provider=9999`
-	return j.BeginHeader(background, []string{fmt.Sprintf(header, t.Name(), since)})
+	line := fmt.Sprintf(header, t.Name(), since) + strings.Join(more, "")
+	return j.BeginHeader(background, []string{line})
 }
 
 func number(db *sql.DB, query string) (value int) {
@@ -184,4 +188,57 @@ func TestWorkerEndsWithItsRejection(t *testing.T) {
 	})
 	_, err := oncegate.Run(background, oncegate.NewInMemory(), "payouts", "k", 1, work, policy)
 	expect(t, errors.Is(err, oncegate.ErrFinal), true)
+}
+
+// This compiles only while the released structs have exactly their released fields.
+var (
+	_ = oncegate.Journal(struct {
+		DB          *sql.DB
+		IdleTimeout time.Duration
+		Logger      *slog.Logger
+	}{})
+	_ = oncegate.StepRecord(struct {
+		Name, Kind, ProviderKey string
+		Result                  json.RawMessage
+		Age                     time.Duration
+	}{})
+)
+
+type report struct {
+	Finished        int
+	Error, Decision string
+	Steps           []struct{ State, Start string }
+}
+
+func reportOf(attempt *oncegate.Attempt) (it report) {
+	_, encoded, _ := strings.Cut(attempt.Finish(500), "; report=")
+	decoded := must(base64.RawURLEncoding.DecodeString(strings.Trim(encoded, `"`)))
+	return *must(&it, json.Unmarshal(decoded, &it))
+}
+
+func TestOperatorsResultMustHaveTheStepsType(t *testing.T) {
+	j := newJournal(t, 1)
+	send := func(decision string) report {
+		attempt := must(begin(t, j, "; report", decision))
+		_, _ = oncegate.CallOnce(background, attempt, "mail", func(context.Context) (int, error) {
+			return 0, fmt.Errorf("wrapped: %w", &declined{})
+		})
+		return reportOf(attempt)
+	}
+	first := send("")
+	expect(t, first.Error, "main.declined")
+	const happened = `; decision=happened; step="mail"; start=%q; remembered=1; result=%q`
+	for _, it := range [][2]string{{`"seven"`, "refused"}, {"7", "applied"}} {
+		result := base64.RawURLEncoding.EncodeToString([]byte(it[0]))
+		expect(t, send(fmt.Sprintf(happened, first.Steps[0].Start, result)).Decision, it[1])
+	}
+}
+
+func TestResultThatWasNotCommittedIsNotReported(t *testing.T) {
+	attempt := must(begin(t, newJournal(t, 1), "; report"))
+	_, _ = oncegate.Transaction(background, attempt, "save",
+		func(_ context.Context, tx *sql.Tx) (int, error) { return 1, tx.Rollback() })
+	it := reportOf(attempt)
+	expect(t, it.Finished, 0)
+	expect(t, it.Steps[0].State, "pending")
 }

@@ -20,16 +20,16 @@ import (
 var journal oncegate.Journal
 
 type plan struct {
-	ID, Run                string
-	Steps                  []step
-	Status, Reject         int
-	Catch, Throw, Together bool
+	ID, Run                         string
+	Steps                           []step
+	Status, Reject                  int
+	Catch, Throw, Together, Details bool
 }
 
 type step struct {
 	Kind, Name string
 	Key        *string
-	Final      bool
+	Final      any
 	Undo       []step
 }
 
@@ -76,7 +76,10 @@ func (p plan) step(ctx context.Context, attempt *oncegate.Attempt, it step) (any
 		}
 		return result, err
 	}
-	if it.Final {
+	switch it.Final {
+	case "all":
+		attempt = attempt.FinalOn(oncegate.ErrorAs[*declined](nil), oncegate.ErrorAs[error](nil))
+	case true:
 		attempt = attempt.FinalOn(oncegate.ErrorAs[*declined](nil))
 	}
 	switch it.Kind {
@@ -123,6 +126,9 @@ func (p plan) inOrder(
 }
 
 func (p plan) follow(ctx context.Context, attempt *oncegate.Attempt) (results object, err error) {
+	if p.Details {
+		attempt.ReportDetails()
+	}
 	var shared sync.Map
 	if p.Together {
 		ended := make(chan error)
