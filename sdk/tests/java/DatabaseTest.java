@@ -3,10 +3,13 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.List;
 import java.util.Optional;
 import java.util.UUID;
@@ -239,6 +242,53 @@ final class DatabaseTest {
         .run(id, 1, grant -> db.journal().begin(grant).transaction("debit", int.class, it -> {
           throw new IllegalStateException("insufficient funds");
         })));
+  }
+
+  @Test
+  void anEnclosedStepIsReportedAsOpenUntilItsTransactionCommits() throws Exception {
+    Journal journal = new Database().journal();
+    String decision = "";
+    for (int commits : new int[] {0, 1}) {
+      Attempt attempt = journal.beginHeader(header + "; report" + decision);
+      db.transactionTemplate.execute(status -> {
+        if (commits == 0) {
+          status.setRollbackOnly();
+        }
+        return attempt.transaction("save", int.class, this::save);
+      });
+      JsonNode report = reportOf(attempt.finish(500).orElseThrow());
+      assertEquals(List.of(commits, commits), List.of(report.get("finished").asInt(), rows()));
+      decision = decide("again", report);
+    }
+  }
+
+  @Test
+  void anOperatorsResultMustHaveTheStepsType() throws Exception {
+    Attempt first = db.journal().beginHeader(header + "; report");
+    assertThrows(NumberFormatException.class,
+        () -> first.callOnce("mail", int.class, () -> Integer.parseInt("")));
+    String request = header + decide("happened", reportOf(first.finish(500).orElseThrow()));
+    Attempt withObject = db.journal().beginHeader(request + "; result=\"e30\"");
+    assertFails("unusable", () -> withObject.callOnce("mail", int.class, () -> 0));
+    Attempt withSeven = db.journal().beginHeader(request + "; result=\"Nw\"");
+    assertEquals(7, withSeven.callOnce("mail", int.class, () -> 0));
+  }
+
+  @Test
+  void theExceptionOfAnAttemptThatCannotBeginHasItsReport() throws Exception {
+    var error = assertThrows(JournalException.Blocked.class,
+        () -> db.journal().beginHeader(header + "; report; finished=1"));
+    assertEquals("behind", reportOf(error.marker()).get("reason").asText());
+  }
+
+  private static JsonNode reportOf(String marker) throws Exception {
+    String encoded = marker.split("; report=")[1].replace("\"", "");
+    return new ObjectMapper().readTree(Base64.getUrlDecoder().decode(encoded));
+  }
+
+  private static String decide(String action, JsonNode report) {
+    return "; decision=%s; step=%s; start=%s; remembered=1"
+        .formatted(action, report.at("/steps/0/name"), report.at("/steps/0/start"));
   }
 
   private int save(Connection connection) {

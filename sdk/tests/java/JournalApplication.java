@@ -103,6 +103,9 @@ final class JournalApplication extends HttpServlet {
   }
 
   private static Object follow(String id, JsonNode plan, Attempt attempt) throws Exception {
+    if (plan.path("details").asBoolean()) {
+      attempt.reportDetails();
+    }
     String run = plan.path("run").asText();
     Map<String, Object> results = Collections.synchronizedMap(new LinkedHashMap<>());
     Handler handler = new Handler(id, run, plan.path("catch").asBoolean(), attempt, results);
@@ -155,7 +158,11 @@ final class JournalApplication extends HttpServlet {
     }
 
     private Object perform(JsonNode step, String name) throws Exception {
-      Attempt view = step.path("final").asBoolean() ? attempt.finalOn(Declined.class) : attempt;
+      Attempt view = switch (step.path("final").asText()) {
+        case "all" -> attempt.finalOn(Exception.class);
+        case "true" -> attempt.finalOn(Declined.class);
+        default -> attempt;
+      };
       Map<String, String> keyless = Map.of("run", run, "name", name);
       Attempt.Work<String, Object, IOException> keyed =
           key -> effect(Map.of("run", run, "name", name, "key", key));

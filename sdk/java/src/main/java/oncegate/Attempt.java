@@ -43,6 +43,15 @@ public final class Attempt {
   }
 
   /**
+   * Adds the first 200 characters of each result and exception message to what operators see of an
+   * unfinished request. The cluster stores them, so they must hold no secrets.
+   */
+  public Attempt reportDetails() {
+    progress.report.includeDetails();
+    return this;
+  }
+
+  /**
    * Returns a view of the attempt whose steps record exceptions of this class, as they do any
    * {@link FinalException}. Every attempt then throws a copy, which the handler may catch to run
    * further steps and finish. Name only exceptions that prove that the step has had no effect.

@@ -40,6 +40,13 @@ final class AttemptSlot {
     }
   }
 
+  /** Names the handler's own failure in the report. */
+  void blame(Throwable error) {
+    if (error != null) {
+      seal().ifPresent(it -> it.progress.report.failed(null, error));
+    }
+  }
+
   Optional<String> finish(int status) {
     return seal().flatMap(it -> it.finish(status));
   }

@@ -24,23 +24,30 @@ final class CallStep extends RunningStep {
   @Override
   StoredOutcome execute() throws Exception {
     String key = kind.equals(Recorder.CALL_ONCE) ? null : chooseKey();
-    if (recorder != null && known == null) {
-      commitIntent();
+    if (recorder != null) {
+      if (known == null) {
+        commitIntent();
+      } else if (renewedKey == null) {
+        recorder.restart(name);
+      }
+      report.started(name, recorder.attempt(), key);
     }
     Object value;
     try {
-      value = work.run(key);
+      value = invoke(work, key != null && isInterruptedAt("unsendable") ? key + "\nx" : key);
     } catch (Exception error) {
       if (ErrorPolicy.isNothingSent(error, started)) {
         withdraw();
       }
       return settle(error, Statements.FAIL, key);
     }
+    crashAt("inside");
     String result = encode(value);
     if (result != null && recorder != null) {
       result = recorder.storeResult(name, result);
     }
     if (unrecordable != null) {
+      report.ended(name, new StoredOutcome(result, null));
       throw unrecordable;
     }
     return new StoredOutcome(result, null);
@@ -48,7 +55,7 @@ final class CallStep extends RunningStep {
 
   private String chooseKey() {
     if (known != null) {
-      return known.providerKey().orElseThrow();
+      return renewedKey == null ? known.providerKey().orElseThrow() : renewedKey;
     }
     if (kind.equals(Recorder.KEYED_CALL)) {
       if (ownKey == null || !KEY.matcher(ownKey).matches()) {
@@ -87,6 +94,7 @@ final class CallStep extends RunningStep {
   private void withdraw() {
     if (recorder != null && kind.equals(Recorder.CALL_ONCE)) {
       recorder.withdraw(name);
+      report.pending(name, kind);
     }
   }
 }

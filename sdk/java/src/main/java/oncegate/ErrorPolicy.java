@@ -34,7 +34,7 @@ record ErrorPolicy(Map<Class<?>, Function<Throwable, RuntimeException>> rules) {
   /** Returns a NothingSentException, a FinalException, or null if the outcome is unknown. */
   RuntimeException classify(Throwable thrown, long workStarted) {
     List<Throwable> causes = causes(thrown);
-    Throwable error = causes.stream().filter(it -> !isWrapper(it)).findFirst().orElse(thrown);
+    Throwable error = unwrap(thrown);
     if (error instanceof NothingSentException || error instanceof FinalException) {
       return isFromNestedRun(error, workStarted) ? null : (RuntimeException) error;
     }
@@ -47,6 +47,10 @@ record ErrorPolicy(Map<Class<?>, Function<Throwable, RuntimeException>> rules) {
       }
     }
     return null;
+  }
+
+  static Throwable unwrap(Throwable thrown) {
+    return causes(thrown).stream().filter(it -> !isWrapper(it)).findFirst().orElse(thrown);
   }
 
   static boolean isNothingSent(Throwable thrown, long workStarted) {

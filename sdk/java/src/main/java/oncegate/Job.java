@@ -37,6 +37,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
       });
       return store(lease, result);
     } catch (Throwable error) {
+      lease.grant().slot().blame(error);
       fail(lease, error, policy.classify(error, started));
       ErrorPolicy.escape(error);
       throw error;

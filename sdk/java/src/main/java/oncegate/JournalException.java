@@ -5,6 +5,9 @@ import java.util.Optional;
 /** The journal was misused or could not be reached, so the attempt cannot finish. */
 @SuppressWarnings("serial")
 public class JournalException extends OncegateException {
+  /** Set if the exception has kept an attempt from beginning. */
+  String markerWithReport;
+
   JournalException(String message) {
     super(message);
   }
@@ -16,16 +19,23 @@ public class JournalException extends OncegateException {
 
   /** Returns the Idempotency-Journal response header for this exception. */
   public String marker() {
+    return markerWithReport == null ? verdict() : markerWithReport;
+  }
+
+  String verdict() {
     return Attempt.INCOMPLETE;
   }
 
   /** Continuing could repeat an effect, so an operator must resolve the request. */
   public static final class Blocked extends JournalException {
+    /** Stands for the reason in reports. */
+    final String word;
     private final String step;
 
-    Blocked(String step, String reason) {
+    Blocked(String step, String word, String reason) {
       super("the request is blocked" + (step == null ? "" : " on step " + step) + ": " + reason);
       this.step = step;
+      this.word = word;
     }
 
     /** Returns the step, or nothing if the attempt could not begin. */
@@ -34,7 +44,7 @@ public class JournalException extends OncegateException {
     }
 
     @Override
-    public String marker() {
+    String verdict() {
       return Attempt.isStepName(step) ? "blocked; step=\"" + step + "\"" : "blocked";
     }
   }

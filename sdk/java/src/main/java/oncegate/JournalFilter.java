@@ -101,6 +101,7 @@ public final class JournalFilter implements Filter {
     /** Responds here, because a container may drop the headers when it handles an exception. */
     @Override
     boolean failed(Throwable error, boolean hasBegun) throws IOException {
+      slot.blame(error);
       Optional<String> marker = slot.finish(500);
       if (marker.isEmpty() || !reset()) {
         return false;

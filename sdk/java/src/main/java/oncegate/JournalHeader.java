@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -17,9 +18,16 @@ record JournalHeader(
     long retention,
     long provider,
     boolean isRestored,
-    boolean isReleased) {
+    boolean isReleased,
+    boolean wantsReport,
+    long finished,
+    Optional<Decision> decision,
+    boolean isVerified,
+    String interrupt,
+    String at) {
   static final String NAME = "idempotency-journal";
 
+  private static final boolean IS_VERIFYING = "1".equals(System.getenv("ONCEGATE_VERIFY"));
   private static final Pattern IDENTIFIER = Pattern.compile("\"([ !#-\\[\\]-~]{1,128})\"");
   private static final Pattern INTEGER = Pattern.compile("([0-9]{1,15})");
   private static final Pattern FLAG = Pattern.compile("\\?([01])");
@@ -29,17 +37,33 @@ record JournalHeader(
 
   static JournalHeader parse(String header) {
     Matcher item = match(ITEM, header.strip(), "value");
-    Map<String, String> given = new HashMap<>(Map.of("restored", "?0", "released", "?0"));
+    Map<String, String> given = new HashMap<>(Map.of("finished", "0"));
     PARAMETER.matcher(item.group(2)).results()
         .forEach(it -> given.put(it.group(1), it.group(2) == null ? "?1" : it.group(2)));
+    Optional<Decision> decision = Optional.ofNullable(given.get("decision")).map(it -> new Decision(
+        it,
+        read(given, "step", IDENTIFIER),
+        read(given, "start", IDENTIFIER),
+        text(given, "result")));
+    String provider = read(given, decision.isPresent() ? "remembered" : "provider", INTEGER);
     return new JournalHeader(
         item.group(1),
         read(given, "digest", IDENTIFIER),
         Long.parseLong(read(given, "since", INTEGER)),
         1000 * Long.parseLong(read(given, "retention", INTEGER)),
-        1000 * Long.parseLong(read(given, "provider", INTEGER)),
-        read(given, "restored", FLAG).equals("1"),
-        read(given, "released", FLAG).equals("1"));
+        1000 * Long.parseLong(provider),
+        flag(given, "restored"),
+        flag(given, "released"),
+        flag(given, "report"),
+        Long.parseLong(read(given, "finished", INTEGER)),
+        decision,
+        IS_VERIFYING && flag(given, "verify"),
+        text(given, "interrupt"),
+        text(given, "at"));
+  }
+
+  boolean interrupts(String step, String point) {
+    return isVerified && at.equals(step) && interrupt.equals(point);
   }
 
   /** The key has the form of a random UUID, which some providers require. */
@@ -61,6 +85,14 @@ record JournalHeader(
         "expires_at", since + retention,
         "restored", isRestored ? 1 : 0,
         "attempt", UUID.randomUUID().toString().replace("-", ""));
+  }
+
+  private static boolean flag(Map<String, String> given, String name) {
+    return given.containsKey(name) && read(given, name, FLAG).equals("1");
+  }
+
+  private static String text(Map<String, String> given, String name) {
+    return given.getOrDefault(name, "").replace("\"", "");
   }
 
   private static String read(Map<String, String> given, String name, Pattern form) {

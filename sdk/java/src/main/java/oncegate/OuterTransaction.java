@@ -50,13 +50,15 @@ final class OuterTransaction {
 
   private void ended(boolean isCommitted) {
     if (!isCommitted || isAborted) {
-      Blocked loss = new Blocked(step.name, "the transaction around it did not commit; " + REMEDY);
+      Blocked loss = new Blocked(
+          step.name, "unrepeatable", "the transaction around it did not commit; " + REMEDY);
       Background.LOG.log(Level.WARNING, "writes of step " + step.name + " may be lost; " + REMEDY);
       step.progress.retract(loss);
       return;
     }
     try {
-      step.recorder.storeResult(step.name, result);
+      String first = step.recorder.storeResult(step.name, result);
+      step.report.ended(step.name, new StoredOutcome(first, null));
     } catch (JournalException error) {
       // The writes are durable, so this attempt may still finish.
       Background.LOG.log(Level.WARNING, "the result of step " + step.name + " is lost", error);

@@ -18,6 +18,7 @@ final class Progress {
   private static final long VISIT_MILLIS = 1000;
   private static final long DRAIN_NANOS = 5 * Protocol.SECOND;
 
+  final Report report = new Report();
   /** Null if the request has no journal, as the recorder then is. */
   private final String header;
   private final Set<String> visited = new HashSet<>();
@@ -43,9 +44,17 @@ final class Progress {
 
   void begin(Connections pool) {
     try {
-      recorder = header == null ? null : new Recorder(pool, JournalHeader.parse(header));
+      if (header != null) {
+        JournalHeader request = JournalHeader.parse(header);
+        report.requested(request);
+        recorder = new Recorder(pool, request);
+        report.began(recorder.journal());
+      }
     } catch (RuntimeException error) {
       fail("the attempt could not begin", error);
+      if (error instanceof JournalException own) {
+        own.markerWithReport = report.appendTo(own.verdict());
+      }
       throw error;
     }
   }
@@ -101,7 +110,11 @@ final class Progress {
   /** Returns whether the failure is a rejection, after which the attempt may still finish. */
   synchronized boolean leaveFailed(Throwable error, boolean isRolledBack) {
     boolean isAlone = failure == null && visited.size() == 1 && recorded().isEmpty();
-    fail("the step " + running.remove(Thread.currentThread()) + " has failed", error);
+    String name = running.remove(Thread.currentThread());
+    if (error != failure) {
+      report.failed(name, error);
+    }
+    fail("the step " + name + " has failed", error);
     isRejected = isRolledBack && isAlone;
     announce();
     return isRejected;
@@ -151,10 +164,10 @@ final class Progress {
       fail("a step was rolled back", loss);
     }
     if (!running.isEmpty() || recorder == null) {
-      fail("a step is still running");
+      stop("a step is still running");
       awaitOtherThreads(isFirst ? DRAIN_NANOS : 0);
     } else if (!isFinal(status)) {
-      fail("the handler has failed");
+      stop("the handler has failed");
     } else if (isFirst && mayFinish(status)) {
       failure = null;
       try {
@@ -165,7 +178,8 @@ final class Progress {
         fail("the journal was not finished", error);
       }
     }
-    return Optional.of(failure == null ? completeMarker(status) : failure.marker());
+    String marker = failure == null ? completeMarker(status) : failure.verdict();
+    return Optional.of(report.appendTo(marker));
   }
 
   /** Tells of a failure that only a journal would expose. */
@@ -214,7 +228,7 @@ final class Progress {
   private void checkAllVisited() {
     for (String name : recorded()) {
       if (!visited.contains(name)) {
-        throw new Blocked(name, "an earlier attempt ran it, but this one has not");
+        throw new Blocked(name, "skipped", "an earlier attempt ran it, but this one has not");
       }
     }
   }
@@ -224,6 +238,12 @@ final class Progress {
     notifyAll();
   }
 
+  /** Keeps the attempt from finishing, with no exception to report. */
+  private void stop(String reason) {
+    isRejected = false;
+    failure = failure == null ? new JournalException(reason) : failure;
+  }
+
   private void fail(String misuse) {
     fail(misuse, new JournalException(misuse));
   }
@@ -231,6 +251,7 @@ final class Progress {
   /** Keeps the first block, or else the first failure. */
   private synchronized void fail(String context, Throwable error) {
     isRejected = false;
+    report.failed(null, error);
     if (failure == null || error instanceof Blocked && !(failure instanceof Blocked)) {
       failure = error instanceof JournalException own ? own : new JournalException(context, error);
     }

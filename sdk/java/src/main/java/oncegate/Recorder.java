@@ -4,7 +4,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import oncegate.Journal.Step;
 import oncegate.JournalException.Blocked;
 import oncegate.JournalException.Superseded;
 
@@ -16,7 +15,7 @@ final class Recorder {
   static final String KEYED_CALL = "keyed_call";
   static final String FAILED = "failed";
 
-  private static final Set<String> KEYED = Set.of(CALL, KEYED_CALL);
+  static final Set<String> KEYED = Set.of(CALL, KEYED_CALL);
 
   private final Connections pool;
   private final JournalHeader request;
@@ -28,13 +27,18 @@ final class Recorder {
     this.pool = pool;
     this.request = request;
     own = request.newAttempt();
-    journal = pool.use(it -> create(it).or(() -> takeOver(it)).or(() -> create(it))).orElseThrow(
-        () -> new Blocked(null, "it is older than the retention, and has no journal"));
+    if (request.finished() > 0) {
+      journal = pool.use(this::takeOver).filter(it -> !it.isBehind(request)).orElseThrow(() ->
+          new Blocked(null, "behind", "finished steps are missing; is this the same database?"));
+    } else {
+      journal = pool.use(it -> create(it).or(() -> takeOver(it)).or(() -> create(it))).orElseThrow(
+          () -> new Blocked(null, "pruned", "it is older than the retention, and has no journal"));
+    }
     if (journal.state().equals("closed")) {
-      throw new Blocked(null, "an operator has closed the journal");
+      throw new Blocked(null, "closed", "an operator has closed the journal");
     }
     if (journal.since() > request.since() || !journal.digest().equals(request.digest())) {
-      throw new Blocked(null, "the journal belongs to another request");
+      throw new Blocked(null, "reused", "the journal belongs to another request");
     }
     asHolder(own.get("attempt").equals(journal.holder()));
   }
@@ -54,13 +58,12 @@ final class Recorder {
         .orElseThrow(Superseded::new);
   }
 
-  void checkRepeatable(Step known, String kind) {
-    if (!KEYED.contains(known.kind()) || !KEYED.contains(kind) || known.providerKey().isEmpty()) {
-      throw new Blocked(known.name(), "it may have taken effect, and cannot be repeated");
-    }
-    if (known.age().toMillis() >= request.provider() / 10 * 9) {
-      throw new Blocked(known.name(), "the provider may have forgotten its key");
-    }
+  JournalHeader request() {
+    return request;
+  }
+
+  String attempt() {
+    return own.get("attempt").toString();
   }
 
   String providerKey(String name) {
@@ -71,6 +74,14 @@ final class Recorder {
     Map<String, Object> step = step(name, Map.of("kind", kind));
     step.put("provider_key", key);
     asHolder(session.changes(statement, step));
+  }
+
+  void restart(String name) {
+    asHolder(changes(Statements.RESTART, name, Map.of()));
+  }
+
+  boolean changes(String statement, String name, Map<String, ?> values) {
+    return pool.changes(statement, step(name, values));
   }
 
   void withdraw(String name) {
@@ -113,10 +124,9 @@ final class Recorder {
   }
 
   private Optional<StoredJournal> create(Session session) {
-    String holder = own.get("attempt").toString();
     long since = request.since();
-    StoredJournal empty =
-        new StoredJournal(holder, "open", since, since, request.digest(), Map.of(), Map.of());
+    StoredJournal empty = new StoredJournal(
+        attempt(), "open", since, since, request.digest(), Map.of(), Map.of(), Map.of());
     return session.changes(Statements.CREATE, own) ? Optional.of(empty) : Optional.empty();
   }
 
@@ -124,7 +134,8 @@ final class Recorder {
     if (request.isReleased()) {
       session.run(Statements.REVIVE, own);
     }
-    if (!session.changes(Statements.TAKE_OVER, own) && session.changes(Statements.REPLACE, own)) {
+    if (!session.changes(Statements.TAKE_OVER, own) && request.finished() == 0
+        && session.changes(Statements.REPLACE, own)) {
       session.run(Statements.CLEAR, own);
     }
     return StoredJournal.load(session, request.key());

@@ -10,6 +10,7 @@ import oncegate.JournalException.Blocked;
 abstract class RunningStep {
   final Journal journal;
   final Progress progress;
+  final Report report;
   final FinalRules rules;
   /** Null if the request has no journal. */
   final Recorder recorder;
@@ -19,6 +20,11 @@ abstract class RunningStep {
   private final Type type;
   /** Null unless an earlier attempt has started the step. */
   Step known;
+  String startedBy;
+  StoredOutcome outcome = StoredOutcome.UNKNOWN;
+  /** Set if a decision has started the call again. */
+  String renewedKey;
+  boolean awaitsOuterCommit;
   /** Set if the work's result cannot pass through JSON. */
   Blocked unrecordable;
   boolean isRolledBack;
@@ -27,6 +33,7 @@ abstract class RunningStep {
   RunningStep(Attempt attempt, String name, String kind, Type type) {
     journal = attempt.journal;
     progress = attempt.progress;
+    report = progress.report;
     rules = attempt.rules;
     recorder = progress.recorder();
     this.name = name;
@@ -39,14 +46,20 @@ abstract class RunningStep {
 
   final <T> T run() {
     progress.enter(name);
-    StoredOutcome outcome;
     T value = null;
     Throwable refusal = null;
     try {
+      if (recorder == null || !recorder.journal().steps().containsKey(name)) {
+        report.pending(name, kind);
+      }
       journal.checkOutsideTransaction(name);
-      outcome = recorder == null ? StoredOutcome.UNKNOWN : visit();
+      if (recorder != null) {
+        visit();
+      }
       isReplayed = outcome.isKnown();
       outcome = isReplayed ? outcome : execute();
+      report.ended(name, awaitsOuterCommit ? new StoredOutcome(null, outcome.error()) : outcome);
+      crashAt("after");
       if (outcome.result() == null) {
         refusal = rebuild(outcome.error());
       } else {
@@ -76,15 +89,15 @@ abstract class RunningStep {
             + " loses content in JSON; return a record with the fields that you need");
       }
     } catch (IllegalArgumentException | OncegateException | StackOverflowError error) {
-      unrecordable = new Blocked(name, "its result cannot be recorded (" + error.getMessage()
-          + "); return a record with the fields that you need");
+      unrecordable = new Blocked(name, "unrecordable", "its result cannot be recorded ("
+          + error.getMessage() + "); return a record with the fields that you need");
     }
     return result;
   }
 
   final Throwable rebuild(String error) {
-    return rules.rebuild(error, isReplayed, journal.errorValues())
-        .orElseThrow(() -> new Blocked(name, "its recorded error cannot be decoded"));
+    return rules.rebuild(error, isReplayed, journal.errorValues()).orElseThrow(
+        () -> new Blocked(name, "unrecordable", "its recorded error cannot be decoded"));
   }
 
   /** Records an exception if it is final, and throws it otherwise. */
@@ -115,26 +128,77 @@ abstract class RunningStep {
     recorder.start(session, isPlain ? Statements.START : Statements.START_WITH, name, kind, ownKey);
   }
 
-  private <T> T decode(String result) {
+  final <T> T decode(String result) {
     return journal.values().decode(result.getBytes(UTF_8), type);
   }
 
-  private StoredOutcome visit() {
-    StoredJournal stored = recorder.journal();
-    if (stored.steps().containsKey(name) && !stored.outcome(name).isKnown()) {
-      // Its attempt may have recorded or withdrawn it meanwhile.
-      stored = journal.pool().use(recorder::reload);
+  /** Returns whether a started step has a provider key in both the journal and the code. */
+  final boolean keepsItsKey() {
+    return Recorder.KEYED.contains(known.kind()) && Recorder.KEYED.contains(kind)
+        && known.providerKey().isPresent();
+  }
+
+  /** Returns whether {@code oncegate verify} has asked for this fault. */
+  final boolean isInterruptedAt(String point) {
+    boolean isAsked = recorder != null && recorder.request().interrupts(name, point);
+    if (isAsked) {
+      report.interrupted();
     }
+    return isAsked;
+  }
+
+  /** Leaves the database as if the process had died at this point. */
+  final void crashAt(String point) {
+    if (isInterruptedAt(point)) {
+      throw new JournalException("oncegate verify has interrupted the step " + name);
+    }
+  }
+
+  final <A> Object invoke(Attempt.Work<A, ?, ?> work, A argument) throws Exception {
+    if (isInterruptedAt("error")) {
+      throw new RuntimeException("oncegate verify has injected this error");
+    }
+    return work.run(argument);
+  }
+
+  final void refresh() {
+    StoredJournal stored = journal.pool().use(recorder::reload);
+    adopt(stored);
+    if (known == null) {
+      report.pending(name, kind);
+    } else {
+      report.loaded(stored, known);
+    }
+  }
+
+  private void adopt(StoredJournal stored) {
     known = stored.steps().get(name);
+    startedBy = stored.starts().get(name);
+    outcome = stored.outcome(name);
+  }
+
+  /** Finds the recorded outcome, which stays unknown if the work may run. */
+  private void visit() {
+    crashAt("before");
+    adopt(recorder.journal());
+    if (known != null && !outcome.isKnown()) {
+      refresh(); // Its attempt may have recorded or withdrawn it meanwhile.
+    }
+    var decision = recorder.request().decision().filter(it -> it.step().equals(name));
+    if (decision.isPresent() && decision.get().applyTo(this) || outcome.isKnown()) {
+      return;
+    }
     if (known == null) {
       progress.awaitRecordedSteps();
-      boolean repeatsRejection = kind.equals(Recorder.TRANSACTION) && stored.steps().isEmpty();
+      boolean repeatsRejection =
+          kind.equals(Recorder.TRANSACTION) && recorder.journal().steps().isEmpty();
       if (recorder.isFinished() && !repeatsRejection) {
-        throw new Blocked(name, "the journal finished without it");
+        throw new Blocked(name, "new", "the journal finished without it");
       }
-    } else if (!stored.outcome(name).isKnown()) {
-      recorder.checkRepeatable(known, kind);
+    } else if (!keepsItsKey()) {
+      throw new Blocked(name, "unrepeatable", "it may have taken effect, and cannot be repeated");
+    } else if (known.age().toMillis() >= recorder.request().provider() / 10 * 9) {
+      throw new Blocked(name, "expired", "the provider may have forgotten its key");
     }
-    return stored.outcome(name);
   }
 }

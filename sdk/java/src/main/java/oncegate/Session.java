@@ -17,11 +17,9 @@ record Session(Connection connection) {
   private static final String NOW_MYSQL =
       "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)";
   /** With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal. */
-  private static final Map<String, String> MYSQL = Map.of(
-      Statements.DISCARD, Statements.DISCARD.replace("FOR UPDATE", "LOCK IN SHARE MODE"),
-      Statements.FAIL, Statements.FAIL.replace("FOR UPDATE", "LOCK IN SHARE MODE"),
-      Statements.CREATE, Statements.CREATE.replace("INSERT", "INSERT IGNORE")
-          .replace("WHERE", "FROM DUAL WHERE").replace("ON CONFLICT DO NOTHING", ""));
+  private static final Pattern INNER_LOCK = Pattern.compile("FOR UPDATE(?=\\s*\\))");
+  private static final String CREATE_MYSQL = Statements.CREATE.replace("INSERT", "INSERT IGNORE")
+      .replace("WHERE", "FROM DUAL WHERE").replace("ON CONFLICT DO NOTHING", "");
   private static final Pattern PLACEHOLDER = Pattern.compile(":([a-z_]+)");
 
   interface Reader<T> {
@@ -95,7 +93,8 @@ record Session(Connection connection) {
 
   private PreparedStatement prepare(String statement) throws SQLException {
     String text = isMySql()
-        ? MYSQL.getOrDefault(statement, statement).replace("NOW_MS", NOW_MYSQL)
+        ? INNER_LOCK.matcher(statement.equals(Statements.CREATE) ? CREATE_MYSQL : statement)
+            .replaceAll("LOCK IN SHARE MODE").replace("NOW_MS", NOW_MYSQL)
         : statement.replace("NOW_MS", NOW);
     return connection.prepareStatement(PLACEHOLDER.matcher(text).replaceAll("?"));
   }

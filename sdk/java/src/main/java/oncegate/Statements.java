@@ -90,7 +90,7 @@ final class Statements {
 
   static final String LOAD = """
       SELECT j.holder, j.state, j.began, j.since, j.digest,
-          s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms
+          s.name, s.kind, s.result, NOW_MS - s.started_at AS age_ms, s.started_by
       FROM oncegate_journals j
       LEFT JOIN oncegate_steps s ON s.journal_key = j.journal_key AND s.began = j.began
       WHERE j.journal_key = :key
@@ -126,6 +126,47 @@ final class Statements {
   static final String FAIL = """
       UPDATE oncegate_steps SET kind = 'failed', error = :error, provider_key = :provider_key
       WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+          )
+      """;
+
+  static final String RESTART = """
+      UPDATE oncegate_steps SET started_by = :attempt
+      WHERE journal_key = :key AND began = :began AND name = :name
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+          )
+      """;
+
+  static final String SETTLE = """
+      UPDATE oncegate_steps SET result = :result
+      WHERE journal_key = :key AND began = :began AND name = :name
+          AND started_by = :start AND result IS NULL AND kind <> 'failed'
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+          )
+      """;
+
+  static final String RENEW = """
+      UPDATE oncegate_steps
+      SET kind = 'keyed_call', provider_key = :provider_key, started_by = :attempt,
+          started_at = NOW_MS
+      WHERE journal_key = :key AND began = :began AND name = :name
+          AND started_by = :start AND result IS NULL AND kind <> 'failed'
+          AND EXISTS (
+              SELECT 1 FROM oncegate_journals
+              WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE
+          )
+      """;
+
+  static final String FORGET = """
+      DELETE FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began AND name = :name
+          AND started_by = :start AND result IS NULL AND kind <> 'failed'
           AND EXISTS (
               SELECT 1 FROM oncegate_journals
               WHERE journal_key = :key AND holder = :attempt AND state = 'open' FOR UPDATE

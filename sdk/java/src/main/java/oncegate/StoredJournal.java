@@ -17,13 +17,16 @@ record StoredJournal(
     long since,
     String digest,
     Map<String, Step> steps,
+    Map<String, String> starts,
     Map<String, String> errors) {
 
   static Optional<StoredJournal> load(Session session, String key) {
     Map<String, Step> steps = new LinkedHashMap<>();
+    Map<String, String> starts = new HashMap<>();
     return session.query(Statements.LOAD, Map.of("key", key), row -> {
       if (row.getString("name") != null) {
         steps.put(row.getString("name"), step(key, row));
+        starts.put(row.getString("name"), row.getString("started_by"));
       }
       return new StoredJournal(
           row.getString("holder"),
@@ -32,6 +35,7 @@ record StoredJournal(
           row.getLong("since"),
           row.getString("digest"),
           steps,
+          starts,
           new HashMap<>());
     }).stream().findFirst().map(it -> it.withDetails(session, key));
   }
@@ -40,6 +44,14 @@ record StoredJournal(
     return steps.containsKey(name)
         ? new StoredOutcome(steps.get(name).result().orElse(null), errors.get(name))
         : StoredOutcome.UNKNOWN;
+  }
+
+  /** Returns whether it lacks results that oncegate has seen. */
+  boolean isBehind(JournalHeader request) {
+    long results = steps.values().stream().filter(it -> it.result().isPresent()).count();
+    return since == request.since()
+        ? results < request.finished()
+        : since < request.since() && state.equals("finished");
   }
 
   private StoredJournal withDetails(Session session, String key) {

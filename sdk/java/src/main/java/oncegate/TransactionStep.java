@@ -15,7 +15,6 @@ final class TransactionStep extends RunningStep {
   private final boolean isEnclosed = journal.adapter() == null && Spring.isUndecided();
   /** Whether the JdbcTemplates of the journal's source join the step, without an adapter. */
   private boolean isShared = journal.adapter() == null && Spring.HAS_ONLY_JDBC && !isEnclosed;
-  private boolean awaitsOuterCommit;
   private boolean isEntered;
   /** Set once only the commit is left. */
   private String result;
@@ -72,6 +71,7 @@ final class TransactionStep extends RunningStep {
           + "; it must begin a transaction of its own, in the journal's database");
     }
     if (awaitsOuterCommit) {
+      report.started(name, recorder.attempt(), null);
       OuterTransaction.recordAfterCommit(this, result);
     }
     return new StoredOutcome(result, null);
@@ -174,11 +174,12 @@ final class TransactionStep extends RunningStep {
     }
     Object value;
     try {
-      value = work.run(session.connection());
+      value = invoke(work, session.connection());
     } catch (Exception error) {
       workError = error;
       throw error;
     }
+    crashAt("inside");
     if (Spring.sourcesInUse().size() > 1) {
       Background.warnOnce(name, "the work has used another DataSource, whose writes do not commit"
           + " with the step; give Journal.transactions the transaction manager of that source");
@@ -188,7 +189,7 @@ final class TransactionStep extends RunningStep {
     if (unrecordable != null) {
       throw unrecordable;
     } else if (repeatsRejection) {
-      throw new Blocked(name, "the request was rejected, but the step would now succeed");
+      throw new Blocked(name, "new", "the request was rejected, but the step would now succeed");
     } else if (recorder == null || awaitsOuterCommit) {
       // If the work swallowed an error, this fails, whereas a commit could silently roll back.
       session.checkUsable();

@@ -1,0 +1,162 @@
+package oncegate;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.Base64;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import oncegate.Journal.Step;
+import oncegate.JournalException.Blocked;
+
+/** What an attempt tells the operator about its steps, in its marker. */
+final class Report {
+  private static final int BYTES_MAX = 1500;
+  private static final int VERIFY_BYTES_MAX = 12_000;
+  private static final int STEP_BYTES_MIN = 20;
+  private static final int TYPE_MAX = 64;
+  private static final int DETAIL_MAX = 200;
+
+  private final ObjectNode head = JsonNodeFactory.instance.objectNode();
+  private final Map<String, ObjectNode> steps = new LinkedHashMap<>();
+  private boolean isWanted;
+  private boolean hasBegun;
+  private boolean hasDetails;
+
+  synchronized void requested(JournalHeader request) {
+    isWanted = request.wantsReport();
+    if (request.isVerified()) {
+      head.put("verify", true);
+    }
+  }
+
+  synchronized void began(StoredJournal journal) {
+    hasBegun = true;
+    journal.steps().values().forEach(step -> loaded(journal, step));
+  }
+
+  synchronized void includeDetails() {
+    hasDetails = true;
+  }
+
+  synchronized void decided(String fate) {
+    head.put("decision", fate);
+  }
+
+  synchronized void interrupted() {
+    head.put("interrupted", true);
+  }
+
+  synchronized void loaded(StoredJournal journal, Step step) {
+    pending(step.name(), step.kind());
+    started(step.name(), journal.starts().get(step.name()), step.providerKey().orElse(null));
+    ended(step.name(), journal.outcome(step.name()));
+  }
+
+  synchronized void pending(String name, String kind) {
+    ObjectNode step = head.objectNode().put("name", name).put("state", "pending");
+    if (!kind.equals(Recorder.FAILED)) {
+      step.put("kind", kind.equals(Recorder.KEYED_CALL) ? Recorder.CALL : kind);
+    }
+    steps.put(name, step);
+  }
+
+  synchronized void started(String name, String attempt, String key) {
+    ObjectNode step = steps.get(name).put("state", "open").put("start", attempt);
+    if (key != null) {
+      step.put("key", key);
+    }
+  }
+
+  /** Takes only an outcome that is committed, because a later attempt must find every result. */
+  synchronized void ended(String name, StoredOutcome outcome) {
+    ObjectNode step = steps.get(name);
+    if (outcome.result() != null) {
+      step.put("state", "finished").remove("start");
+      step.put("result", cut(outcome.result(), DETAIL_MAX));
+    } else if (outcome.error() != null) {
+      JsonNode error = Json.parse(outcome.error().getBytes(UTF_8));
+      step.put("state", "failed").remove(List.of("start", "kind"));
+      describe(step, error.path("type").asText(), error.path("message").asText());
+    }
+  }
+
+  /** Keeps the first block, or else the first failure. The name is null outside a step. */
+  synchronized void failed(String name, Throwable thrown) {
+    Throwable error = ErrorPolicy.unwrap(thrown);
+    if (error instanceof Blocked block) {
+      if (!head.has("reason")) {
+        head.put("reason", block.word).remove(List.of("step", "error", "message"));
+        block.step().ifPresent(it -> head.put("step", it));
+      }
+      return;
+    }
+    Class<?> type = error.getClass();
+    String typeName = (type.isAnonymousClass() ? type.getSuperclass() : type).getSimpleName();
+    if (steps.containsKey(name) && !steps.get(name).has("error")) {
+      describe(steps.get(name), typeName, error.getMessage());
+    }
+    if (!head.has("reason") && !head.has("error")) {
+      describe(name == null ? head : head.put("step", name), typeName, error.getMessage());
+    }
+  }
+
+  /** Adds the report to a marker, if the server has asked for it. */
+  synchronized String appendTo(String marker) {
+    if (!head.has("verify") && (!isWanted || marker.startsWith(Attempt.COMPLETE))) {
+      return marker;
+    }
+    ObjectNode report = head.deepCopy();
+    if (!marker.equals(Attempt.INCOMPLETE)) {
+      report.remove(List.of("error", "message"));
+    }
+    ArrayNode list = report.arrayNode();
+    if (hasBegun) {
+      steps.values().forEach(step -> list.add(step.deepCopy()));
+      report.put("finished", list.findValues("result").size()).set("steps", list);
+    }
+    shrink(report, list, head.has("verify") ? VERIFY_BYTES_MAX : BYTES_MAX);
+    String encoded = Base64.getUrlEncoder().withoutPadding().encodeToString(Json.bytes(report));
+    return marker + "; report=\"" + encoded + "\"";
+  }
+
+  private void shrink(ObjectNode report, ArrayNode list, int limit) {
+    for (String detail : List.of("result", "message")) {
+      if (!hasDetails || exceeds(report, limit)) {
+        report.remove(detail);
+        list.forEach(step -> ((ObjectNode) step).remove(detail));
+      }
+    }
+    for (boolean isOpen : List.of(false, true)) {
+      for (int index = list.size() - 1; index >= 0 && exceeds(report, limit); index--) {
+        JsonNode step = list.get(index);
+        if (step.has("start") == isOpen && !step.get("name").equals(report.get("step"))) {
+          list.remove(index);
+          report.put("omitted", steps.size() - list.size());
+        }
+      }
+    }
+  }
+
+  private static boolean exceeds(JsonNode report, int bytes) {
+    int least = report.path("steps").size() * STEP_BYTES_MIN;
+    return least > bytes || Json.bytes(report).length > bytes;
+  }
+
+  private static void describe(ObjectNode target, String type, String message) {
+    target.put("error", cut(type, TYPE_MAX));
+    if (message != null && !message.isEmpty()) {
+      target.put("message", cut(message, DETAIL_MAX));
+    }
+  }
+
+  /** Also replaces unpaired surrogates, with which the server could not decode the report. */
+  private static String cut(String text, int length) {
+    int[] kept = text.codePoints().limit(length).toArray();
+    return new String(new String(kept, 0, kept.length).getBytes(UTF_8), UTF_8);
+  }
+}
