@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
 # sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
-# MariaDB, MySQL and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and
+# MariaDB, MySQL, Chromium and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and
 # Java that .ci/install lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
@@ -17,7 +17,7 @@ tools=$ONCEGATE_TOOLS/sdk
 work=$(mktemp -d)
 trap 'wait; rm -rf "$work"' EXIT
 cd "$root"
-git ls-files -z --cached --others --exclude-standard sdk examples docs/{reference/journal,guides/{resume,webhooks}}.md |
+git ls-files -z --cached --others --exclude-standard sdk examples docs/{reference/journal,guides/{callers,resume,webhooks}}.md |
     xargs -0 cp --parents -t "$work"
 export PYTHONPATH=$work/site-packages
 
@@ -39,7 +39,7 @@ python_package() (
 typescript_package() (
     export npm_config_loglevel=error npm_config_audit=false npm_config_fund=false
     local orms=$ONCEGATE_TOOLS/orms/node_modules
-    scripts/test-tools.sh orms
+    scripts/test-tools.sh orms callers
     cd "$work/sdk/typescript"
     npm ci --ignore-scripts
     npm pack --pack-destination "$work"
@@ -52,6 +52,7 @@ typescript_package() (
     echo '{"type": "module"}' >package.json
     npm install --legacy-peer-deps "$work"/*.tgz
     ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
+        "$ONCEGATE_TOOLS"/callers/node_modules/{axios,ky,playwright-core} \
         "$orms"/{@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,stripe,typeorm}
     sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
     # Generating needs no migration engine, so none is downloaded.

@@ -1,0 +1,210 @@
+"""The fetch wrapper, the httpx transports and the settings of the callers' guide."""
+
+import os
+import pickle
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from functools import cache
+from itertools import islice
+
+import httpx
+import pytest
+from callers import BODY, Api, Front, Json, guide, node, with_asyncio, with_httpx, with_urllib3
+from harness import HERE, free_ports, http, wait_for
+from oncegate.httpx import OutcomeUnknownError
+
+Pay = Callable[..., Json]
+PYTHON = {"python": with_httpx, "asyncio": with_asyncio, "python-urllib3": with_urllib3}
+WRAPPERS = ["python", "asyncio", "typescript-fetch", "typescript-chromium"]
+LIBRARIES = [*WRAPPERS, "typescript-axios", "typescript-ky"]
+wrappers = pytest.mark.parametrize("client", WRAPPERS)
+libraries = pytest.mark.parametrize("client", LIBRARIES)
+everyone = pytest.mark.parametrize("client", [*LIBRARIES, "python-urllib3"])
+PAID = {"status": 201, "text": "paid"}
+ALICE = {"authorization": "Bearer alice"}
+OPERATIONS = """
+[[operation]]
+match = "POST /slow"
+answer_within = "1s"
+
+[[operation]]
+match = "POST /paypal"
+profile = "paypal"
+retention = "1d"
+
+[[operation]]
+match = "POST /exempt"
+protect = false
+"""
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with closing(Api()) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def gateway(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    policy = tmp_path_factory.mktemp("callers") / "policy.toml"
+    cors = f'cors.origins = ["{api.url}"]\n'
+    policy.write_text(cors + (HERE / "policy.toml").read_text() + OPERATIONS)
+    listen, admin = (f"127.0.0.1:{port}" for port in islice(free_ports(), 2))
+    command = [os.environ["ONCEGATE_BINARY"], "dev", "--nodes=1", "--policy", policy]
+    command += ["--listen", listen, "--api", admin, "--upstream", api.url]
+    with subprocess.Popen(command, cwd=policy.parent) as process:
+        try:
+            wait_for(lambda: process.poll() or http.get(f"http://{admin}/readyz").is_success)
+            assert process.poll() is None
+            yield f"http://{listen}"
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def start(api: Api) -> Iterator[Callable[[str], Pay]]:
+    with ExitStack() as stack:
+        yield cache(
+            lambda name: PYTHON.get(name) or stack.enter_context(node(name.split("-")[1], api.url))
+        )
+
+
+@pytest.fixture
+def front(gateway: str, api: Api) -> Iterator[Front]:
+    with closing(Front()) as server:
+        api.reset()
+        server.reset(gateway, api)
+        yield server
+        api.may_reply.set()
+
+
+@pytest.fixture
+def pay(client: str, start: Callable[[str], Pay], front: Front) -> Pay:
+    def pay(path: str = "/pay", key: str | None = None, **options: object) -> Json:
+        headers = ALICE | ({"idempotency-key": key} if key else {})
+        command = {"method": "POST", "url": front.url + path, "headers": headers}
+        return start(client)(command | options)
+
+    return pay
+
+
+@everyone
+def test_lost_and_cut_responses_execute_once(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = ["lose", "cut", (502, [], "proxy")]
+    assert (pay(), api.executions) == (PAID, 1)
+    assert front.keys == [front.keys[0]] * 4
+    assert (pay(), api.executions) == (PAID, 2)
+
+
+@everyone
+def test_call_outlasts_a_request_in_progress(pay: Pay, front: Front, api: Api) -> None:
+    api.may_reply.clear()
+    assert (pay("/slow"), api.executions) == (PAID, 1)
+    assert 409 in front.statuses
+
+
+@everyone
+def test_stored_errors_are_not_retried(pay: Pay, front: Front, api: Api) -> None:
+    for status in (409, 500):
+        front.faults, api.replies = ["lose"], [(status, [], "no")]
+        assert pay() == {"status": status, "text": "no"}
+    assert front.statuses == [409, 409, 500, 500]
+
+
+@libraries
+def test_body_and_key_survive_redirects(client: str, pay: Pay, front: Front, api: Api) -> None:
+    moved = (307, [("location", "/pay")], "")
+    for n, body in enumerate(["form", "stream"] + ["request"] * ("axios" not in client), 1):
+        front.faults, front.bodies, front.keys = [moved, "lose", moved], [], []
+        assert (pay(body=body), api.executions) == (PAID, n)
+        assert len(set(front.bodies)) == len(set(front.keys)) == 1
+        assert BODY in front.bodies[3]
+
+
+@libraries
+def test_refusal_does_not_hide_an_earlier_attempt(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = ["lose", (307, [("location", "/pay")], ""), "expire", (403, [], "firewall")]
+    assert pay() == {"unknown": (key := front.keys[0]), "status": 401}
+    assert pay(key=key) == {"unknown": key, "status": 403}
+    assert (pay(key=key), api.executions) == (PAID, 1)
+
+
+@wrappers
+def test_refusal_after_see_other_is_unknown(pay: Pay, front: Front, api: Api) -> None:
+    front.faults, api.replies = ["none", (404, [], "")], [(303, [("location", "/receipt")], "")]
+    assert pay() == {"unknown": front.keys[0], "status": 404}
+    assert (pay(key=front.keys[0]), api.executions) == ({"status": 200, "text": "page"}, 1)
+
+
+@wrappers
+def test_first_refusal_is_returned(client: str, pay: Pay, front: Front) -> None:
+    assert "key-too-long" in pay(key="k" * 300)["text"]
+    front.faults = ["expire"]
+    result = pay()
+    assert (result["status"], "unknown" in result) == (401, "chromium" in client)
+    assert front.statuses == [400, 401]
+
+
+@wrappers
+def test_indeterminate_key_ends_the_retries(pay: Pay, front: Front, api: Api) -> None:
+    api.replies = [(200, [("idempotency-outcome", "unknown")], "")]
+    assert pay("/stripe") == {"unknown": front.keys[0], "status": 409}
+    assert api.executions == 1
+
+
+@wrappers
+def test_no_retry_precedes_retry_after(pay: Pay, front: Front, api: Api, key: str) -> None:
+    for later in ("3600", "Fri, 01 Jan 2100 00:00:00 GMT"):
+        api.replies = [(429, [("retry-after", it)], "") for it in ("soon", later)]
+        assert pay(key=key) == {"unknown": key, "status": 429}
+    assert api.executions == 4
+
+
+@wrappers
+def test_stalled_response_meets_timeout_and_deadline(pay: Pay, front: Front, key: str) -> None:
+    front.faults = ["stall", "stall"]
+    assert pay(key=key, deadline=1) == {"unknown": key, "status": None}
+    assert (pay(key=key, timeout=1), front.api.executions) == (PAID, 1)
+
+
+@pytest.mark.parametrize("client", LIBRARIES[1:])
+def test_abort_reports_the_key(pay: Pay, front: Front, api: Api) -> None:
+    api.may_reply.clear()
+    assert pay(abort=f"{api.url}/started") == {"unknown": front.keys[0], "status": None}
+    assert len(front.keys) == 1
+
+
+@wrappers
+def test_event_stream_is_returned_before_its_end(pay: Pay, front: Front, api: Api) -> None:
+    front.faults, api.replies = ["stall"], [(200, [("content-type", "text/event-stream")], "")]
+    assert (pay(), len(front.keys)) == ({"status": 200}, 1)
+
+
+@wrappers
+def test_key_goes_in_the_chosen_header(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = ["lose"]
+    assert (pay("/paypal", header="PayPal-Request-Id")["text"], api.executions) == ("paid", 1)
+    assert front.keys == [None, None]
+
+
+@wrappers
+def test_unprotected_requests_are_not_retried(pay: Pay, front: Front, api: Api) -> None:
+    api.replies = [(503, [], "busy")] * 2
+    assert (pay(method="PUT"), front.keys) == ({"status": 503, "text": "busy"}, [None])
+    assert (pay("/exempt"), api.executions) == ({"unknown": front.keys[1], "status": 503}, 2)
+
+
+def test_refused_connection_stays_an_httpx_error() -> None:
+    url = f"http://127.0.0.1:{next(free_ports())}"
+    with pytest.raises(httpx.ConnectError):
+        with_httpx({"method": "POST", "url": url, "headers": {}, "deadline": 0.5})
+
+
+def test_unknown_outcome_passes_between_processes(front: Front) -> None:
+    front.faults = ["lose", "expire"]
+    with pytest.raises(OutcomeUnknownError) as raised:
+        guide()["client"].post(f"{front.url}/pay", headers=ALICE)
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert error.key == front.keys[0]
+    assert error.code == error.last_response.json()["code"] == "unauthenticated"

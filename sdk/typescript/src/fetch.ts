@@ -1,0 +1,196 @@
+// A `fetch` for the callers of a protected API. It imports nothing, so that it runs in browsers.
+
+export interface FetchOptions {
+  /** The time for a call, including its retries. The default is two minutes. */
+  deadlineMs?: number;
+  /** The time after which one attempt counts as lost. The default is 40 seconds. */
+  attemptTimeoutMs?: number;
+  /** The header that carries the key. The default is `Idempotency-Key`. */
+  header?: string;
+  /** Makes the key of a call that has none. The default is 128 random bits in hexadecimal. */
+  newKey?: () => string;
+  /** Sends each attempt. The default is the global `fetch`. */
+  fetch?: typeof fetch;
+}
+
+/** The request may have executed, or may still do so. Send it again only with the same `key`. */
+export class OutcomeUnknownError extends Error {
+  override name = "OutcomeUnknownError";
+  readonly key: string;
+  // axios would take a property named `response` for its own.
+  /** It does not describe the earlier attempts. */
+  readonly lastResponse?: Response;
+
+  constructor(key: string, options: { lastResponse?: Response; cause?: unknown } = {}) {
+    super(`the request may have executed; send it again only with the key ${key}`, options);
+    this.key = key;
+    this.lastResponse = options.lastResponse;
+  }
+}
+
+type Input = Parameters<typeof fetch>[0];
+type Send = (signal: AbortSignal) => Promise<Response>;
+
+/** What one attempt shows. A refusal says nothing about the other attempts. */
+interface Verdict {
+  kind: "outcome" | "refusal" | "unknown";
+  isRetryable: boolean;
+}
+
+const LOST: Verdict = { kind: "unknown", isRetryable: true };
+const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
+const TIMER_MAX_MS = 2 ** 31 - 1;
+const UNRESOLVED_MAX = 10_000;
+const IS_BROWSER = "document" in globalThis || "importScripts" in globalThis;
+
+/** The latest keys with an unknown outcome, which a refusal of a later call does not change. */
+const unresolved = new Set<string>();
+/** Some versions of Node.js cancel a response's body when they collect its clone. */
+const clones = new WeakMap<Response, Response>();
+
+/**
+ * Returns a `fetch` that gives each `POST` and `PATCH` a key, unless it has one, and retries it
+ * until its outcome is known. Use it only for routes that oncegate protects.
+ */
+export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
+  const { deadlineMs = 120_000, attemptTimeoutMs = 40_000, header = "Idempotency-Key" } = options;
+  const { fetch: send = fetch, newKey = randomKey } = options;
+  if (!(deadlineMs > 0 && attemptTimeoutMs > 0)) {
+    throw new RangeError("deadlineMs and attemptTimeoutMs must be positive");
+  }
+  return async (input, init) => {
+    const given = input instanceof Request ? input : undefined;
+    if (!/^(POST|PATCH)$/i.test(init?.method ?? given?.method ?? "")) return send(input, init);
+    const signal = init?.signal === undefined ? given?.signal : init.signal;
+    const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal);
+    const { url, headers, ...rest } = await call.within(deadlineMs, () => freeze(input, init));
+    const ownKey = headers.get(header);
+    const key = ownKey ?? newKey();
+    headers.set(header, key);
+    const resend: Send = (signal) => send(given ?? url, { ...rest, headers, signal });
+    return call.run(resend, key, ownKey !== null);
+  };
+}
+
+/** Encodes the body once, because a stream can be read only once and a form's boundary varies. */
+async function freeze(
+  input: Input,
+  init?: RequestInit,
+): Promise<RequestInit & { url: string; headers: Headers }> {
+  // Not every browser accepts a stream in a request.
+  if (init?.body instanceof ReadableStream) {
+    init = { ...init, body: await new Response(init.body).blob() };
+  }
+  const request = new Request(input, init);
+  if (request.mode === "no-cors") throw new TypeError("a no-cors request cannot carry a key");
+  const { url, referrer, referrerPolicy } = request;
+  const [method, headers] = [request.method.toUpperCase(), new Headers(request.headers)];
+  const body = new Blob([await request.arrayBuffer()]);
+  return { ...init, url, method, headers, body, referrer, referrerPolicy };
+}
+
+class Call {
+  constructor(
+    private readonly deadline: number,
+    private readonly attemptTimeoutMs: number,
+    private readonly signal?: AbortSignal | null,
+  ) {}
+
+  async run(send: Send, key: string, isOwnKey: boolean): Promise<Response> {
+    let mayHaveRun = false;
+    let response: Response | undefined;
+    let cause: unknown;
+    let verdict: Verdict;
+    for (let retries = 0; ; retries++) {
+      let pauseMs = Math.min(200 * 2 ** retries, 5000) * (1 - Math.random() / 2);
+      try {
+        response = await this.attempt(send);
+        [verdict, cause] = [classify(response), undefined];
+        pauseMs = Math.max(pauseMs, retryAfterMs(response));
+      } catch (error) {
+        // Even a refused connection proves nothing, because it may have followed a redirect.
+        [verdict, cause] = [LOST, error];
+      }
+      if (response && verdict.kind === "outcome") {
+        unresolved.delete(key);
+        return response;
+      }
+      mayHaveRun ||= verdict.kind === "unknown" || unresolved.has(key);
+      if (!verdict.isRetryable || performance.now() + pauseMs >= this.deadline) break;
+      await this.within(pauseMs, () => new Promise(() => {})).catch(() => {});
+      if (this.signal?.aborted) break;
+    }
+    // Another process may have sent the caller's own key.
+    if (response && !mayHaveRun && !(isOwnKey && verdict.isRetryable)) {
+      this.signal?.throwIfAborted();
+      return response;
+    }
+    unresolved.add(key);
+    const [oldest] = unresolved;
+    if (unresolved.size > UNRESOLVED_MAX) unresolved.delete(oldest);
+    if (this.signal?.aborted) cause = this.signal.reason;
+    throw new OutcomeUnknownError(key, { lastResponse: response, cause });
+  }
+
+  /** Rejects once the time has passed or the caller has aborted, even if the work goes on. */
+  async within<T>(ms: number, work: (controller: AbortController) => Promise<T>): Promise<T> {
+    this.signal?.throwIfAborted();
+    const controller = new AbortController();
+    const abort = (): void =>
+      controller.abort(this.signal?.reason ?? new DOMException("timed out", "TimeoutError"));
+    const aborted = new Promise<never>((_, reject) => {
+      controller.signal.addEventListener("abort", () => reject(controller.signal.reason as Error));
+    });
+    const timer = setTimeout(abort, Math.min(ms, TIMER_MAX_MS));
+    this.signal?.addEventListener("abort", abort);
+    try {
+      return await Promise.race([aborted, work(controller)]);
+    } finally {
+      clearTimeout(timer);
+      this.signal?.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Waits for the body too, so that a response that is cut short is retried. */
+  private attempt(send: Send): Promise<Response> {
+    const ms = Math.min(this.attemptTimeoutMs, this.deadline - performance.now());
+    return this.within(Math.max(ms, 0), async (controller) => {
+      const response = await send(controller.signal);
+      if (response.ok && STREAM.test(response.headers.get("content-type") ?? "")) {
+        this.signal?.addEventListener("abort", () => controller.abort(this.signal?.reason));
+      } else {
+        const clone = response.clone();
+        clones.set(response, clone);
+        await clone.arrayBuffer();
+      }
+      return response;
+    });
+  }
+}
+
+function classify({ status, headers, redirected }: Response): Verdict {
+  const problem = headers.get("idempotency-problem")?.split(/; */);
+  const isStored = headers.has("idempotent-replayed") || headers.has("idempotency-expires");
+  if (problem ? problem.includes("executed=yes") : isStored || status < 400) {
+    return { kind: "outcome", isRetryable: false };
+  }
+  const isTransient = status > 501 || [408, 425, 429].includes(status);
+  const isRetryable = problem?.includes("retryable=?1") ??
+    (isTransient && headers.get("idempotency-status") !== "ignored");
+  const isRefused = problem?.includes("executed=no") ?? (status < 500 && status !== 408);
+  // A handler may redirect after its work, and a browser silently resends after a reset.
+  const mayHideAnAttempt =
+    redirected || (IS_BROWSER && (isRetryable || (problem && [401, 403].includes(status))));
+  return { kind: isRefused && !mayHideAnAttempt ? "refusal" : "unknown", isRetryable };
+}
+
+function retryAfterMs({ headers }: Response): number {
+  const value = headers.get("retry-after") ?? "";
+  return (/^\d+$/.test(value) ? Number(value) * 1000 : Date.parse(value) - Date.now()) || 0;
+}
+
+/** A page that was not served over HTTPS lacks `crypto.randomUUID`. */
+function randomKey(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (it) => it.toString(16).padStart(2, "0")).join("");
+}
