@@ -3,6 +3,11 @@
 #
 # usage: scripts/soak.sh [--bin FILE] [--dir DIR] [--scale FACTOR] [large] [many] [expiry]
 # --help lists every option. Without --bin or ONCEGATE_BIN, a release build of oncegate is made.
+#
+# A stall, a lost or changed key, diverged replicas, or a failed restart or shutdown fails the run.
+# These targets are only reported: the last tenth has 0.6 of the throughput of the second; a node
+# uses at most 1 GiB, restarts within 20 s and catches up under load; and in a full run of `expiry`,
+# record count and disk use level off.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
