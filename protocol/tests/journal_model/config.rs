@@ -1,11 +1,63 @@
 //! The rules that can be removed, and the runs.
+//!
+//! # The cluster's rules
+//!
+//! - Every attempt has the same journal key and `since`, also after the release of an unknown
+//!   outcome and under a former name. *Prevents:* a retry replaces its own finished journal, and
+//!   runs every step again.
+//! - The journal key omits the home and the shard set. *Prevents:* after a resharding and a
+//!   restore, a request has two journals.
+//! - A request that the backup lacks or has as unfinished carries `restored`. *Prevents:* a retry
+//!   passes for a new request.
+//! - A freed key keeps `restored` unless its journal is known to be finished. *Prevents:* the retry
+//!   after an unsent or rejected attempt passes for a new request.
+//! - That request is quarantined, unless every policy since the backup resumed and named it alike.
+//!   *Prevents:* the lost cluster used another journal key, or none.
+//! - A rejection without a marker counts only on the first attempt, and never with `restored`.
+//!   *Prevents:* a 403 is stored although an earlier attempt has charged.
+//! - A resend is a new execution whose claim can only succeed its own previous grant. *Prevents:*
+//!   the gateway starts a new request after the key was freed.
+//! - A rejection that follows effects, and that a default releases, passes its journal on to an
+//!   identical retry. *Prevents:* the retry gets new provider keys, and charges again.
+//! - A request that began while its handler seemed to keep no journal is not resumed. *Prevents:*
+//!   the handler finds an empty journal, and runs again.
+//!
+//! # The handler's rules
+//!
+//! - A later `since` replaces a finished journal and continues an unfinished one. An earlier one is
+//!   refused. *Prevents:* a new request gets the results of the previous one, or an old attempt
+//!   runs in the new journal.
+//! - A journal with another digest is never continued. *Prevents:* after a restore, a reused key
+//!   gets another request's results.
+//! - A journal is pruned only a retention after it has finished, and an older request without one
+//!   is blocked. *Prevents:* a retry finds no journal, and starts again.
+//! - Only the attempt that began last starts a step or finishes, and a finished journal starts no
+//!   step. *Prevents:* one attempt charges while another rejects the request.
+//! - A call is recorded before it is made, and is withdrawn only if it sent nothing. *Prevents:* a
+//!   crash hides a call that took effect.
+//! - A started call is repeated only while its provider remembers the key. *Prevents:* the provider
+//!   executes it twice.
+//! - A transaction step commits its effects and its row together. *Prevents:* a crash between the
+//!   two repeats the effects.
+//! - While a recorded step is unvisited, no step starts and the journal does not finish.
+//!   *Prevents:* a deploy renames a step, which runs again.
+//! - An attempt cannot finish while a step runs, or after an error that is not final. The rollback
+//!   of a first step is final. *Prevents:* a timeout after the charge becomes a rejection.
+//! - Only the holder records a final error, and never over a result. *Prevents:* a superseded
+//!   attempt's decline hides its successor's charge.
+//! - A step keeps its provider key, and older clients block on an application's key or an error.
+//!   *Prevents:* a deploy repeats a call under another key, or runs a refused step.
+//! - The retry of a released rejection reopens its journal only once. *Prevents:* a frozen attempt
+//!   continues after the next rejection.
+//! - An operator closes the journal before resolving its request. *Prevents:* a frozen handler
+//!   charges after the request was cancelled.
 
 use Event::*;
 use Kind::*;
 
 use crate::handler::Move;
 
-/// A rule of `docs/internals/protocol.md`, or one half of one.
+/// One of the rules above, or one half of one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     OneRequest,
