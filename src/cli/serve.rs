@@ -204,7 +204,7 @@ async fn serve(
     let client = nodes[0].client().clone();
     let deployed = tokio::select! {
         () = signals.next() => None,
-        result = deploy(&client, deployment, first_policy, &shared.folder) => Some(result),
+        result = deploy(&client, deployment, first_policy, &shared) => Some(result),
     };
     if !matches!(deployed, Some(Ok(()))) {
         edge.stop();
@@ -227,11 +227,11 @@ async fn deploy(
     client: &Client,
     deployment: Option<&Deployment>,
     first: Option<PolicyDocument>,
-    folder: &Path,
+    context: &ProcessContext,
 ) -> Result<(), CliError> {
     if let Some(deployment) = deployment {
         tokio::spawn(deployment.explain_hold(client.clone()));
-        Box::pin(deployment.apply(client, folder)).await?;
+        Box::pin(deployment.apply(client, context)).await?;
     }
     match first.filter(|_| deployment.is_none_or(Deployment::has_policy_file)) {
         Some(first) => tokio::spawn(warn_if_policy_differs(client.meta(), first)),

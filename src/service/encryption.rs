@@ -35,7 +35,8 @@ use crate::telemetry::metrics::api::DECRYPTION_FAILURES;
 
 /// Why a process cannot store requests.
 pub(crate) const NO_REQUEST_KEY: &str = "resume_for stores requests, which needs encryption at \
-    rest; set [encryption] key_file, without decrypt_only, on every node and gateway";
+    rest; set [encryption] key_file, without decrypt_only, on every node and gateway, or \
+    ONCEGATE_SECRET on a node without --config";
 
 /// The keys of a process, under one policy. Without keys it still recognises encrypted records.
 #[derive(Clone, Default)]

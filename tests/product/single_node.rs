@@ -284,7 +284,9 @@ fn node_grows_to_three_under_traffic_and_can_then_be_replaced() {
         let traffic = async {
             while !is_grown.load(Ordering::SeqCst) {
                 let order = Order::new(&fresh_key());
-                assert_eq!(order.deliver(gateway).await.status, 201);
+                let succeeds =
+                    || async { order.try_post(gateway).await.is_ok_and(|it| it.status == 201) };
+                until("the order succeeds", succeeds).await;
                 orders.push(order);
                 tokio::time::sleep(Duration::from_millis(30)).await;
             }

@@ -24,6 +24,8 @@ use crate::service::policy::refuse_empty;
 /// The encryption key, which is also the cluster secret. It is never written to the disk.
 const SECRET: &str = "ONCEGATE_SECRET";
 
+const SET_SECRET: &str = "set ONCEGATE_SECRET to the output of `openssl rand -hex 32`, and keep it";
+
 /// The cluster secret of a node without [`SECRET`]. A restore does not need it.
 const LOCAL_SECRET: &str = "cluster.secret";
 
@@ -59,6 +61,11 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
         })?;
     for warning in warnings.iter().filter(|it| it.rule != "not-a-peer") {
         tracing::warn!("{}", warning.message);
+    }
+    if policy.stores_requests() && options.encryption.is_none() {
+        return Err(CliError::Message(format!(
+            "resume_for stores requests encrypted; {SET_SECRET}"
+        )));
     }
     let (api, gateway) =
         (bind(node.api_listen, "--api-listen")?, bind(node.listen, "--listen or PORT")?);
@@ -198,7 +205,7 @@ fn describe(node: &NodeOptions, dir: &DataDir, is_encrypted: bool) {
         _ => {}
     }
     if !is_encrypted {
-        tracing::warn!("responses are stored without encryption; set {SECRET}");
+        tracing::warn!("responses are stored without encryption; {SET_SECRET}");
     }
     match node.join.as_ref().and(node.advertise.as_ref()) {
         _ if !dir.is_new() => {}

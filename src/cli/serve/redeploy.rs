@@ -3,7 +3,6 @@
 //! The data directory keeps the file of the previous start, which tells an edited policy from one
 //! that is merely out of date.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cluster::Client;
@@ -11,7 +10,8 @@ use cluster::meta::PolicyDocument;
 
 use crate::cli::CliError;
 use crate::cli::data_dir::{DataDir, PROCESS_FILE};
-use crate::service::backend::{Store, latest_metadata};
+use crate::server::runtime::ProcessContext;
+use crate::service::backend::latest_metadata;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, edits, revived_access};
 
 const DEPLOYED: &str = "deployed-policy.toml";
@@ -54,12 +54,16 @@ impl Deployment {
 
     /// Returns once the gateway may serve. Ignoring an edit could leave a route unprotected or a
     /// key unrevoked, so one that cannot be applied is an error.
-    pub(super) async fn apply(&self, client: &Client, folder: &Path) -> Result<(), CliError> {
+    pub(super) async fn apply(
+        &self,
+        client: &Client,
+        context: &ProcessContext,
+    ) -> Result<(), CliError> {
         let is_edited = |wanted: &&str| !difference(&self.previous, wanted).is_empty();
         let Some(wanted) = self.wanted.as_deref().filter(is_edited) else { return Ok(()) };
         let deadline = Instant::now() + TIMEOUT;
         let reason = loop {
-            match self.attempt(client, wanted, folder, deadline).await {
+            match self.attempt(client, wanted, context, deadline).await {
                 Ok(None) => return self.dir.write(DEPLOYED, wanted),
                 Ok(Some(refusal)) => break refusal,
                 Err(error) if error.is_transient() && Instant::now() < deadline => {
@@ -89,10 +93,10 @@ impl Deployment {
         &self,
         client: &Client,
         wanted: &str,
-        folder: &Path,
+        context: &ProcessContext,
         deadline: Instant,
     ) -> Result<Option<String>, ApplyError> {
-        let backend = Store::from(client.clone());
+        let backend = context.backend(client.clone());
         let metadata = latest_metadata(&backend, deadline).await?;
         // A node that stopped during its first start has yet to found the cluster.
         let active = metadata.policy.as_ref().ok_or(cluster::SubmitError::NoLeader)?;
@@ -104,7 +108,7 @@ impl Deployment {
         }
         let update = PolicyUpdate {
             text: wanted.to_owned(),
-            folder: folder.to_owned(),
+            folder: context.folder.clone(),
             author: AUTHOR.to_owned(),
             purpose: Default::default(),
             base: Some(active.version),

@@ -4,7 +4,7 @@ use std::fs;
 
 use http::Method;
 
-use super::{Host, Instance};
+use super::{Host, Instance, SECRET};
 use crate::support::http::{Order, send};
 use crate::support::policy::policy;
 use crate::support::upstream::Upstream;
@@ -39,6 +39,8 @@ fn edit_is_active_before_the_first_request() {
     run(async {
         let upstream = Upstream::start().await;
         let host = Host::new(&upstream);
+        let policy =
+            |tenants: &[&str], rest| format!("protect = 'listed'\n{}", policy(tenants, rest));
         host.deploy(edit(&host, &policy(&["a"], ""))).await;
         refund_twice(&host.spawn(edit(&host, &policy(&["a"], KEYED_BY_BODY)))).await;
         host.refuses(edit(&host, &policy(&["a", "c"], "")), "would no longer be protected").await;
@@ -46,6 +48,20 @@ fn edit_is_active_before_the_first_request() {
         refund_twice(&host.spawn(edit(&host, &policy(&["a"], "")))).await;
         refund_twice(&host.spawn("")).await;
         assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn resume_for_is_added_only_with_the_secret() {
+    run(async {
+        let mut host = Host::new(&Upstream::start().await);
+        host.deploy("").await;
+        let resumed = format!("{KEYED_BY_BODY}on_unknown = 'resume'\nresume_for = '1h'\n");
+        let option = edit(&host, &policy(&["a"], &resumed));
+        host.refuses(option, "set ONCEGATE_SECRET").await;
+        host.set("ONCEGATE_SECRET", SECRET);
+        let _node = host.deploy(option).await;
+        assert!(host.cli("policy show").await.contains("resume_for"));
     });
 }
 
