@@ -1,7 +1,7 @@
 //! Counts requests and errors by operation, for every entry point.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::response::Response;
 use metrics::{Counter, counter};
@@ -13,7 +13,11 @@ use crate::telemetry::metrics::api::{
 };
 
 /// How many of the policy's operations get a label of their own.
-const LABELS_MAX: usize = 100;
+const LABELS_MAX: usize = 1000;
+
+/// How many of them are exported before their first request. A generated policy lists many routes
+/// that are never used.
+const IDLE_LABELS_MAX: usize = 100;
 
 /// The errors that are exported at zero, so that an alert detects the first one.
 const UNKNOWN_OUTCOMES: [Code; 2] = [Code::OutcomeUnknown, Code::OutcomeIndeterminate];
@@ -21,7 +25,7 @@ const UNKNOWN_OUTCOMES: [Code; 2] = [Code::OutcomeUnknown, Code::OutcomeIndeterm
 /// The counters of a policy's operations. They are registered once, so counting never allocates
 /// unless the request has failed.
 pub(crate) struct Traffic {
-    by_operation: HashMap<String, Arc<OperationTraffic>>,
+    by_operation: HashMap<String, OnceLock<Arc<OperationTraffic>>>,
     /// Unlisted routes, and the operations beyond [`LABELS_MAX`].
     others: Arc<OperationTraffic>,
 }
@@ -50,12 +54,15 @@ impl Traffic {
     pub(crate) fn new(policy: &Policy) -> Self {
         policy.resuming().iter().for_each(|name| super::journal::register(name));
         let names = policy.operations().iter().take(LABELS_MAX).map(|it| &it.name);
-        let by_operation = names.map(|name| (name.clone(), OperationTraffic::new(name))).collect();
-        Self { by_operation, ..Self::default() }
+        let by_operation = names.clone().map(|name| (name.clone(), OnceLock::new())).collect();
+        let traffic = Self { by_operation, ..Self::default() };
+        names.take(IDLE_LABELS_MAX).for_each(|name| _ = traffic.of(name));
+        traffic
     }
 
     pub(crate) fn of(&self, operation: &str) -> &Arc<OperationTraffic> {
-        self.by_operation.get(operation).unwrap_or(&self.others)
+        let own = self.by_operation.get(operation);
+        own.map_or(&self.others, |it| it.get_or_init(|| OperationTraffic::new(operation)))
     }
 
     /// Counts `response` if it is one of oncegate's own errors.
@@ -134,6 +141,8 @@ mod tests {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             let traffic = Traffic::new(&policy);
+            let idle = recorder.handle().render();
+            assert_eq!(idle.matches(r#"outcome="executed""#).count(), IDLE_LABELS_MAX + 1);
             (0..LABELS_MAX + 9).for_each(|n| traffic.of(&format!("op{n}")).executed.increment(1));
         });
         let text = recorder.handle().render();
