@@ -138,6 +138,8 @@ fn doubtful_keys_are_pointed_out_but_not_used() {
         ("patch", json!({ "payment": keyed }), "/payment/idempotency_key"),
         ("post", json!({ "data": keyed, "meta": keyed }), "/meta/idempotency_key"),
         ("post", json!({ "a/b": { "items": keyed } }), "/a~1b/*/idempotency_key"),
+        ("post", json!({ "a": { "additionalProperties": keyed } }), "/a/*/idempotency_key"),
+        ("post", json!({ "requestId": described("A unique ID.") }), "/requestId"),
         ("post", json!({ "reference": described("The idempotency key.") }), "/reference"),
         ("post", json!({ "requestId": described("Isn't an idempotency key.") }), "/requestId"),
     ] {
@@ -145,6 +147,9 @@ fn doubtful_keys_are_pointed_out_but_not_used() {
         assert!(!policy.contains("key_from"), "{policy}");
         assert!(warnings.contains(&format!("\"json:{field}\" may be")), "{field}: {warnings}");
     }
+    let form = json!({ "multipart/form-data": { "schema": { "properties": { "data": keyed } } } });
+    let (policy, warnings) = generate("post", &json!({ "requestBody": { "content": form } }));
+    assert!(!policy.contains("key_from") && warnings.contains("inside a part"), "{warnings}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ const SCHEMAS_MAX: usize = 4096;
 
 const DEPTH_MAX: usize = 4;
 
-/// Stands for the items of a list in a property's path.
+/// Stands for the items of a list or map in a property's path.
 pub(super) const ITEM: &str = "*";
 
 /// Objects that hold a part of the request itself, whatever stands beside them.
@@ -80,7 +80,8 @@ impl<'a> Search<'a> {
                 own = self.resolve(own);
             }
             let own = members(own).map(|(name, it)| (name.as_str(), it));
-            for (name, schema) in own.chain(schema.get("items").map(|it| (ITEM, it))) {
+            let values = schema.get("additionalProperties").filter(|it| it.is_object());
+            for (name, schema) in own.chain(schema.get("items").or(values).map(|it| (ITEM, it))) {
                 let parts = self.parts(schema);
                 // An alternative in which it is read-only leaves it writable in the others.
                 if always || !is_read_only(&parts) {

@@ -76,7 +76,7 @@ struct Group<'a> {
 }
 
 impl Api {
-    /// The text of a valid policy, and warnings about the routes, keys and cookies in doubt.
+    /// The text of a valid policy, and warnings about the routes, keys and callers in doubt.
     pub(crate) fn policy(&self) -> Result<(String, Vec<String>), String> {
         let (groups, mut warnings) = self.groups();
         warnings.extend(self.key_warnings());
@@ -95,7 +95,7 @@ impl Api {
             let reasons: Vec<_> = refused.findings.into_iter().map(|it| it.message).collect();
             return Err(format!("the document gives no valid policy: {}", reasons.join("; ")));
         }
-        warnings.extend(self.security.cookie_warnings());
+        warnings.extend(self.security.warnings());
         Ok((text, warnings))
     }
 
@@ -176,11 +176,7 @@ impl Api {
 
 fn passthrough(security: &Security) -> String {
     let mut text = String::from(if security.is_declared { "" } else { UNDECLARED });
-    for scheme in &security.unreadable {
-        text += &comment(&format!("DECIDE: the scheme {scheme:?} uses no header or cookie."));
-        text += &comment("Let a proxy name its callers, with [auth.trusted_header].");
-    }
-    text.extend(security.cookie_warnings().map(|it| comment(&format!("DECIDE: {it}."))));
+    text.extend(security.warnings().map(|it| comment(&format!("DECIDE: {it}."))));
     text += &format!("from = {}\n", list(security.sources()));
     text += if security.is_stable() { STABLE } else { ROTATING };
     text + if security.has_tokens { TOKENS } else { "" }

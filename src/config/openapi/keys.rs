@@ -12,6 +12,9 @@ use super::document::{Document, Parameter, items, members};
 const REQUEST_IDS: [&str; 5] =
     ["clientrequestid", "clientrequesttoken", "clienttoken", "requestid", "requesttoken"];
 
+/// Starts the name of a property of an object in a multipart form, which is sent as JSON.
+const PART: &str = "part:";
+
 /// The most doubtful keys that are pointed out for one operation.
 const SUGGESTIONS_MAX: usize = 4;
 
@@ -108,10 +111,10 @@ impl Key {
 pub(super) fn advice(source: &str) -> String {
     let (name, setting) =
         source.strip_prefix("header:").map_or((source, "key_from"), |it| (it, "headers"));
-    if source.split(['/', '[', ']']).any(|it| it == ITEM) {
+    if source.starts_with(PART) || source.split(['/', '[', ']']).any(|it| it == ITEM) {
         return format!(
-            "\"{name}\" may be a key for each item, which oncegate cannot use; let clients send an \
-             Idempotency-Key header for the whole request"
+            "\"{name}\" may be a key, but oncegate reads none in a list or inside a part; let \
+             clients send an Idempotency-Key header for the whole request"
         );
     }
     format!(
@@ -162,6 +165,7 @@ fn search_body<'a>(
         let Some(source) = field(media_type, &path) else { continue };
         let confidence = own.min(match path.len() {
             1 => Confidence::Certain,
+            _ if source.starts_with(PART) => Confidence::Possible,
             // An update may send a resource back with the key that created it.
             _ if property.is_embedded || method != "POST" => Confidence::Possible,
             _ => Confidence::Likely,
@@ -180,6 +184,9 @@ fn field(media_type: &str, path: &[&str]) -> Option<String> {
         return Some(format!("json:/{}", steps.join("/")));
     }
     let (first, rest) = path.split_first().filter(|_| media_type.contains("form-"))?;
+    if media_type.starts_with("multipart/") && !rest.is_empty() {
+        return Some(format!("{PART}{}", path.join("/")));
+    }
     Some(rest.iter().fold(format!("form:{first}"), |name, it| format!("{name}[{it}]")))
 }
 
@@ -203,10 +210,14 @@ fn confidence(name: &str, schemas: &[&Value]) -> Option<Confidence> {
         ["idempoten", "dedup", "de-dup"].iter().any(|it| sentence.contains(it))
             || (sentence.contains("duplicate") && text.contains("retr"))
     };
-    let mut words = text.split('.').find(is_about_keys)?.split(|it: char| !it.is_alphabetic());
+    let is_request_id = REQUEST_IDS.contains(&&*name.to_ascii_lowercase().replace(['-', '_'], ""));
+    let Some(sentence) = text.split('.').find(is_about_keys) else {
+        let is_unique = text.contains("unique") && !text.contains("trac");
+        return (is_request_id && is_unique).then_some(Confidence::Possible);
+    };
+    let mut words = sentence.split(|it: char| !it.is_alphabetic());
     // The last word is what remains of "isn't" and "doesn't".
     let doubts = ["earlier", "never", "no", "not", "original", "previous", "unlike", "t"];
-    let is_request_id = REQUEST_IDS.contains(&&*name.to_ascii_lowercase().replace(['-', '_'], ""));
     let is_likely = is_request_id && !words.any(|it| doubts.contains(&it));
     Some(if is_likely { Confidence::Likely } else { Confidence::Possible })
 }

@@ -33,28 +33,29 @@ pub(super) struct Security {
     /// Whether callers have tokens that `[auth.jwt]` may be able to verify.
     pub(super) has_tokens: bool,
     /// The schemes whose credential is neither a header nor a cookie.
-    pub(super) unreadable: Vec<String>,
+    unreadable: Vec<String>,
     /// Headers that seem to select an account, in the syntax of `scope_by`.
     pub(super) accounts: BTreeSet<String>,
 }
 
 impl Security {
     pub(super) fn add_scheme(&mut self, name: &str, scheme: &Value) {
-        let text = |field: &str| scheme[field].as_str().unwrap_or_default();
+        let text = |field: &str| scheme[field].as_str().unwrap_or_default().trim();
         let word = |field: &str| text(field).to_ascii_lowercase();
-        let (source, is_stable) = match (text("type"), text("in")) {
+        let (kind, place) = (word("type"), word("in"));
+        let (source, is_stable) = match (&*kind, &*place) {
             ("http", _) => (AUTHORIZATION.to_owned(), word("scheme") == "basic"),
             ("basic", _) => (AUTHORIZATION.to_owned(), true),
-            ("oauth2" | "openIdConnect", _) => (AUTHORIZATION.to_owned(), false),
+            ("oauth2" | "openidconnect", _) => (AUTHORIZATION.to_owned(), false),
             // Documents also declare tokens in this way, so only a name like "Api-Key" is stable.
-            ("apiKey", place @ ("header" | "cookie")) => {
+            ("apikey", place @ ("header" | "cookie")) => {
                 let is_key = word("name").ends_with("key") && !word("name").contains("session");
                 (format!("{place}:{}", text("name")), place == "header" && is_key)
             }
             _ => return self.unreadable.push(name.to_owned()),
         };
         self.has_tokens |=
-            matches!(text("type"), "oauth2" | "openIdConnect") || word("bearerFormat") == "jwt";
+            matches!(&*kind, "oauth2" | "openidconnect") || word("bearerFormat") == "jwt";
         self.may_rotate |= !is_stable;
         self.is_declared = true;
         self.sources.insert(source);
@@ -94,8 +95,14 @@ impl Security {
         }
     }
 
-    pub(super) fn cookie_warnings(&self) -> impl Iterator<Item = String> {
-        self.doubtful_cookies.iter().map(|name| {
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let schemes = self.unreadable.iter().map(|name| {
+            format!(
+                "the scheme {name:?} has no \"type\" and \"in\" that name a header or cookie; if \
+                 clients use it, let a proxy name them with [auth.trusted_header]"
+            )
+        });
+        let cookies = self.doubtful_cookies.iter().map(|name| {
             let remedy = match self.is_declared {
                 true => format!("remove \"cookie:{name}\" from \"from\""),
                 false => {
@@ -106,7 +113,8 @@ impl Security {
                 "the cookie \"{name}\" counts as a credential on every route, so a retry in which \
                  it has changed gets 422; unless it identifies a user, {remedy}"
             )
-        })
+        });
+        schemes.chain(cookies)
     }
 
     /// The value of `from`. Without a scheme, it includes the usual places.

@@ -76,6 +76,7 @@ fn only_api_keys_and_passwords_are_stable() {
         (json!({ "type": "http", "scheme": "bearer" }), "header:Authorization", false),
         (json!({ "type": "oauth2" }), "header:Authorization", false),
         (key("header", "X-Auth-Token"), "header:X-Auth-Token", false),
+        (json!({ "type": "ApiKey ", "in": "Header", "name": "Key" }), "header:Key", true),
         (key("cookie", "key"), "cookie:key", false),
         (key("query", "key"), "header:Cookie", false),
     ] {
