@@ -258,16 +258,16 @@ impl HostedGateway {
             }
             tokio::spawn(last.keep(backend.meta()));
         }
-        let router = request_log::wrap(
-            reloadable.routes(backend.meta()),
-            Listener::Gateway,
-            backend.clone(),
-        );
-        let (loaded, active) = watch::channel(None);
-        let router = public_health::wrap(router, backend.clone(), active);
+        let router = reloadable.routes(backend.meta());
+        let router = request_log::wrap(router, Listener::Gateway, backend.clone());
+        let ((loaded, mut active), wait) = (watch::channel(None), context.options.startup_wait);
+        let router = public_health::wrap(router, backend.clone(), active.clone());
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
-        let served = tokio::spawn(listener::serve_routes(listener, router, edge, finish_within));
+        let served = tokio::spawn(async move {
+            drop(tokio::time::timeout(wait, active.wait_for(Option::is_some)).await);
+            listener::serve_routes(listener, router, edge, finish_within).await
+        });
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
             let next = match &*sender.borrow() {
                 Some((present, _)) => {

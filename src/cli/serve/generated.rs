@@ -7,6 +7,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cluster::{Address, remembered_peers};
 use sha2::{Digest, Sha256};
@@ -33,6 +34,9 @@ const LOCAL_SECRET: &str = "cluster.secret";
 const KEY_ID: &str = "key-id";
 
 const PEER_PORT: &str = "peer-port";
+
+/// A client of the only node has no other gateway to turn to.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
 /// One for each node of the cluster that this one may grow into. Directories depend on it.
 const SHARDS: u16 = 3;
@@ -70,6 +74,7 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     let (api, gateway) =
         (bind(node.api_listen, "--api-listen")?, bind(node.listen, "--listen or PORT")?);
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
+    options.startup_wait = STARTUP_WAIT;
     options.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
     if let Some(id) = key_ids.first() {
         dir.write(KEY_ID, id)?;

@@ -2,6 +2,8 @@
 //!
 //! That type can be built as a literal, so a new field would break callers.
 
+use std::time::Duration;
+
 use super::network::NetworkOptions;
 use super::resources::ResourceSettings;
 use super::upstream::GatewayOptions;
@@ -21,6 +23,8 @@ pub(crate) struct ProcessOptions {
     pub(crate) encryption: Option<EncryptionSettings>,
     /// The digest of the admin token in the data directory, which no file can set.
     pub(crate) local_admin: Option<[u8; 32]>,
+    /// How long clients of a starting gateway wait for its policy, instead of getting 503.
+    pub(crate) startup_wait: Duration,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
     pub(crate) gateway: GatewayOptions,
@@ -41,6 +45,7 @@ impl ProcessOptions {
             backup_must_exist: must_exist.unwrap_or_default(),
             encryption,
             local_admin: None,
+            startup_wait: Duration::ZERO,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
             resources: ResourceSettings::default(),
