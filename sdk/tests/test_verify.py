@@ -36,6 +36,7 @@ TWICE, LOST, WAITS = "ran twice", "lost an effect", "would wait for an operator"
 MISTAKES = {
     "outside": ('crash after "charge"', TWICE, "outside every step"),
     "orm": ('crash inside "save"', TWICE, "outside the step's transaction"),
+    "late-commit": ('crash after "save"', LOST, "outside the step's transaction"),
     "key": ('crash inside "charge"', TWICE, "Send it the key"),
     "timestamp": ('crash inside "charge"', LOST, "timestamp"),
     "branch": ('crash before "charge"', LOST, "another branch"),
@@ -76,10 +77,6 @@ def verify(policy: Path, url: str, path: str, body: str, *counts: str) -> dict[s
     return {it["name"]: it for it in report["scenarios"]}
 
 
-def fetch(url: str) -> str:
-    return f"curl -fsS --noproxy 127.0.0.1 {url}"
-
-
 def assert_ran_once(scenarios: dict[str, Any]) -> None:
     del scenarios["refreshed credential"], scenarios["second caller"]
     assert [it for it in scenarios.values() if it["verdict"] != "ran once" or it["advice"]] == []
@@ -89,20 +86,24 @@ def assert_ran_once(scenarios: dict[str, Any]) -> None:
 def verify_shop(databases: Servers, folder: Path, names: list[str], **env: str) -> dict[str, Any]:
     command = [sys.executable, "-m", "flask", "--app=verify_shop", "run", "--port={port}"]
     env["DATABASE_URL"] = databases.create("postgresql").replace(":", "+psycopg:", 1)
-    with serving(command, "/a/rows", folder / "log", **env) as url, ThreadPoolExecutor(12) as pool:
+    app = serving(command, "/lookup?key=", folder / "log", COUNTS=str(folder), **env)
+    with app as url, ThreadPoolExecutor(len(names)) as pool:
         (policy := folder / "policy.toml").write_text(POLICY.replace("URL", url))
 
         def run(name: str) -> tuple[str, dict[str, Any]]:
-            counts = (fetch(f"{url}/{name}/{it}") for it in ("rows", "charges"))
+            (folder / name).write_text("0 0")
+            counted = ["rows"] if name == "uncounted" else ["rows", "charges"]
+            counts = (f"read rows charges <'{folder / name}'; echo ${it}" for it in counted)
             return name, verify(policy, url, f"/{name}", '{"order":"{id}"}', *counts)
 
         return dict(pool.map(run, names))
 
 
 def test_each_mistake_gets_its_own_advice(databases: Servers, tmp_path: Path) -> None:
-    reports = verify_shop(databases, tmp_path, ["correct", *MISTAKES])
+    reports = verify_shop(databases, tmp_path, ["correct", "uncounted", *MISTAKES])
     (tmp_path / "reports.json").write_text(json.dumps(reports))
     assert_ran_once(reports["correct"])
+    assert reports["uncounted"]['crash inside "charge"']["verdict"] == "not checked"
     for mistake, (scenario, verdict, advice) in MISTAKES.items():
         failures = {name: it for name, it in reports[mistake].items() if it["failed"]}
         assert failures.get(scenario, {}).get("verdict") == verdict, (mistake, failures)
@@ -124,7 +125,8 @@ def test_the_example_passes(client: str, databases: Servers, tmp_path: Path) -> 
         env["DATABASE_URL"] = database.replace(":", "+asyncpg:", 1)
     with runpy.run_path(str(EXAMPLE / "provider.py"))["Provider"]() as provider:
         env |= {"PROVIDER_URL": provider.url, "STRIPE_API_KEY": "sk_test_dummy"}
-        counts = f"psql '{database}' -Atc 'select count(*) from payments'", fetch(provider.url)
+        rows = "SELECT count(*) + (SELECT count(*) FROM reservations) FROM payments"
+        counts = f"psql '{database}' -Atc '{rows}'", f"curl -fsS --noproxy '*' {provider.url}"
         body = '{"reference":"{id}","cents":1200,"card":"pm_card_visa"}'
         try:
             with serving(command, "/payments?reference=", tmp_path / "log", **env) as url:

@@ -2,6 +2,7 @@
 
 import os
 import time
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -41,9 +42,12 @@ def rows(**values: str) -> int:
         return db.scalar(select(func.count()).select_from(Entry).filter_by(**values))
 
 
-@app.get("/<mistake>/<what>")
-def count(mistake: str, what: str) -> str:
-    return str(provider.charges[mistake] if what == "charges" else rows(mistake=mistake))
+@app.teardown_request
+def save_counts(_: object) -> None:
+    """A file is much cheaper for a count command to read than the database."""
+    if mistake := (request.view_args or {}).get("mistake"):
+        counts = f"{rows(mistake=mistake)} {provider.charges[mistake]}"
+        Path(os.environ["COUNTS"], mistake).write_text(counts)
 
 
 @app.get("/lookup")
@@ -55,7 +59,7 @@ def charge(mistake: str, key: str) -> str | None:
     form = {"amount": 1200, "metadata[order]": mistake}
     if mistake == "timestamp":
         form["metadata[at]"] = int(time.time())
-    headers = {} if mistake == "key" else {"idempotency-key": key}
+    headers = {} if mistake in ("key", "uncounted") else {"idempotency-key": key}
     try:
         response = http.post(f"{provider.url}/v1/payment_intents", data=form, headers=headers)
     except httpx.HTTPError:
@@ -94,5 +98,7 @@ def pay(mistake: str) -> tuple[dict[str, Any], int]:
         if mistake in ("swallowed", "all-final"):
             return {"error": "declined"}, 402
         return {"error": "try again"}, 502
-    attempt.transaction("save", write_elsewhere if mistake == "orm" else write)
+    with sessions.begin() as own:
+        wrong = {"orm": write_elsewhere, "late-commit": lambda _: write(own)}
+        attempt.transaction("save", wrong.get(mistake, write))
     return {"charge": intent}, 201

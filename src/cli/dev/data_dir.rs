@@ -19,6 +19,8 @@ const SECRET_BYTES: usize = 32;
 /// The shard count of a directory that records none, as those of 0.2.0 and earlier.
 const UNRECORDED_SHARDS: u16 = 16;
 
+pub(super) const KEY_FILE: &str = "records.key";
+
 pub(super) fn node_dir(data_dir: &Path, id: u64) -> PathBuf {
     data_dir.join(format!("node-{id}"))
 }
@@ -74,7 +76,7 @@ fn secret_file(data_dir: &Path, name: &str) -> Result<PathBuf, CliError> {
 /// Loads the key for `resume_for`. Unless the policy has that setting from the start, the key
 /// encrypts nothing but stored requests, so that other backups open without it.
 pub(super) fn encryption(data_dir: &Path, stores_requests: bool) -> Result<Encryption, CliError> {
-    let key_file = secret_file(data_dir, "records.key")?;
+    let key_file = secret_file(data_dir, KEY_FILE)?;
     let settings = EncryptionSettings { key_file, decrypt_only: !stores_requests };
     let mut encryption = Encryption::start(Some(&settings)).map_err(CliError::Message)?;
     encryption.seals_requests = Some(true);

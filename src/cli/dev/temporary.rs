@@ -1,6 +1,5 @@
 //! One node in a temporary directory, for `oncegate verify`.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
@@ -11,10 +10,10 @@ use protocol::policy::ResponseSource;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+use super::data_dir::{KEY_FILE, encryption};
 use super::{NodePorts, all_ready, apply_changed, context, failed_to, gateway_settings, plans};
-use crate::cli::{CliError, InitialPolicy, bind, folder, hex};
+use crate::cli::{CliError, InitialPolicy, bind, folder};
 use crate::config::Policy;
-use crate::config::encryption::EncryptionSettings;
 use crate::config::keyring::Keyring;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
@@ -24,7 +23,6 @@ use crate::server::runtime::{
     HostedGateway, HostedNode, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
 use crate::service::backend::Store;
-use crate::service::encryption::Encryption;
 use crate::telemetry;
 
 /// Dropping it stops the node and deletes its data.
@@ -52,8 +50,8 @@ impl TemporaryCluster {
     ) -> Result<Self, CliError> {
         let directory = TempDir::with_prefix("oncegate-verify-");
         let directory = directory.map_err(failed_to("create a temporary directory"))?;
-        let key_file = directory.path().join("temporary.key");
-        fs::write(&key_file, hex(&rand::random::<[u8; 32]>())).map_err(failed_to("save a key"))?;
+        let keys = encryption(directory.path(), true)?;
+        let key_file = directory.path().join(KEY_FILE);
         let own = Keyring::read(&key_file).map_err(CliError::Message)?.primary().id.to_string();
         for id in policy.encryption.required_key.iter().chain(&policy.encryption.digest_key) {
             text =
@@ -65,8 +63,7 @@ impl TemporaryCluster {
         let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 })?;
         let (edge, stop) = shutdown::channel();
         let mut context = context(folder(file), telemetry::metrics()?, stop, limits);
-        let encryption = EncryptionSettings { key_file, decrypt_only: false };
-        context.encryption = Encryption::start(Some(&encryption)).map_err(CliError::Message)?;
+        context.encryption = keys;
         Arc::make_mut(&mut context.options).reconciler = reconciler;
         let ports = vec![NodePorts { peers: listen()?.0, api: listen()?.0 }];
         let nodes = start_nodes(plans(directory.path(), ports, &first)?, &context)?;

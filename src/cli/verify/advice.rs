@@ -133,3 +133,5 @@ pub(super) const REFUSED: &str = "The API did not treat this request like the cl
 pub(super) const UNSTEADY: &str = "Each request must move the counts by the same amount, and \
     nothing else may. Stop other traffic to the instance. If effects come later, pass their delay \
     as --settle.";
+
+pub(super) const UNCOUNTED: &str = "Unless such a step only reads, add a --count for its effect.";

@@ -67,12 +67,22 @@ impl<'a> Counts<'a> {
                 (values, changed_at) = (next, read_at);
                 continue;
             }
-            let moved = Vec::from_iter(values.iter().zip(&self.last).map(|(new, old)| new - old));
+            let moved = self.movement(&values);
             if read_at >= changed_at + quiet && (is_complete(&moved) || read_at >= timeout) {
                 (self.last, self.lag) = (values, self.lag.max(changed_at));
                 return Ok(moved);
             }
         }
+    }
+
+    /// How far each count has moved so far. The next measurement includes that.
+    pub(super) async fn peek(&self) -> Result<Vec<Amount>, CliError> {
+        sleep(self.quiet().saturating_sub(POLL)).await;
+        Ok(self.movement(&read_all(self.args).await?))
+    }
+
+    fn movement(&self, values: &[Amount]) -> Vec<Amount> {
+        values.iter().zip(&self.last).map(|(new, old)| new - old).collect()
     }
 
     /// Fails if a count moves although no request is running.

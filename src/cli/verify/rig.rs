@@ -103,6 +103,8 @@ impl Rig<'_> {
                 self.forward(&mut run, &call, &format!("; interrupt={name}; at=\"{at}\"")).await?;
                 if *point == Point::Inside && step.kind == "call" {
                     sleep(CLOCK_TICK).await;
+                } else if matches!(point, Point::Before | Point::After) {
+                    run.trace.at_crash = self.counts.peek().await?;
                 }
                 None
             }

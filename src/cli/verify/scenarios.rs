@@ -7,7 +7,7 @@ use http::HeaderMap;
 use super::counts::{self, Amount, WATCH};
 use super::report::{Line, Report, Verdict};
 use super::rig::{Rig, Run};
-use super::trace::{Attempt, Point, Scenario, Trace};
+use super::trace::{Attempt, Point, Scenario, Step, Trace};
 use super::verdict::{self, Baseline};
 use super::{Header, advice, failed};
 use crate::cli::CliError;
@@ -28,7 +28,7 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
     for scenario in
         [Scenario::Retry, Scenario::Concurrent, Scenario::LostResponse, Scenario::Respelled]
     {
-        report.add(&scenario.name(), session.check(&scenario).await?);
+        report.add(&scenario.name(), session.check(&scenario).await?.0);
     }
     if settings.reconcile.is_some() {
         let (mut run, [before, after]) = session.rig.test_lookup().await?;
@@ -38,7 +38,7 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
         report.add("lookup after the request ran", if plain.failed { plain } else { after });
     }
     for scenario in [Scenario::CutBefore, Scenario::CutAfter, Scenario::GatewayDies] {
-        report.add(&scenario.name(), session.check(&scenario).await?);
+        report.add(&scenario.name(), session.check(&scenario).await?.0);
     }
     for (scenario, headers, hint) in [
         (Scenario::Refreshed, &args.refreshed, "needs --refreshed"),
@@ -101,7 +101,7 @@ async fn measure_clean(
 }
 
 impl Session<'_> {
-    async fn check(&mut self, scenario: &Scenario) -> Result<Line, CliError> {
+    async fn check(&mut self, scenario: &Scenario) -> Result<(Line, Trace), CliError> {
         let mut run = self.rig.play(scenario).await?;
         let mut retries = Vec::new();
         if *scenario == Scenario::Respelled {
@@ -116,10 +116,7 @@ impl Session<'_> {
         }
         self.measure(&mut run.trace).await?;
         let line = self.clean.compare(scenario, &run.trace);
-        if let Scenario::Interrupt(Point::Before, _) = scenario {
-            self.clean.outside = counts::excess(&run.trace.moved, &self.clean.moved);
-        }
-        self.confirm(line).await
+        Ok((self.confirm(line).await?, run.trace))
     }
 
     /// Blames no handler for counts that also move by themselves.
@@ -194,17 +191,33 @@ impl Session<'_> {
             report.add(&format!("last {} steps", listed.omitted), unchecked.detail("too many"));
         }
         for step in listed.steps {
-            use Point::{After, Before, Error, Inside, Unsendable};
-            let points: &[Point] = match step.kind.as_str() {
-                "call" => &[Before, Inside, After, Error, Unsendable],
-                // The work of a step with a final error never returns.
-                "" => &[Before, After],
-                _ => &[Before, Inside, After, Error],
-            };
-            for point in points {
-                let scenario = Scenario::Interrupt(*point, step.clone());
-                report.add(&scenario.name(), self.check(&scenario).await?);
+            self.interrupt(&step, report).await?;
+        }
+        Ok(())
+    }
+
+    /// The crashes on either side of a step run first, because they show which effects are its own.
+    async fn interrupt(&mut self, step: &Step, report: &mut Report) -> Result<(), CliError> {
+        let at = |point| Scenario::Interrupt(point, step.clone());
+        let (line, before) = self.check(&at(Point::Before)).await?;
+        report.add(&at(Point::Before).name(), line);
+        let (line, after) = self.check(&at(Point::After)).await?;
+        report.add(&at(Point::After).name(), line);
+        self.clean.outside = counts::excess(&before.moved, &self.clean.moved);
+        let points: &[Point] = match step.kind.as_str() {
+            "call" => &[Point::Inside, Point::Error, Point::Unsendable],
+            // The work of a step with a final error never returns.
+            "" => &[],
+            _ => &[Point::Inside, Point::Error],
+        };
+        for point in points {
+            let (mut line, _) = self.check(&at(*point)).await?;
+            let is_uncounted = before.at_crash == after.at_crash && *point != Point::Error;
+            if is_uncounted && line.verdict == Verdict::Once && line.advice.is_none() {
+                line = line.detail("no count moves in this step").advise(advice::UNCOUNTED);
+                line.verdict = Verdict::Unchecked;
             }
+            report.add(&at(*point).name(), line);
         }
         Ok(())
     }

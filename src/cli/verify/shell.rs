@@ -12,6 +12,7 @@ use tempfile::tempfile;
 
 use super::excerpt;
 
+const POLL: Duration = Duration::from_millis(5);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// Dropping it ends an unfinished command with all its children.
@@ -43,7 +44,7 @@ pub(super) async fn run(command: &str, input: &[u8], timeout: Duration) -> io::R
         if stdout.metadata()?.len().max(stderr.metadata()?.len()) > OUTPUT_BYTES_MAX {
             return Err(io::Error::other("it printed more than 1 MiB"));
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep((began.elapsed() / 8).min(Duration::from_millis(50)) + POLL).await;
     }
     let timeout = humantime::format_duration(timeout);
     Err(io::Error::other(format!("it did not end within {timeout}; see --timeout")))

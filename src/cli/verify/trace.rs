@@ -81,6 +81,8 @@ pub(super) struct Trace {
     pub(super) is_found: bool,
     pub(super) is_released: bool,
     pub(super) moved: Vec<Amount>,
+    /// How far the counts had moved at a crash before or after a step.
+    pub(super) at_crash: Vec<Amount>,
 }
 
 impl Trace {
