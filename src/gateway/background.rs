@@ -3,8 +3,8 @@
 //! Every gateway lists them, and chooses among those that are due. Gateways do not coordinate: an
 //! attempt names the grant that it succeeds, so only one of them gets it.
 //!
-//! Attempts start in waves, each followed by a longer rest. Most live requests therefore meet no
-//! background work, whether the CPU, the disk or the API is the limit.
+//! Attempts start only at the beginning of each second of cluster time. Most live requests
+//! therefore meet no background work, however many gateways share the cluster and the API.
 
 mod attempt;
 mod queue;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster::ShardId;
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use metrics::{counter, gauge};
 use protocol::RecordName;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::attempt::Conclusion;
-use self::queue::{Candidate, Queue};
+use self::queue::{Candidate, Kind, Queue};
 use super::Gateway;
 use crate::net::shutdown::Stop;
 use crate::service::encryption::NO_REQUEST_KEY;
@@ -30,7 +30,6 @@ use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED
 
 /// The pause between scans grows with their result. Its maximum is well below the silence after
 /// which leaders give a region's requests to others.
-const SCAN_PAUSE_MIN: Duration = Duration::from_secs(1);
 const SCAN_PAUSE_PER_RECORD: Duration = Duration::from_micros(500);
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(8);
 
@@ -38,11 +37,13 @@ const SCAN_PAUSE_MAX: Duration = Duration::from_secs(8);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 const SHARD_RECORDS_MAX: usize = 20_000;
 
-/// The rest after a wave is this many times as long as the wave. Beyond `WAVE_TIME_MAX`, the API is
-/// taken to wait for its provider, which delays no live request.
-const REST_FACTOR: u32 = 6;
-const WAVE_TIME_MAX: Duration = Duration::from_millis(200);
-const IDLE_PAUSE: Duration = Duration::from_millis(250);
+/// The part of each second in which attempts start.
+const WINDOW: Duration = Duration::from_millis(80);
+
+/// If more than a few attempts still run this long after the window, the API may be saturated, and
+/// only every other second is used.
+const OVERRUN: Duration = Duration::from_millis(170);
+const STRAGGLERS_MAX: usize = 8;
 
 /// The gateway of the latest policy, and that policy's version.
 pub(crate) type Active = Option<(Gateway, u64)>;
@@ -56,46 +57,62 @@ pub(crate) async fn run(active: watch::Receiver<Active>, mut stop: Stop) {
 }
 
 async fn keep_resending(mut active: watch::Receiver<Active>) {
-    let (mut scanner, mut queue) = (Scanner::default(), Queue::default());
-    let (mut running, mut next_scan) = (FuturesUnordered::new(), Instant::now());
+    let (mut scanner, mut attempts) = (Scanner::default(), Attempts::default());
+    let mut next_scan = Instant::now();
     while let Ok(is_new) = active.has_changed() {
         let current = active.borrow_and_update().clone();
         let Some((gateway, version)) = current.filter(|it| it.0.has_request_key()) else {
             drop(active.changed().await);
             continue;
         };
+        let store = &gateway.shared.backend;
         if is_new || next_scan <= Instant::now() {
             let found = scanner.scan(&gateway).await;
             let is_unused = found.is_empty() && !gateway.shared.policy.stores_requests();
-            let pause = SCAN_PAUSE_MIN + SCAN_PAUSE_PER_RECORD * found.len() as u32;
-            next_scan =
-                Instant::now() + if is_unused { SCAN_PAUSE_MAX } else { pause.min(SCAN_PAUSE_MAX) };
-            queue.refresh(found);
+            let pause = SCAN_PAUSE_MAX.min(SCAN_PAUSE_PER_RECORD * found.len() as u32);
+            next_scan = Instant::now() + if is_unused { SCAN_PAUSE_MAX } else { pause };
+            attempts.queue.refresh(found);
         }
-        let (began, earlier) = (Instant::now(), running.len());
+        let end = Instant::now() + WINDOW;
+        attempts.start(&gateway, version);
+        while attempts.conclude_one(end).await && Instant::now() < end {
+            attempts.start(&gateway, version);
+        }
+        while attempts.conclude_one(end + OVERRUN).await {}
+        let period = if attempts.running.len() > STRAGGLERS_MAX { 2000 } else { 1000 };
+        let next =
+            Instant::now() + Duration::from_millis(period - store.time().as_millis() % period);
+        while attempts.conclude_one(next).await {}
+        sleep_until(next).await;
+    }
+}
+
+#[derive(Default)]
+struct Attempts {
+    queue: Queue,
+    running: FuturesUnordered<BoxFuture<'static, (Kind, Conclusion)>>,
+}
+
+impl Attempts {
+    /// Starts as many as the queue allows, each in a task of its own.
+    fn start(&mut self, gateway: &Gateway, version: u64) {
         let is_busy = gateway.shared.resources.executions.is_overloaded();
-        for candidate in queue.wave(gateway.shared.backend.time(), is_busy) {
+        for candidate in self.queue.wave(gateway.shared.backend.time(), is_busy) {
             let (kind, gateway) = (candidate.kind.clone(), gateway.clone());
             let task = tokio::spawn(async move { gateway.resend(&candidate, version).await });
-            running.push(async { (kind, task.await.unwrap_or(Conclusion::Failed)) });
+            self.running.push(Box::pin(async { (kind, task.await.unwrap_or(Conclusion::Failed)) }));
         }
-        // A few slow attempts do not make the wave longer.
-        let (size, mut until) = (running.len() - earlier, began + IDLE_PAUSE);
-        let mut awaited = size - size / 8;
-        if size > 0 {
-            until = began + WAVE_TIME_MAX * (REST_FACTOR + 1);
-        }
-        while let Ok(Some((kind, conclusion))) = timeout_at(until, running.next()).await {
-            let (operation, result) = (kind.operation.clone(), conclusion.name());
-            counter!(BACKGROUND_ATTEMPTS, "operation" => operation, "result" => result)
-                .increment(1);
-            queue.conclude(&kind, conclusion);
-            if awaited == 1 {
-                until = until.min(Instant::now() + began.elapsed() * REST_FACTOR);
-            }
-            awaited = awaited.saturating_sub(1);
-        }
-        sleep_until(until).await;
+    }
+
+    /// Returns whether an attempt has ended before `deadline`.
+    async fn conclude_one(&mut self, deadline: Instant) -> bool {
+        let Ok(Some((kind, conclusion))) = timeout_at(deadline, self.running.next()).await else {
+            return false;
+        };
+        self.queue.conclude(&kind, conclusion);
+        let (operation, result) = (kind.operation, conclusion.name());
+        counter!(BACKGROUND_ATTEMPTS, "operation" => operation, "result" => result).increment(1);
+        true
     }
 }
 

@@ -123,7 +123,9 @@ impl Queue {
         let earned = match conclusion {
             Conclusion::Finished => EARNED,
             Conclusion::Failed => 0,
-            Conclusion::Overtaken | Conclusion::Postponed(_) => 1,
+            // Neither has reached the API, and one obstacle usually affects many requests.
+            Conclusion::Overtaken => 1,
+            Conclusion::Postponed(_) => 2,
         };
         (group.running, group.budget) = (group.running - 1, BUDGET_MAX.min(group.budget + earned));
     }
@@ -143,7 +145,8 @@ impl Group {
             false => due.next()?,
         };
         if is_test {
-            (self.tested_at, self.tests_newest) = (now, !self.tests_newest);
+            let second = Timestamp::from_millis(now.as_millis() / 1000 * 1000);
+            (self.tested_at, self.tests_newest) = (second, !self.tests_newest);
         }
         (self.running, self.budget) = (self.running + 1, self.budget.saturating_sub(1));
         Some(self.waiting.swap_remove(at))
