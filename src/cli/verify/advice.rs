@@ -58,6 +58,12 @@ pub(super) const JOURNAL_LOST: &str = "The journal blocked the request. Check th
 pub(super) const CLEAN_FAILS: &str = "The handler cannot finish the request even without a \
     fault, so no scenario ran. The API's log has the error.";
 
+pub(super) const LOCKED: &str = "If it is about a lock, \"STEP\" probably writes outside the \
+    step's transaction, through the ORM's own session. Use the one that the step receives.";
+
+pub(super) const LOOKUP_RESPONSE: &str = "The reconciler has built this response. If clients need \
+    what it lacks, add that to the lookup's answer and to its \"response\" setting.";
+
 pub(super) const OTHER_RESPONSE: &str = "A retry should get the same response as a clean \
     request. Build it only from the results of steps, or from what the first attempt saved.";
 

@@ -176,7 +176,10 @@ impl Baseline {
         }
         match self.missing(response.body()) {
             Some(member) => {
-                line.detail(format!("the response lacks {member}")).advise(advice::OTHER_RESPONSE)
+                let is_looked_up = self.settings.reconcile.is_some() && trace.attempts.len() == 1;
+                let advice =
+                    if is_looked_up { advice::LOOKUP_RESPONSE } else { advice::OTHER_RESPONSE };
+                line.detail(format!("the response lacks {member}")).advise(advice)
             }
             None => line,
         }
@@ -231,11 +234,9 @@ impl Baseline {
 pub(super) fn unfinished_clean(first: &Attempt, last: &Attempt) -> Line {
     let step = first.step(&first.report.step);
     let advice = match &last.marker {
-        _ if step.kind == "transaction" && first.report.error.contains("Journal") => {
-            advice::OTHER_TRANSACTION.to_owned()
-        }
         Some(Marker::Blocked(_)) if let Some(advice) = blocked(last) => advice,
         _ if first.status < 500 && !step.name.is_empty() => advice::SWALLOWED.to_owned(),
+        _ if step.kind == "transaction" => [advice::CLEAN_FAILS, advice::LOCKED].join(" "),
         _ => advice::CLEAN_FAILS.to_owned(),
     };
     Line::new(Verdict::Waits).detail(failure(first)).fail(advice.replace("STEP", &step.name))
