@@ -37,6 +37,10 @@ const HOLD_MAX: Duration = SILENCE.saturating_sub(Duration::from_secs(1));
 
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long an unused connection waits. If uvicorn has been replaced by a server that blocks on it,
+/// no request would get through to show that.
+const UNUSED_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// How long empty connections may stay open before a TCP proxy is assumed to hide their end.
 const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -99,8 +103,13 @@ impl Backlog {
         self.known().server
     }
 
-    /// Waits until the open connections to uvicorn have left its accept queue.
-    pub(super) async fn wait_until_accepted(&self, address: SocketAddr) -> io::Result<()> {
+    /// Waits until uvicorn accepts connections. Returns `unused`, which has then left the accept
+    /// queue, unless the wait was so long that it was closed.
+    pub(super) async fn wait_until_accepted<C>(
+        &self,
+        address: SocketAddr,
+        unused: C,
+    ) -> io::Result<Option<C>> {
         let mut empty = TcpStream::connect(address).await?;
         empty.shutdown().await?;
         let until = {
@@ -110,12 +119,20 @@ impl Backlog {
             (*known.silent_since.get_or_insert(now) + limit).max(now + ACCEPT_WAIT_MIN)
         };
         // A reset of the queue reaches the earlier connections too, which then send nothing.
-        if timeout_at(until, empty.read(&mut [0])).await.is_ok() {
+        let mut closed = pin!(async { timeout_at(until, empty.read(&mut [0])).await.is_ok() });
+        let (unused, is_closed) = match timeout(UNUSED_WAIT_MAX, &mut closed).await {
+            Ok(is_closed) => (Some(unused), is_closed),
+            Err(_) => {
+                drop(unused);
+                (None, closed.await)
+            }
+        };
+        if is_closed {
             let mut known = self.known();
             known.is_confirmed |= known.server == Server::Uvicorn;
             known.silent_since = None;
         }
-        Ok(())
+        Ok(unused)
     }
 
     /// Sends a request to gunicorn, and holds its body back until a worker has taken it.

@@ -169,9 +169,14 @@ impl Pool {
         let mut connection = self.open(replica, kind, deadline).await?;
         // Connections that each waited for a second permit could block each other.
         if let Some(address) = connection.peer_if(Server::Uvicorn)
-            && let Ok(_permit) = self.sockets.try_acquire()
+            && let Ok(permit) = self.sockets.try_acquire()
         {
-            replica.backlog.wait_until_accepted(address).await?;
+            let accepted = replica.backlog.wait_until_accepted(address, connection).await?;
+            drop(permit);
+            connection = match accepted {
+                Some(connection) => connection,
+                None => self.open(replica, kind, deadline).await?,
+            };
             connection.pooled = true;
         }
         Ok(connection)

@@ -108,8 +108,28 @@ async fn request_waits_for_uvicorn_unless_empty_connections_never_close() {
         let (_payment, (mut first, _)) = (pay(&upstream), listener.accept().await.unwrap());
         let (second, received) = accept(&listener).await;
         assert_eq!(received, "");
-        assert!(first.try_read(&mut [0]).is_err());
+        assert!(!matches!(first.try_read(&mut [0]), Ok(1)));
         let _second = (!closes).then_some(second);
-        assert!(read(&mut first).await.ends_with("{}"));
+        let mut request = read(&mut first).await;
+        if request.is_empty() {
+            request = accept(&listener).await.1;
+        }
+        assert!(request.ends_with("{}"));
     }
+}
+
+#[tokio::test]
+async fn server_that_blocks_on_each_connection_can_replace_uvicorn() {
+    let (listener, upstream) = replica(&[UVICORN]).await;
+    upstream.replicas[0].backlog.known().is_confirmed = true;
+    tokio::spawn(async move {
+        loop {
+            let (mut stream, request) = accept(&listener).await;
+            if !request.is_empty() {
+                stream.write_all(GUNICORN.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    pay(&upstream).await.unwrap().unwrap();
+    assert_eq!(upstream.replicas[0].backlog.server(), Server::Gunicorn);
 }
