@@ -203,3 +203,18 @@ fn keyed_upload_follows_client_body_timeout() {
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 201);
     });
 }
+
+#[test]
+fn keyless_upload_that_is_too_large_to_search_is_told_the_limit() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = "[[operation]]\nmatch = 'POST /x'\nmoney = true\nkey_from = ['json:/key']";
+        let cluster = Setup::single(policy(&["a"], rules), upstream.address).start().await;
+        let head = "POST /x HTTP/1.1\r\nhost: a\r\nconnection: close\r\nexpect: 100-continue\r\n\
+                    content-type: multipart/form-data; boundary=b\r\n\
+                    content-length: 2000000\r\n\r\n";
+        let response = raw(cluster.gateway(0), head.as_bytes()).await;
+        assert_eq!(response.code(), "key-missing");
+        assert!(response.text().contains("gateway.max_request_body"), "{response:?}");
+    });
+}

@@ -61,6 +61,9 @@ impl Buffered {
         }
         let key = match request.field_key(settings, settings.key_max) {
             Ok(Some(_)) => FieldKey::Present,
+            Ok(None) if extent == Extent::WholeIfSmall && bytes.is_none() => {
+                FieldKey::Unreadable(UnreadKey::too_large(settings, limit))
+            }
             Ok(None) => {
                 let unread = request.unread_key(settings, bytes.is_none());
                 unread.map_or(FieldKey::Absent, FieldKey::Unreadable)

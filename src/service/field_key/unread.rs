@@ -33,6 +33,15 @@ impl UnreadKey {
         Self { detail: detail.into(), is_refused: settings.money || settings.required }
     }
 
+    /// For a body over `limit`. A key header would not help, because the same limit then applies.
+    pub(crate) fn too_large(settings: &OperationSettings, limit: u64) -> Self {
+        let detail = format!(
+            "a body over {limit} bytes cannot be searched for a key; send a smaller one, or raise \
+             gateway.max_request_body"
+        );
+        Self::new(settings, detail)
+    }
+
     /// Fails if the request must not pass unprotected.
     pub(crate) fn check(&self) -> Result<(), Problem> {
         match self.is_refused {
