@@ -36,7 +36,7 @@ use crate::config::{Mode, OperationSettings, ReplayMode, RouteMatch};
 use crate::net::body::decompress::TooLarge;
 use crate::net::listener::validate;
 use crate::net::offload;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::protocols::grpc::{self, RequestStream};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
@@ -153,7 +153,8 @@ impl<'a> Observer<'a> {
         let (operation, started) = (self.route.settings, self.body.ended);
         drop(self.body);
         let takes_over = matches!(operation.record_policy().on_unknown, OnUnknown::Takeover { .. });
-        let command = match predict(reported, &policy, operation, started).await {
+        let path = self.head.uri.path();
+        let command = match predict(reported, &policy, operation, path, started).await {
             Prediction::Stored(response) => Command::Complete { name, grant, response },
             Prediction::Unknown if !takes_over => {
                 Command::Complete { name, grant, response: marker(UNKNOWN) }
@@ -209,7 +210,14 @@ impl<'a> Observer<'a> {
             return Ok((Verdict::Keyless, None));
         };
         let mut prepared = self.prepare(&store, record, subject, None).await?;
-        let mut decided = claim(&store, &mut prepared).await?;
+        let mut decided = match claim(&store, &mut prepared).await {
+            // The claim may have removed a router's answer to another spelling.
+            Err(problem) if problem.code() == Code::ConfigMismatch => {
+                prepared.claim.seen = store.seen(&prepared.claim.name)?;
+                claim(&store, &mut prepared).await?
+            }
+            decided => decided?,
+        };
         let (operation, began) = (self.route.settings, Instant::now());
         let ends = began + RECHECK_DELAY + operation.timing.wait.to_std();
         while matches!(decided.outcome, Outcome::InProgress { .. }) && Instant::now() < ends {

@@ -170,9 +170,8 @@ impl<'a> ClaimBuilder<'a> {
         };
         // Shadow mode never reports which fields differ, so outlines need no per-record key.
         let key = || OutlineKey::new(&store.outline_secret(), &RecordName::from_bytes(vec![]));
-        self.finish(store, ClaimInput::new(content, key), |fingerprint| {
-            name(fingerprint).observed()
-        })
+        let input = ClaimInput::new(content, key).routed_as(Some(self.route.settings.clone()));
+        self.finish(store, input, |fingerprint| name(fingerprint).observed())
     }
 
     fn finish(

@@ -6,16 +6,47 @@
 use std::time::Instant;
 
 use cluster::SubmitError;
+use http::header::LOCATION;
+use http::response::Parts;
 use protocol::internal::record::{Generation, State};
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::lease::FORGET_WAIT;
-use protocol::response::StoredBody;
+use protocol::response::{StoredBody, StoredHeader};
+use sha2::{Digest, Sha256};
 
 use super::backend::Store;
 use super::claim_input::ClaimInput;
 use super::details::Details;
 use crate::config::{OperationSettings, spelling};
 use crate::protocols::effect::{OUTCOME, router};
+
+/// The header of a [`shadow_mark`].
+const SHADOW_MARK: &str = "idempotency-spelling";
+
+/// Marks a router's answer to `path` in a shadow record, which keeps neither paths nor content.
+/// The value is the digest of the path, or of the outline of the paths, that it is replayed to.
+pub(crate) fn shadow_mark(
+    operation: &OperationSettings,
+    path: &str,
+    head: &Parts,
+    body: &[u8],
+) -> Option<StoredHeader> {
+    let status = head.status.as_u16();
+    let location = || router::redirected_path(head.headers.get(LOCATION)?.as_bytes());
+    let is_routers = router::may_send(status)
+        && router::handler_mark(status, &head.headers).is_none()
+        && !router::names_a_cause(status, body)
+        && (status != 301 || location() == Some(router::path_hash(path)));
+    is_routers.then(|| {
+        let is_listed = status != 301 && operation.routes().any(|it| it.is_spelled_by(path));
+        let paths = if is_listed { spelling::outline(path) } else { path.to_owned() };
+        StoredHeader { name: SHADOW_MARK.to_owned(), value: digest(&paths) }
+    })
+}
+
+fn digest(path: &str) -> Vec<u8> {
+    Sha256::digest(path)[..8].iter().flat_map(|it| format!("{it:02x}").into_bytes()).collect()
+}
 
 /// Whether `decided` replays a response that a router may have sent.
 pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
@@ -69,6 +100,10 @@ fn is_misrouted(
     let State::Done { revisions, by_operator: false, .. } = &stored.state else { return false };
     let [first] = &revisions[..] else { return false };
     let header = |name: &str| first.response.headers.iter().find(|it| it.name == name);
+    let is_shadow = claim.name == claim.name.clone().observed();
+    if let Some(mark) = header(SHADOW_MARK).filter(|_| is_shadow) {
+        return ![digest(sent), digest(&spelling::outline(sent))].contains(&mark.value);
+    }
     let details = match stored.recorded_attempts().last() {
         Some(attempt) => Details::of_attempt(&claim.name, attempt),
         None => Details::of(&claim.name, stored),

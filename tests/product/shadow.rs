@@ -1,11 +1,11 @@
 //! Shadow mode forwards every request and counts the verdict that enforcement would have produced.
 
-use ::http::Method;
+use ::http::{Method, Response};
 
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, Order, send};
 use crate::support::policy::policy;
-use crate::support::upstream::Upstream;
+use crate::support::upstream::{Upstream, whole};
 use crate::support::{fresh_key, run, until};
 
 const SHADOW: &str = "
@@ -156,5 +156,30 @@ fn unlisted_routes_are_evaluated_with_their_key_settings() {
             metrics.text().contains(r#"shadow_total{operation="",verdict="key-missing"} 1"#)
         })
         .await;
+    });
+}
+
+#[test]
+fn routers_answer_counts_as_a_replay_only_for_its_own_spelling() {
+    run(async {
+        let upstream = Upstream::start().await;
+        // With `wait`, a verdict does not depend on how soon the previous outcome is recorded.
+        let rules = format!("{SHADOW}wait = '5s'\n[defaults]\nmode = 'shadow'");
+        let cluster = Setup::single(policy(&["a"], &rules), upstream.address).start().await;
+        let (mut new, mut replays) = (0, 0);
+        for (first, body, second, runs) in [
+            ("/orders/", "Not Found", "/orders", 1),
+            ("/Orders", "No such seat", "/orders", 0),
+            ("/orders", "Not Found", "/orders/", 0),
+        ] {
+            upstream
+                .on(first, move |_, _| Response::builder().status(404).body(whole(body)).unwrap());
+            let key = fresh_key();
+            for (path, runs) in [(first, 1), (first, 0), (second, runs), (first, 0)] {
+                Order::new(&key).path(path).try_post(cluster.gateway(0)).await.unwrap();
+                (new, replays) = (new + runs, replays + 1 - runs);
+                counted(&cluster, &[("new", new), ("replay", replays)]).await;
+            }
+        }
     });
 }

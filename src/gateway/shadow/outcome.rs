@@ -18,6 +18,7 @@ use crate::gateway::store_policy::StorePolicy;
 use crate::net::body::budget::Reservation;
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::{grpc, result_event};
+use crate::service::misrouted;
 
 /// Stands for an unknown outcome. Real responses with this status are never stored.
 pub(super) const UNKNOWN: u16 = 504;
@@ -66,16 +67,17 @@ impl OutcomeReporter {
     }
 }
 
-/// Waits for the outcome of a request that was sent at `started`.
+/// Waits for the outcome of a request that was sent to `path` at `started`.
 pub(super) async fn predict(
     outcome: oneshot::Receiver<UpstreamOutcome>,
     policy: &StorePolicy,
     operation: &OperationSettings,
+    path: &str,
     started: Instant,
 ) -> Prediction {
     let ends = started + policy.longest_body();
     match timeout_at(ends, outcome).await {
-        Ok(Ok(UpstreamOutcome::Response(it))) => it.predict(policy, operation, ends).await,
+        Ok(Ok(UpstreamOutcome::Response(it))) => it.predict(policy, operation, path, ends).await,
         Ok(Ok(UpstreamOutcome::Unsent)) => Prediction::Released,
         Ok(Ok(UpstreamOutcome::Lost)) | Err(_) => Prediction::Unknown,
         // A disconnect does not cancel a protected request, so it would most likely have completed.
@@ -88,6 +90,7 @@ impl ObservedResponse {
         self,
         policy: &StorePolicy,
         operation: &OperationSettings,
+        path: &str,
         ends: Instant,
     ) -> Prediction {
         let Self { head, arrived, body } = self;
@@ -108,7 +111,7 @@ impl ObservedResponse {
         let is_live = operation.stream && policy.may_stream(&head);
         let is_slow = is_stored && !is_live && copy.ended - began > policy.buffer_wait;
         let is_cut = !has_progress && (is_slow || copy.bytes.len() as u64 > limit);
-        match copy.end {
+        let mut prediction = match copy.end {
             _ if is_cut => kept(&head, effect(None), false),
             End::Failed => Prediction::Unknown,
             // The rest was not seen, and is assumed to be ordinary.
@@ -116,7 +119,11 @@ impl ObservedResponse {
                 kept(&head, Effect::Store, true)
             }
             _ => kept(&head, policy.effect(&head, Some(&copy.bytes), 1), fits(&copy.bytes)),
+        };
+        if let Prediction::Stored(response) = &mut prediction {
+            response.headers.extend(misrouted::shadow_mark(operation, path, &head, &copy.bytes));
         }
+        prediction
     }
 }
 
