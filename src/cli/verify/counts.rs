@@ -75,6 +75,21 @@ impl<'a> Counts<'a> {
         }
     }
 
+    /// Ends a measurement after one reading, if effects do not lag and are as `expected`. That
+    /// halves the time that slow commands take.
+    pub(super) async fn accept(&mut self, expected: &[Amount]) -> Result<bool, CliError> {
+        if self.quiet() > POLL {
+            return Ok(false);
+        }
+        sleep(POLL * 2).await;
+        let values = read_all(self.args).await?;
+        let is_expected = self.movement(&values) == expected;
+        if is_expected {
+            self.last = values;
+        }
+        Ok(is_expected)
+    }
+
     /// How far each count has moved so far. The next measurement includes that.
     pub(super) async fn peek(&self) -> Result<Vec<Amount>, CliError> {
         sleep(self.quiet().saturating_sub(POLL)).await;

@@ -134,7 +134,10 @@ impl Session<'_> {
         let is_complete = |moved: &[Amount]| {
             !expects_all || counts::excess(moved, &clean.moved).iter().all(|it| *it >= 0)
         };
-        trace.moved = self.rig.counts.measure(Duration::ZERO, is_complete).await?;
+        trace.moved = match expects_all && self.rig.counts.accept(&clean.moved).await? {
+            true => clean.moved.clone(),
+            false => self.rig.counts.measure(Duration::ZERO, is_complete).await?,
+        };
         Ok(())
     }
 
