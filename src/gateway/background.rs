@@ -16,7 +16,7 @@ use cluster::ShardId;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
-use metrics::{counter, gauge};
+use metrics::gauge;
 use protocol::RecordName;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -26,7 +26,8 @@ use self::queue::{Candidate, Kind, Queue};
 use super::Gateway;
 use crate::net::shutdown::Stop;
 use crate::service::encryption::NO_REQUEST_KEY;
-use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED_REQUESTS};
+use crate::service::journal;
+use crate::telemetry::metrics::gateway::{STORED_AGE, STORED_REQUESTS};
 
 /// The pause between scans grows with their result. Its maximum is well below the silence after
 /// which leaders give a region's requests to others.
@@ -110,8 +111,7 @@ impl Attempts {
             return false;
         };
         self.queue.conclude(&kind, conclusion);
-        let (operation, result) = (kind.operation, conclusion.name());
-        counter!(BACKGROUND_ATTEMPTS, "operation" => operation, "result" => result).increment(1);
+        journal::background_attempts(&kind.operation, conclusion.name()).increment(1);
         true
     }
 }
@@ -127,7 +127,7 @@ struct Scanner {
 impl Scanner {
     /// Lists the stored requests of every shard that responds.
     async fn scan(&mut self, gateway: &Gateway) -> Vec<Candidate> {
-        let (store, policy) = (&gateway.shared.backend, &gateway.shared.policy);
+        let store = &gateway.shared.backend;
         let shards = store.shards_with_requests().into_iter();
         self.cursors = shards.map(|it| (it, self.cursors.remove(&it).flatten())).collect();
         let mut scans = Vec::new();
@@ -136,8 +136,6 @@ impl Scanner {
         }
         let found = Vec::from_iter(join_all(scans).await.into_iter().flatten());
         self.gauges.values_mut().for_each(|it| *it = (0, 0));
-        let storing = policy.listed().filter(|it| it.resume_for().is_some());
-        self.gauges.extend(storing.map(|it| (it.name.clone(), (0, 0))));
         let now = store.time();
         for Candidate { kind, since, .. } in &found {
             let (count, age) = self.gauges.entry(kind.operation.clone()).or_default();

@@ -4,7 +4,7 @@ mod operation;
 pub(crate) mod wire;
 
 use cluster::features::{ENVELOPES, RELEASE_0_5};
-use metrics::counter;
+use metrics::{counter, gauge};
 use protocol::internal::Command;
 use protocol::internal::journal::{JournalClaim, Marker, Progress};
 use protocol::internal::steps::Report;
@@ -15,6 +15,7 @@ use super::backend::Store;
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, RESENDS};
+use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED_REQUESTS};
 
 /// `Retry-After` while a request waits for an operator. Only a retry can finish it afterwards.
 const BLOCKED_RETRY: Millis = Millis::from_secs(60);
@@ -104,12 +105,22 @@ pub(crate) fn will_finish(span: Millis) -> Problem {
     problem.retry_after(Millis::from_secs(1))
 }
 
-/// Exports an operation's counters at zero, so that an alert detects the first event.
+/// Exports an operation's metrics at zero, so that an alert detects the first event.
 pub(super) fn register(operation: &str) {
     resends(operation).increment(0);
+    for name in [STORED_REQUESTS, STORED_AGE] {
+        gauge!(name, "operation" => operation.to_owned()).increment(0);
+    }
+    for result in ["finished", "failed"] {
+        background_attempts(operation, result).increment(0);
+    }
     for marker in ["complete", "incomplete", "blocked", MISSING] {
         responses(operation, marker).increment(0);
     }
+}
+
+pub(crate) fn background_attempts(operation: &str, result: &'static str) -> metrics::Counter {
+    counter!(BACKGROUND_ATTEMPTS, "operation" => operation.to_owned(), "result" => result)
 }
 
 pub(crate) fn resends(operation: &str) -> metrics::Counter {

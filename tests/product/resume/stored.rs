@@ -117,8 +117,10 @@ fn request_is_nowhere_in_clear_and_waits_after_a_restore() {
         let (mut cluster, upstream) = failing(STORED).await;
         let order = |key| Order::new(key).body(r#"{"card":"private-card"}"#);
         tokio::join!(abandon(&cluster, order("resumed")), abandon(&cluster, order("retried")));
-        until("one is resent", async || metrics(&cluster).await.contains("result=\"failed\""))
-            .await;
+        until("one is resent", async || {
+            !metrics(&cluster).await.contains("orders\",result=\"failed\"} 0")
+        })
+        .await;
         cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
         cluster.kill(0);
         let folder = cluster.folder.path().to_owned();
