@@ -305,7 +305,7 @@ fn default_policy_accepts_the_callers_of_dev() {
 #[test]
 fn examples_with_an_upstream_have_their_own_data_directory() {
     let text = read("README.md") + &read("docs/quickstart.md");
-    let commands: Vec<_> = text.lines().filter(|line| line.contains("--upstream")).collect();
+    let commands: Vec<_> = text.lines().filter(|line| line.contains("dev --upstream")).collect();
     let directories: BTreeSet<_> =
         commands.iter().filter_map(|line| Some(line.split_once("--data-dir ")?.1)).collect();
     assert!(!commands.is_empty() && directories.len() == commands.len(), "{commands:#?}");

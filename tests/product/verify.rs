@@ -148,7 +148,7 @@ impl Report {
 fn plain_handler_passes_wherever_its_key_is() {
     let hook = "profile = 'webhook'\ntenant = 'hooks'\nnatural_key = ['/id']";
     let service = "service = 'b'\nlease = '1m'\n[[service]]\nname = 'b'\nhosts = ['b.test']\n\
-                   [encryption]\nrequired_key = '2f8faa878e9b5f3d'\ndigest_key = '2f8faa878e9b5f3d'";
+        [encryption]\nrequired_key = '2f8faa878e9b5f3d'\ndigest_key = '2f8faa878e9b5f3d'";
     let cases: [(&str, &[&str], &str); 6] = [
         ("profile = 'draft-07'\nretention = '1d'\nkey_max = 20\nwait = '5s'", &[], "key\": \"\\\""),
         ("key_from = ['/meta/key']", &[], r#"{"meta":{"key":""#),

@@ -41,7 +41,7 @@ pub(in crate::cli) struct TemporaryGateway {
 }
 
 impl TemporaryCluster {
-    /// Runs `policy`, which was read from `text`. A new encryption key replaces those that it names.
+    /// Runs `policy`, which was read from `text`. A new encryption key replaces its own.
     pub(in crate::cli) async fn start(
         file: &Path,
         policy: &Policy,
