@@ -74,7 +74,7 @@ struct Known {
 
 impl Server {
     /// Returns `None` for an error page without a name, which the known servers send too.
-    fn of<B>(response: &Response<B>) -> Option<Self> {
+    pub(super) fn of<B>(response: &Response<B>) -> Option<Self> {
         let headers = response.headers();
         let Some(name) = headers.get(SERVER).map(HeaderValue::as_bytes) else {
             return response.status().is_success().then_some(Self::Other);

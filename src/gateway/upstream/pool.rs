@@ -399,9 +399,14 @@ impl Connection {
 /// How long the connection can safely stay idle after this response, according to the server.
 fn keep_alive<B>(response: &Response<B>) -> Duration {
     let headers = response.headers();
+    // After an unhandled exception, uvicorn sends the error, logs it, and closes without notice.
+    // It may run behind any `Server` name, and the application can choose another 5xx.
+    let may_close = response.status() == StatusCode::INTERNAL_SERVER_ERROR
+        || (response.status().is_server_error() && Server::of(response) == Some(Server::Uvicorn));
     // After an HTTP/1.0 response, hyper would downgrade the next request and omit a body of unknown
     // length.
     if response.version() == Version::HTTP_10
+        || (response.version() == Version::HTTP_11 && may_close)
         || response.status().is_informational()
         || elements(headers, &CONNECTION).any(|option| option.eq_ignore_ascii_case(b"close"))
     {

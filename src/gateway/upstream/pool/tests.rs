@@ -194,3 +194,14 @@ fn an_upstream_has_a_host_and_a_port() {
         assert_eq!((replica.host.as_str(), replica.port), (host, port), "{text}");
     }
 }
+
+#[tokio::test]
+async fn connection_is_not_reused_after_an_unhandled_exception() {
+    for (head, idle) in [("500 No", 0), ("503 No\r\nserver: uvicorn", 0), ("503 No", 1)] {
+        let stub =
+            Stub::always(vec![Step::Write(OK.replace("200 OK", head).as_str().into())]).await;
+        let upstream = upstream(&stub);
+        exchange(&upstream).await.unwrap();
+        assert_eq!(upstream.idle(), idle, "{head}");
+    }
+}
