@@ -46,7 +46,10 @@ http {
   server {
     listen ADDRESS; root .;
     add_header Idempotency-Journal $marker always; add_header Retry-After $pause always;
-    location ~ single|backlog { if (-f $document_root/outage) { return 500 '{}'; } return 201 '{}'; }
+    location ~ single|backlog {
+      if (-f $document_root/outage) { return 500 '{}'; }
+      return 201 '{}';
+    }
     location / { return 201 '{}'; }
   }
 }
@@ -166,7 +169,7 @@ async def cost(cluster: Cluster, seconds: float) -> bool:
     labels = "Requests per second", "Replicated writes per request", "CPU µs per request"
     for label, own, other in zip(labels, stored, plain, strict=True):
         print(f"{label}: {own:.2f} with resume_for, {other:.2f} without ({own / other:.2f})")
-    return stored[0] >= 0.9 * plain[0] and stored[1] < plain[1] + 0.1
+    return bool(stored[0] >= 0.9 * plain[0] and stored[1] < plain[1] + 0.1)
 
 
 async def recovery(cluster: Cluster, outage: float) -> bool:
@@ -210,9 +213,9 @@ async def main() -> int:
         for path in OPERATIONS:
             await cluster.load(path, 6, lasting(0.5))
         met = {
+            "cost": await cost(cluster, arguments.seconds),
             "recovery": await recovery(cluster, arguments.outage),
             "drain": await drain(cluster, arguments.backlog, arguments.seconds),
-            "cost": await cost(cluster, arguments.seconds),
         }
     print("Missed targets:", ", ".join(name for name in met if not met[name]) or "none")
     return not all(met.values())
