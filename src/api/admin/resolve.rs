@@ -31,6 +31,7 @@ use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::Entry;
 use crate::service::backend::Store;
+use crate::service::details::Details;
 
 /// The body of `resolve`.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -176,14 +177,10 @@ async fn has_steps(
     new_key: bool,
 ) -> Result<bool, Problem> {
     let record = backend.read(&target.name, call.deadline).await?.record;
-    let has_steps =
-        record.as_ref().and_then(Record::generation).is_some_and(|it| it.may_have_steps());
-    if has_steps && new_key {
-        let detail = "\"new_key\" does not change the provider keys of a journal; decide the step \
-                      with `oncegate records decide --new-key`, or also set \"abandon\"";
-        return Err(Problem::new(Code::StateConflict, detail));
-    }
-    Ok(has_steps)
+    Ok(record.as_ref().and_then(Record::generation).is_some_and(|it| {
+        // Only a new generation gets another derived key.
+        it.may_have_steps() && !(new_key && Details::of(&target.name, it).is_key_derived)
+    }))
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.

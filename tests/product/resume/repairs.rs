@@ -165,6 +165,7 @@ fn release_leaves_a_partly_done_request_in_the_queue() {
             assert_eq!(output.contains("stays in the queue"), state == "indeterminate");
             assert_eq!(shown(ops, key).await["state"], state);
         }
+        change(&cluster, "charged", &format!("{release} --new-key")).await;
         assert!(records(&cluster, "list").await.ends_with("2 waiting\n"));
         attempt(&cluster, "charged", "complete").await;
         change(&cluster, "unreported", &format!("{release} --abandon")).await;
