@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
-# sdk/tests against three-node clusters. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
+# sdk/tests against real servers. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
 # MariaDB, MySQL, Chromium and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and
 # Java that .ci/install lists.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
 #              LANGUAGES selects the clients [python typescript rust go java].
+#              EXHAUSTIVE=1 runs the whole matrix of faults, as sdk/tests/README.md describes.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
@@ -128,6 +129,8 @@ if is_selected typescript; then typescript_package; fi
 wait $!
 
 cd "$work/sdk/tests"
+# These would slow the start of each of several hundred processes.
+unset NODE_EXTRA_CA_CERTS PYTHONDONTWRITEBYTECODE
 export GO_DRIVER=$work/go-driver JAVA_DRIVER=$work/java/arguments
 ONCEGATE_BINARY=$binary TYPESCRIPT_DRIVER=$work/app/driver.js RUST_DRIVER=$work/bin/driver \
     "$tools/bin/pytest" --basetemp "$work/data" "${@:2}"

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 from databases import Relay, Servers, connect, query
-from harness import Cluster, Driver, LossyProxy, Upstream
+from harness import EXHAUSTIVE, Cluster, Driver, LossyProxy, Upstream
 from journal_harness import (
     COMPACT_VARIANTS,
     FULL_VARIANTS,
@@ -34,8 +34,24 @@ def is_selected(item: pytest.Item) -> bool:
     return needed <= set(os.environ.get("LANGUAGES", "").split() or CLIENTS)
 
 
+def axes(item: pytest.Item) -> list[tuple[str, list[object]]]:
+    """The test's parameters, with all their values."""
+    given = {it.args[0]: list(it.args[1]) for it in item.iter_markers("parametrize")}
+    return [(it, given.get(it, FULL_VARIANTS + COMPACT_VARIANTS)) for it in item.callspec.params]
+
+
+def is_in_sample(item: pytest.Item) -> bool:
+    """The sample is a diagonal of the test's parameters, so that their values take turns."""
+    if EXHAUSTIVE or not item.get_closest_marker("sampled"):
+        return True
+    case = item.callspec
+    turn = sum(values.index(case.params[name]) for name, values in axes(item))
+    turn += len(item.originalname)  # Tests begin at different values.
+    return case.params.get("app") in FULL_VARIANTS or turn % 3 == 0
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items[:] = filter(is_selected, items)
+    items[:] = [it for it in items if is_selected(it) and is_in_sample(it)]
 
 
 @pytest.fixture(scope="session")
@@ -46,7 +62,8 @@ def upstream():
 
 @pytest.fixture(scope="session")
 def nodes(tmp_path_factory, upstream):
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), upstream.url)
+    """Three nodes of a debug build use a tenth of a core even while they are idle."""
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"), upstream.url, 3 if EXHAUSTIVE else 1)
     yield cluster
     cluster.kill(*cluster.nodes)
 

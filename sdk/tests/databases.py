@@ -32,11 +32,15 @@ def connect(url: str) -> Any:
 
 def query(url: str, text: str) -> list[tuple[Any, ...]]:
     with closing(connect(url)) as connection:
-        cursor = connection.cursor()
-        cursor.execute(text)
-        rows = list(cursor.fetchall()) if cursor.description else []
-        connection.commit()
-        return rows
+        return execute(connection, text)
+
+
+def execute(connection: Any, text: str) -> list[tuple[Any, ...]]:
+    cursor = connection.cursor()
+    cursor.execute(text)
+    rows = list(cursor.fetchall()) if cursor.description else []
+    connection.commit()
+    return rows
 
 
 class Servers(ExitStack):
@@ -70,6 +74,7 @@ class Servers(ExitStack):
             subprocess.run(setup.split(), check=True, **options)
             command = f"{programs}/postgres -D data -h 127.0.0.1 -N 200 --fsync={self._is_durable}"
             command += " --unix_socket_directories="
+            command += "" if self._is_durable else " --autovacuum=off --shared_buffers=16MB"
         elif kind == "mysql":
             options.pop("user", None)  # The tools may be in a directory that only root can read.
             command = f"{os.environ['ONCEGATE_TOOLS']}/mysql/bin/mysqld --no-defaults --user=root"

@@ -1,7 +1,8 @@
-"""A three-node cluster, client drivers and scripted HTTP servers, all on loopback."""
+"""A cluster, client drivers and scripted HTTP servers, all on loopback."""
 
 import base64
 import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -24,6 +25,7 @@ HERE = Path(__file__).parent
 # The Node.js application that has the packed TypeScript client.
 APP = Path(os.environ["TYPESCRIPT_DRIVER"]).parent
 TIMEOUT = 90
+EXHAUSTIVE = os.environ.get("EXHAUSTIVE") == "1"
 WORKER = {"authorization": "Bearer dev"}
 ADMIN = {"authorization": "Bearer dev-admin"}
 DRIVERS = {
@@ -54,8 +56,9 @@ def digest_form(key):
     return f"oncegate-key:{digest.decode().rstrip('=')}"
 
 
+@functools.cache
 def free_ports():
-    """Ports below the ephemeral range, so that a restarted node gets its own back."""
+    """Distinct ports below the ephemeral range, so that a restarted node gets its own back."""
     first = 10000 + 500 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
     for port in random.SystemRandom().sample(range(first, first + 500), 500):
         with contextlib.suppress(OSError):
@@ -64,16 +67,16 @@ def free_ports():
 
 
 class Cluster:
-    def __init__(self, directory, upstream):
+    def __init__(self, directory, upstream, size=3):
         self.directory, self.nodes = directory, {}
         ports = free_ports()
-        peer, api, gateway = ([f"127.0.0.1:{next(ports)}" for _ in range(3)] for _ in range(3))
+        peer, api, gateway = ([f"127.0.0.1:{next(ports)}" for _ in range(size)] for _ in range(3))
         self.endpoints = [f"http://{address}" for address in api]
         self.gateway = f"http://{gateway[0]}"
-        peers = ",".join(f'{{id={n + 1}, addr="{peer[n]}", region="r{n}"}}' for n in range(3))
+        peers = ",".join(f'{{id={n + 1}, addr="{peer[n]}", region="r{n}"}}' for n in range(size))
         (directory / "secret").touch(0o600)
         (directory / "secret").write_text(secrets.token_hex())
-        for n in range(3):
+        for n in range(size):
             (directory / f"{n}.toml").write_text(f"""
                 cluster = {{ name = "sdk", shards = 3, secret_file = "secret", peers = [{peers}] }}
                 node = {{ id = {n + 1}, data_dir = "data-{n}", peer_listen = "{peer[n]}" }}
@@ -83,7 +86,7 @@ class Cluster:
 
     def start(self):
         """Starts the nodes that are not running."""
-        for n in {0, 1, 2} - self.nodes.keys():
+        for n in set(range(len(self.endpoints))) - self.nodes.keys():
             files = ["--config", self.directory / f"{n}.toml", "--policy", HERE / "policy.toml"]
             self.nodes[n] = subprocess.Popen([os.environ["ONCEGATE_BINARY"], "serve", *files])
         wait_for(self._is_ready)
@@ -109,7 +112,7 @@ class Cluster:
 
     def record(self, operation, key):
         query = {"operation": operation, "key": key}
-        return http.get(f"{self.endpoints[2]}/v1/claims", params=query, headers=WORKER).json()
+        return http.get(f"{self.endpoints[-1]}/v1/claims", params=query, headers=WORKER).json()
 
     def wait_state(self, operation, key, state):
         return wait_for(lambda: (it := self.record(operation, key)).get("state") == state and it)

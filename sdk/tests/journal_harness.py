@@ -11,15 +11,17 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import lru_cache
+from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 import httpx
 import pytest
-from databases import query
+from databases import connect, execute, query
 from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 
-# Saves loading the system's certificates for each request.
+# Saves loading the system's certificates for each client.
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
 HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention={DAY}; provider={DAY}'
@@ -71,8 +73,25 @@ COMPACT_VARIANTS = [
 
 
 def fetch(method: str, url: str, **options: Any) -> httpx.Response:
-    """Uses a client of its own, because httpx's pool is slow with a hundred requests in flight."""
-    return httpx.request(method, url, timeout=TIMEOUT, trust_env=False, verify=NO_TLS, **options)
+    """Creating an httpx client costs more than the request, and a shared one is slow when busy."""
+    request = httpx.Request(method, url, **options)
+    address = request.url
+    try:
+        with closing(HTTPConnection(address.host, address.port, timeout=TIMEOUT)) as connection:
+            connection.request(method, address.raw_path.decode(), request.content, request.headers)
+            reply = connection.getresponse()
+            return httpx.Response(reply.status, headers=reply.getheaders(), content=reply.read())
+    except (OSError, HTTPException) as error:
+        raise httpx.TransportError(repr(error)) from error
+
+
+_kept_connection = lru_cache(maxsize=1)(connect)
+
+
+def quick_query(url: str, text: str) -> list[tuple[Any, ...]]:
+    """The main thread keeps its connection, because PostgreSQL starts a process for each one."""
+    is_main = threading.current_thread() is threading.main_thread()
+    return execute(_kept_connection(url), text) if is_main else query(url, text)
 
 
 def background(function: Callable[..., Any], *args: object, **kwargs: object) -> Future[Any]:
@@ -124,7 +143,8 @@ class Payment:
         return f'"{self.id}"; since={self.since + later}; digest="{digest}"; {terms}'
 
     def rows(self, database: str) -> list[str]:
-        return [it for (it,) in query(database, f"SELECT run FROM payments WHERE id = '{self.id}'")]
+        rows = quick_query(database, f"SELECT run FROM payments WHERE id = '{self.id}'")
+        return [it for (it,) in rows]
 
     def effects(self, database: str) -> tuple[int, int, int]:
         """The numbers of charges, receipts and rows."""
@@ -273,7 +293,7 @@ class Request(Payment):
         return self.effects(self.app.database)
 
     def sql(self, statement: str) -> list[tuple[Any, ...]]:
-        return query(self.app.database, f"{statement} WHERE journal_key = '{self.id}'")
+        return quick_query(self.app.database, f"{statement} WHERE journal_key = '{self.id}'")
 
     def admin(self, action: str, **arguments: object) -> bool:
         return self.app.admin(action, **{"journal": self.id} | arguments)

@@ -1,6 +1,7 @@
 """Kills, freezes and races real handlers at every point between and inside their steps.
 
 One process holds a payment at each point for each entry, so that a single signal hits them all.
+Without EXHAUSTIVE=1, the entries take turns at the points, and the clients at the faults.
 """
 
 import os
@@ -10,13 +11,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
-from itertools import islice
+from itertools import cycle, islice, product
 from types import SimpleNamespace
 
 import oncegate
 import pytest
 from databases import Relay, connect
-from harness import ADMIN, HERE, TIMEOUT, free_ports, wait_for
+from harness import ADMIN, EXHAUSTIVE, HERE, TIMEOUT, free_ports, wait_for
 from journal_harness import (
     CHARGE,
     FULL_VARIANTS,
@@ -75,7 +76,7 @@ class Site:
 
     def __init__(self, variant, database, control, cluster, balancer):
         self.database, self.control, self.cluster = database, control, cluster
-        self.balancer = balancer
+        self.balancer, self.turn = balancer, FULL_VARIANTS.index(variant)
         self.spawn = partial(Application, variant, database, control, cluster.api)
         self.survivor = self.spawn(idle=TIMEOUT)
         balancer.target = self.survivor.port
@@ -195,14 +196,18 @@ def stall(site, entry, point, **plan):
 def stall_everywhere(site, victim):
     site.balancer.switch(victim.port)
     each([Client(site, entry) for entry in ENTRIES], Client.assert_paid)  # Warms it up.
-    stalls = [partial(stall, site, entry, point) for point in POINTS for entry in ENTRIES]
+    entries = islice(cycle(ENTRIES), site.turn, None)
+    cases = product(POINTS, ENTRIES) if EXHAUSTIVE else zip(POINTS, entries, strict=False)
+    stalls = [partial(stall, site, entry, point) for point, entry in cases]
     refund = {"steps": REFUNDING, "fails": REFUSED}
-    stalls += [partial(stall, site, "gateway", point, **refund) for point in REFUND_POINTS]
+    points = REFUND_POINTS if EXHAUSTIVE else REFUND_POINTS[site.turn % 3 :: 3]
+    stalls += [partial(stall, site, "gateway", point, **refund) for point in points]
     with ThreadPoolExecutor(8) as executor:
         return list(executor.map(wait_for, stalls))
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze", "race"])
+@pytest.mark.sampled
 def test_a_fault_at_any_point_pays_once(site, fault):
     with closing(site.spawn(idle=5)) as victim:
         clients = stall_everywhere(site, victim)
@@ -251,6 +256,7 @@ def test_a_later_rejection_from_another_layer_is_not_the_outcome(site):
 
 
 @pytest.mark.parametrize("point", ["plan", "sending:receipt", "end"])
+@pytest.mark.sampled
 def test_nothing_sent_does_not_free_a_key_that_has_charged(site, point):
     script = Run(fails={"sent:charge": 500}), Run(fails={point: 503})
     each([Client(site, entry, *script) for entry in ENTRIES], Client.assert_paid)

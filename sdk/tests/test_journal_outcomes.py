@@ -9,10 +9,11 @@ from functools import partial
 import httpx
 import pytest
 from databases import query
-from harness import TIMEOUT, wait_for
+from harness import EXHAUSTIVE, TIMEOUT, wait_for
 from journal_harness import (
     CHARGE,
     DAY,
+    FULL_VARIANTS,
     RECEIPT,
     REFUND_POINTS,
     REFUNDING,
@@ -122,6 +123,7 @@ def test_an_application_key_is_checked_and_expires(it: Request) -> None:
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_a_rejection_with_nothing_started_is_final(it: Request) -> None:
     reject = partial(it.send, steps=[SAVE, CHARGE], fails=REFUSED, catch=True)
     assert [reject(status=status) for status in (201, 303, 429, 500)] == ["incomplete"] * 4
@@ -153,6 +155,7 @@ def test_a_rejection_reports_effects_unless_it_is_a_decline(new: New) -> None:
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_a_released_request_keeps_its_steps(it: Request) -> None:
     assert it.send(steps=[CHARGE], status=404) == EFFECTS
     assert it.send(header := it.header(1, extra=RELEASED), steps=[CHARGE], status=404) == EFFECTS
@@ -262,5 +265,6 @@ def test_faults_after_a_migration_save_or_refund_once(
     drop_columns(app)
     with closing(Application(app.variant, app.database, control)) as victim:
         earlier.finish()
-        for fault in ("race", "freeze", "kill"):
+        has_all = EXHAUSTIVE or app.variant in FULL_VARIANTS
+        for fault in ("race", "freeze", "kill") if has_all else ("kill",):
             interrupt(new, victim, fault)

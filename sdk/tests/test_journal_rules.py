@@ -53,12 +53,14 @@ def test_bad_headers_and_names_run_nothing(it):
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_a_name_is_used_once_and_is_case_sensitive(it):
     assert (it.send(steps=[CHARGE, CHARGE], catch=True), len(it.keys)) == ("incomplete", 1)
     assert (it.send(steps=[CHARGE, ("call", "Charge")]), it.count()) == ("complete", (2, 0, 0))
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_a_later_since_continues_an_open_journal_and_replaces_a_finished_one(it):
     assert it.send(fails={"sent:charge": 500}) == "incomplete"
     it.finish(it.header(later=1))
@@ -141,6 +143,7 @@ def test_the_first_recorded_result_counts(it):
 
 @pytest.mark.compact
 @pytest.mark.parametrize("point", IN_RECEIPT)
+@pytest.mark.sampled
 def test_a_keyless_call_blocks_until_an_operator_resolves_it(it, point):
     assert it.send(fails={point: 500}) == "incomplete"
     assert [it.send(), it.send(catch=True)] == [blocked("receipt")] * 2
@@ -196,6 +199,7 @@ def test_a_finished_journal_starts_no_step(it):
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_failures_and_transient_statuses_do_not_finish(it):
     assert (it.send(steps=[], throw=True), it.response.status_code) == ("incomplete", 500)
     for status in (307, 308, 401, 407, 408, 421, 425, 429, 500, 503):
@@ -213,6 +217,7 @@ def test_closing_stops_a_stalled_handler(it, point):
 
 
 @pytest.mark.compact
+@pytest.mark.sampled
 def test_simultaneous_attempts_pay_once(new):
     for _ in range(3):
         it = new()
@@ -232,6 +237,7 @@ def test_a_call_step_takes_at_most_three_round_trips(it):
     assert 2 <= statistics.median(b - a for a, b in itertools.pairwise(counts)) <= 3
 
 
+@pytest.mark.compact
 def test_the_database_ends_a_stalled_transaction(it):
     needs_server(it.app)
     stalled = it.hold("sent:save")

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 import schemathesis
-from harness import ADMIN, HERE, TIMEOUT, WORKER, Cluster, http, wait_for
+from harness import ADMIN, EXHAUSTIVE, HERE, TIMEOUT, WORKER, Cluster, http, wait_for
 from hypothesis import HealthCheck, Phase, given, settings
 from jsonschema_rs import Draft202012Validator
 from schemathesis.specs.openapi import checks
@@ -78,7 +78,7 @@ def test_generated_requests(api):
     assert api.document["openapi"].startswith("3.1.")
     api.schema.validate()
     bounded = settings(
-        max_examples=15,
+        max_examples=15 if EXHAUSTIVE else 4,
         derandomize=True,
         deadline=None,
         phases=[Phase.generate],

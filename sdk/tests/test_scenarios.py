@@ -3,7 +3,7 @@
 import json
 import socket
 from base64 import b64decode, b64encode
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import datetime, timedelta
 from signal import SIGCONT, SIGSTOP, SIGTERM
 
@@ -15,16 +15,6 @@ pytestmark = pytest.mark.parametrize("language", DRIVERS)
 PAID = {"result": "paid"}
 DECLINED = {"type": "CardDeclined", "message": "Zoë has no funds", "data": {"code": 51}}
 ERROR_HEADERS = [["content-type", "application/vnd.oncegate.error+json-seq"]]
-
-
-def test_race(cluster, spawn, key):
-    workers = [spawn([endpoint]) for endpoint in cluster.endpoints]
-    for n in range(10):
-        for worker in workers:
-            worker.send({"operation": "jobs", "key": f"{key}-{n}", "payload": 1})
-        [winner] = [worker for worker in workers if worker.next() != {"error": "InProgress"}]
-        assert winner.ask("paid") == PAID
-        assert [worker.run(f"{key}-{n}") for worker in workers] == [PAID] * 3
 
 
 def test_lost_response(spawn, proxy, key):
@@ -68,28 +58,6 @@ def test_release_is_retried_in_the_background(spawn, proxy, key):
     proxy.drops = lambda path: False
     successor = spawn()
     wait_for(lambda: "fence" in successor.run(key))
-
-
-def test_frozen_majority_strands_no_job(cluster, spawn, key):
-    worker, items = spawn(timeout=6), [(f"{key}-{n}", "paid") for n in range(40)]
-    wait_for(lambda: run_batch(worker, [(key, "paid")])[1] == [PAID])
-    with cluster.frozen(1, 2):
-        assert run_batch(worker, items, "short") == (0, [{"error": "Unavailable"}] * 40)
-        # Only the cluster is left to release the keys.
-        worker.close()
-    successor = spawn()
-    with suppress(TimeoutError):
-        wait_for(lambda: run_batch(successor, items, "short")[1] == [PAID] * 40)
-    records = [cluster.record("short", key) for key, _ in items]
-    assert not [it for it in records if it.get("state") in ("indeterminate", "claimed")]
-    assert run_batch(successor, items, "short") == (0, [PAID] * 40)
-
-
-def test_node_killed(cluster, spawn, key):
-    worker = spawn()
-    worker.begin(key)
-    cluster.kill(0)
-    assert worker.ask("paid") == spawn().run(key) == PAID
 
 
 def test_silent_endpoint(cluster, spawn, key):

@@ -1,7 +1,9 @@
 /** The journal application that sdk/tests/README.md describes. */
 
 import { once } from "node:events";
+import { type IncomingMessage, request } from "node:http";
 import type { AddressInfo } from "node:net";
+import { text as readText } from "node:stream/consumers";
 
 import express from "express";
 import { Client, NothingSent } from "oncegate";
@@ -48,11 +50,13 @@ const journal = new Journal(library.source, { idleTimeoutMs: 1000 * Number(IDLE_
 const detailed = new Journal(library.source, { reportDetails: true });
 const client = new Client(String(ONCEGATE_URL), { apiKey: "dev" });
 
+/** `fetch` would take much of the tests' time. */
 async function control<T>(path: string, body: object): Promise<T> {
-  const response = await fetch(CONTROL_URL + path, { method: "POST", body: JSON.stringify(body) });
-  const text = await response.text();
-  if (response.status === 402) throw new Declined(JSON.parse(text).code);
-  if (response.status !== 200) throw response.status === 503 ? new NothingSent() : new Error(text);
+  const sent = request(CONTROL_URL + path, { method: "POST" }).end(JSON.stringify(body));
+  const [response] = (await once(sent, "response")) as [IncomingMessage];
+  const [status, text] = [response.statusCode, await readText(response)];
+  if (status === 402) throw new Declined(JSON.parse(text).code);
+  if (status !== 200) throw status === 503 ? new NothingSent() : new Error(text);
   return JSON.parse(text) as T;
 }
 
