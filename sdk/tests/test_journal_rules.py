@@ -14,6 +14,7 @@ from journal_harness import (
     POINTS,
     RECEIPT,
     SAVE,
+    Request,
     background,
     blocked,
     marker,
@@ -21,6 +22,17 @@ from journal_harness import (
 )
 
 RESTORED = "; restored"
+WATCH_COMMITS = """
+CREATE TABLE commits (id bigint, is_synced boolean);
+CREATE FUNCTION watch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    INSERT INTO commits VALUES (txid_current(), current_setting('synchronous_commit') = 'on');
+    RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER watch AFTER INSERT OR UPDATE ON oncegate_journals
+INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION watch();
+CREATE CONSTRAINT TRIGGER watch AFTER INSERT OR UPDATE ON oncegate_steps
+INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION watch()
+"""
 
 
 @pytest.mark.compact
@@ -226,6 +238,20 @@ def test_simultaneous_attempts_pay_once(new):
         assert all(
             each.json() == it.response.json() for each in responses if marker(each) == "complete"
         )
+
+
+@pytest.mark.compact
+def test_every_commit_after_the_first_is_synced(it: Request) -> None:
+    if not (url := it.app.database).startswith("postgresql"):
+        pytest.skip("only PostgreSQL chooses this for each commit")
+    query(url, WATCH_COMMITS)
+    try:
+        assert it.send(steps=[CHARGE, SAVE]) == "complete"
+        first, *others = (row[1] for row in query(url, "SELECT DISTINCT * FROM commits ORDER BY 1"))
+    finally:
+        query(url, "DROP FUNCTION watch CASCADE")
+    assert others == [True] * 4
+    assert not first or it.app.variant.startswith(("go", "java"))
 
 
 def test_a_call_step_takes_at_most_three_round_trips(it):

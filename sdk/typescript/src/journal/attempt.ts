@@ -303,7 +303,7 @@ export class Attempt<C = Connection> {
       return result;
     };
     try {
-      const result = await this.#database.transact(recorder && sql.LIMIT, body);
+      const result = await this.#database.transact(recorder?.limit, body);
       recorder?.note(step, { result });
       return { result };
     } catch (thrown) {

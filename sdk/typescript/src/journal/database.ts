@@ -115,7 +115,8 @@ export class Database<C> {
       if (isAbandoned || outcome) throw new JournalError("the transaction is no longer needed");
       const run: Run = async (statement, values) => {
         if (isOver) throw new JournalError("the transaction ended before its step");
-        return (await this.#query(statement, values, db)).rowCount ?? 0;
+        const all = { ...values, idle_ms: String(this.idleTimeoutMs) };
+        return (await this.#query(statement, all, db)).rowCount ?? 0;
       };
       const limited = (): Promise<T> => this.#limited(limit, run, () => work(db, run));
       outcome = this.#watchdog.during(this.idleTimeoutMs, limited);
@@ -142,7 +143,7 @@ export class Database<C> {
    * the limits, and leaves an empty transaction to the library.
    */
   async #limited<T>(limit: string | undefined, run: Run, work: () => Promise<T>): Promise<T> {
-    if (limit) await run(limit, { idle_ms: String(this.idleTimeoutMs) });
+    if (limit) await run(limit);
     if (!limit || this.dialect !== "mysql") return work();
     try {
       const value = await work();

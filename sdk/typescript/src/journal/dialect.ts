@@ -16,6 +16,19 @@ export const RESTORE_LIMITS =
 export const EARLY_COMMIT = "COMMIT AND CHAIN";
 export const EARLY_ROLLBACK = "ROLLBACK AND CHAIN";
 
+const UNSYNCED = "AND set_config('synchronous_commit', 'off', true) IS NOT NULL";
+const LIMITED = `${sql.LIMIT.replace("SELECT", "AND")} IS NOT NULL`;
+
+const POSTGRESQL = new Map([
+  // The commit of START or FINISH also makes this row durable, before anything relies on it.
+  [sql.CREATE, sql.CREATE.replace("ON CONFLICT", `${UNSYNCED} ON CONFLICT`)],
+]);
+
+/** In PostgreSQL, the statement that starts a transaction step can do the work of `LIMIT` too. */
+export function withLimit(dialect: Dialect, start: string): string {
+  return dialect === "mysql" ? start : start.replace("FOR UPDATE", `${LIMITED} FOR UPDATE`);
+}
+
 const MYSQL = new Map<string, string>([
   [
     sql.CREATE,
@@ -42,7 +55,7 @@ type Value = string | number | bigint | null | undefined;
 export function bind(dialect: Dialect, statement: string, named = {}): [string, (string | null)[]] {
   const values: (string | null)[] = [];
   const isMysql = dialect === "mysql";
-  const source = (isMysql && MYSQL.get(statement)) || statement;
+  const source = (isMysql ? MYSQL : POSTGRESQL).get(statement) ?? statement;
   const text = source.replace(/:([a-z_]+)/g, (_, name: string) => {
     const value = Reflect.get(named, name) as Value;
     // A MySQL connection's character set may lack emoji, for example.

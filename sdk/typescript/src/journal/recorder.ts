@@ -1,6 +1,7 @@
 /** What an attempt reads from its journal and writes to it. */
 
 import type { Database, Loaded, Run, StoredStep } from "./database.js";
+import { withLimit } from "./dialect.js";
 import { blocked, type BlockedError, SupersededError } from "./errors.js";
 import { type Decision, type Identity, providerKey } from "./header.js";
 import { isMissingColumn } from "./sqlstate.js";
@@ -20,7 +21,7 @@ export type Outcome = { result: string } | { error: string; isReplay?: boolean }
 /** How an open step goes on: by its call alone, or from its start. */
 type Resumption = Outcome | "repeat" | "forgotten";
 
-type Statements = Pick<Database<unknown>, "count" | "rows" | "load">;
+type Statements = Pick<Database<unknown>, "count" | "rows" | "load" | "dialect">;
 
 function asHolder(isHolder: unknown): asserts isHolder {
   if (!isHolder) throw new SupersededError();
@@ -73,6 +74,12 @@ export class Recorder {
 
   get hasVisitedAll(): boolean {
     return !this.#unvisited.size;
+  }
+
+  /** The statement that limits a transaction step's pauses, unless its start does that. */
+  get limit(): string | undefined {
+    const isSeparate = this.database.dialect === "mysql" || this.journal.state !== "open";
+    return isSeparate ? sql.LIMIT : undefined;
   }
 
   /** Marks a step as visited, and returns the outcome with which it was loaded. */
@@ -181,7 +188,7 @@ export class Recorder {
       await work();
       throw blocked("new", "an earlier attempt rejected the request", step.name);
     }
-    asHolder(await run(startOf(step), this.#values(step)));
+    asHolder(await run(withLimit(this.database.dialect, startOf(step)), this.#values(step)));
     const result = await work();
     asHolder(await run(sql.RECORD, { ...this.#values(step), result }));
     return result;

@@ -199,6 +199,16 @@ STATEMENTS = {
     "limit_locks": "SET LOCAL lock_timeout = 2000",
     "lock_schema": "SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))",
 }
+_UNSYNCED = "AND set_config('synchronous_commit', 'off', true) IS NOT NULL"
+_LIMITED = f"{STATEMENTS['limit'].replace('SELECT', 'AND')} IS NOT NULL"
+_POSTGRESQL = {
+    # The commit of `start` or `finish` also makes this row durable, before anything relies on it.
+    "create": STATEMENTS["create"].replace("ON CONFLICT", f"{_UNSYNCED} ON CONFLICT"),
+    **{
+        f"limit_and_{name}": STATEMENTS[name].replace("FOR UPDATE", f"{_LIMITED} FOR UPDATE")
+        for name in ("start", "start_with")
+    },
+}
 _MYSQL = {
     "create": STATEMENTS["create"]
     .replace("INSERT", "INSERT IGNORE")
@@ -256,7 +266,7 @@ def schema(database: str) -> list[str]:
 @functools.cache
 def translate(statement: str, dialect: Dialect, placeholder: str) -> tuple[str, list[str]]:
     """Return the text and its parameters' names. In `placeholder`, `{}` is the position."""
-    text = (STATEMENTS | {"mysql": _MYSQL, "sqlite": _SQLITE}.get(dialect, {}))[statement]
+    text = (STATEMENTS | {"mysql": _MYSQL, "sqlite": _SQLITE}.get(dialect, _POSTGRESQL))[statement]
     text = " ".join(text.split()).replace("NOW_MS", _NOW_MS[dialect])
     if dialect == "sqlite":
         text = text.replace("GREATEST", "max").replace(" FOR UPDATE", "")

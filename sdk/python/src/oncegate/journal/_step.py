@@ -73,6 +73,8 @@ class Work:
         if not self._store:
             return
         statement = "start_with" if self.key or self.rule.is_given else "start"
+        if on and on.dialect == "postgresql":
+            statement = f"limit_and_{statement}"
         try:
             await self._store.hold(
                 statement, on, name=self.name, kind=self.kind, provider_key=self.key
@@ -129,7 +131,8 @@ class Work:
         """Return None if the driver swallowed an exception, as psycopg does with `Rollback`."""
         store, text = self._store, None
         async with connection.transaction() as native:
-            if store and connection.dialect != "sqlite":
+            dialect = connection.dialect
+            if store and (dialect == "mysql" or (dialect == "postgresql" and is_rehearsal)):
                 await store.run("limit", connection)
             if not is_rehearsal:
                 await self._start(connection)
