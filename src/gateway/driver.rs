@@ -197,6 +197,7 @@ impl Driver {
                 let upstream = self.job.upstream.clone();
                 self.exchange = Exchange::Step(match (&self.operation, attempt_no) {
                     (Some(_), 1) => Box::pin(resend::connect_across_restart(upstream, fresh)),
+                    (Some(_), 3..) => Box::pin(resend::connect_across_outage(upstream, fresh)),
                     _ => Box::pin(exchange::connect(upstream, fresh)),
                 });
             }

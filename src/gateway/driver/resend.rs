@@ -24,6 +24,9 @@ use crate::service::journal;
 const RESTART_WAIT: Duration = Duration::from_secs(5);
 const RESTART_POLL: Duration = Duration::from_millis(500);
 
+/// How long a TCP proxy may take to close a connection that its server has refused.
+const PROXY_CLOSE_WAIT: Duration = Duration::from_millis(250);
+
 /// Connects a first attempt. The resends of another request may just have crashed every replica,
 /// which must not fail this one.
 pub(super) async fn connect_across_restart(api: upstream::Upstream, fresh: bool) -> ExchangeEvent {
@@ -35,6 +38,17 @@ pub(super) async fn connect_across_restart(api: upstream::Upstream, fresh: bool)
         }
         sleep(RESTART_POLL).await;
     }
+}
+
+/// Connects a request that has failed repeatedly. While the API is down, a TCP proxy such as a
+/// container's published port accepts connections and then closes them. If the request had been
+/// sent by then, it would seem to crash its handler, and would soon be left for an operator.
+pub(super) async fn connect_across_outage(api: upstream::Upstream, fresh: bool) -> ExchangeEvent {
+    let event = exchange::connect(api, fresh).await;
+    if matches!(&event, ExchangeEvent::Ready(it) if !it.is_known_up()) {
+        sleep(PROXY_CLOSE_WAIT).await;
+    }
+    event
 }
 
 /// Whether the response is this attempt's own outcome.

@@ -22,6 +22,9 @@ const CLOSE_BACKOFF: Duration = Duration::from_millis(250);
 /// until it is killed; only a new connection shows that it has stopped listening.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// For how long after its start a successful request shows that the replica is up.
+const KNOWN_UP_FOR: Duration = Duration::from_secs(5);
+
 pub(super) struct Health {
     service: String,
     replica: String,
@@ -36,6 +39,7 @@ struct State {
     failures: u32,
     failed_at: Instant,
     avoid_until: Instant,
+    known_up_until: Instant,
     reconnected_at: Instant,
     in_flight: usize,
     used_at: Instant,
@@ -64,6 +68,7 @@ impl Health {
             failures: 0,
             failed_at: now,
             avoid_until: now,
+            known_up_until: now,
             reconnected_at: now,
             in_flight: 0,
             used_at: now,
@@ -82,6 +87,12 @@ impl Health {
 
     pub(super) fn is_healthy(&self) -> bool {
         self.state().is_healthy()
+    }
+
+    /// Whether the replica has responded lately, and has not failed since.
+    pub(super) fn is_known_up(&self) -> bool {
+        let state = self.state();
+        state.failures == 0 && Instant::now() < state.known_up_until
     }
 
     pub(super) fn begin(self: &Arc<Self>) -> InFlight {
@@ -170,6 +181,7 @@ impl Health {
 impl InFlight {
     pub(super) fn succeeded(&self) {
         self.health.update(&"response received", |state| {
+            state.known_up_until = state.known_up_until.max(self.started + KNOWN_UP_FOR);
             // A draining replica still responds to the requests that it accepted earlier.
             if state.failures > 0 && self.started > state.failed_at {
                 (state.failures, state.avoid_until) = (0, self.started);

@@ -370,6 +370,11 @@ impl Connection {
         Box::pin(replica.backlog.send_when_served(sender, watch, address, request)).await
     }
 
+    /// Whether its replica has responded lately, and has not failed since.
+    pub(crate) fn is_known_up(&self) -> bool {
+        self.replica.health.is_known_up()
+    }
+
     fn peer_if(&self, server: Server) -> Option<SocketAddr> {
         self.unverified_peer.filter(|_| self.replica.backlog.server() == server)
     }

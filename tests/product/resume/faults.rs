@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
@@ -133,6 +134,37 @@ fn new_request_waits_for_a_restarting_api() {
             relay(address, vec![upstream.address], || false).await
         });
         assert_eq!((response.status.as_u16(), upstream.executions("k")), (201, 1));
+    });
+}
+
+#[test]
+fn outage_behind_a_tcp_proxy_is_not_blamed_on_the_request() {
+    run(async {
+        let upstream = Upstream::start().await;
+        script(&upstream, &[(201, "complete")]);
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let rules = rules("answer_within = '60s'");
+        let cluster = Setup::single(rules, proxy.local_addr().unwrap()).start().await;
+        let api = upstream.address;
+        tokio::spawn(async move {
+            for number in 0.. {
+                let (mut client, _) = proxy.accept().await.unwrap();
+                if number == 0 {
+                    assert!(client.read(&mut [0; 4096]).await.unwrap() > 0);
+                    let head = format!("HTTP/1.1 500 No\r\n{JOURNAL}: incomplete\r\n\r\n");
+                    client.write_all(head.as_bytes()).await.unwrap();
+                    client.shutdown().await.unwrap();
+                    drop(client.read_to_end(&mut Vec::new()).await);
+                } else if number <= 6 {
+                    tokio::time::sleep(Duration::from_millis(30)).await;
+                } else {
+                    let mut server = TcpStream::connect(api).await.unwrap();
+                    drop(tokio::io::copy_bidirectional(&mut client, &mut server).await);
+                }
+            }
+        });
+        let response = Order::new("k").post(cluster.gateway(0)).await;
+        assert_eq!(response.status, 201, "{response:?}");
     });
 }
 
