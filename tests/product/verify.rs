@@ -145,6 +145,21 @@ impl Report {
 }
 
 #[test]
+fn api_that_is_still_starting_is_awaited() {
+    run(async {
+        let address = crate::support::cluster::Node::reserve().api;
+        let shop = Shop { address, ..Shop::start(&[AUTH, PAY]).await };
+        shop.verify(&["--timeout", "1s"]).await.stopped("cannot connect to --upstream");
+        let app = Router::new().fallback(handle).with_state(shop.file("effects"));
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            axum::serve(TcpListener::bind(address).await.unwrap(), app).await
+        });
+        shop.verify(&[]).await.passed(true);
+    });
+}
+
+#[test]
 fn plain_handler_passes_wherever_its_key_is() {
     let hook = "profile = 'webhook'\ntenant = 'hooks'\nnatural_key = ['/id']";
     let service = "service = 'b'\nlease = '1m'\n[[service]]\nname = 'b'\nhosts = ['b.test']\n\

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, TRANSFER_ENCODING};
@@ -13,7 +14,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{VerifyArgs, failed};
 use crate::cli::CliError;
@@ -25,6 +26,10 @@ use crate::protocols::effect::journal::JOURNAL;
 
 /// Names the scenario of a request, so that an earlier one's resends cannot move the counts.
 const SCENARIO: HeaderName = HeaderName::from_static("oncegate-verify-scenario");
+
+/// How long the API may take to listen, because a CI job has usually just started it.
+const START_WAIT: Duration = Duration::from_secs(10);
+const START_POLL: Duration = Duration::from_millis(200);
 
 pub(super) struct Relay<'a> {
     pub(super) url: Uri,
@@ -71,7 +76,13 @@ impl<'a> Relay<'a> {
         });
         let url = url.parse::<Uri>().map_err(failed)?;
         let relay = Self { url, args, tls, calls, scenario: HeaderValue::from(0_u64) };
-        relay.connect().await?;
+        let until = Instant::now() + START_WAIT.min(args.timeout);
+        while let Err(error) = relay.connect().await {
+            if Instant::now() >= until {
+                return Err(error);
+            }
+            sleep(START_POLL).await;
+        }
         Ok(relay)
     }
 
