@@ -356,7 +356,16 @@ fn conflict(now: Timestamp, record: &Record, command: &Command) -> Problem {
         _ => None,
     };
     let early = drained.filter(|at| *at > now);
+    let is_resent = record
+        .generation()
+        .is_some_and(|it| it.is_scheduled(now) && it.stored.iter().all(|it| it.obstacle.is_none()));
     let detail = match (early, command) {
+        // Each attempt postpones the end of the drain period, so waiting would not help.
+        (_, Command::Resolve { .. }) if is_resent => {
+            "the cluster is resending the request, which may still be executing; pause it, and \
+             resolve it after its \"releasable_at\""
+                .to_owned()
+        }
         (Some(at), Command::Resolve { .. }) => format!(
             "the last holder's request may still be executing until {}; release the key after that \
              or set \"force\" (--force)",

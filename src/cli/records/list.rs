@@ -187,6 +187,9 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         None if is_search && (records.is_empty() || !are_waiting) => {
             println!("{} found", records.len());
         }
+        None if records.is_empty() && args.filters.step.is_some() => {
+            println!("0 waiting\n{}", super::steps::QUEUE_DELAY);
+        }
         None => println!("{} waiting", records.len()),
     }
     Ok(())

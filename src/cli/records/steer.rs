@@ -143,6 +143,9 @@ pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
         println!("dry run: {matched} would be {verb}d");
     } else {
         println!("{changed} {verb}d, {ended} ended meanwhile, {rejected} rejected");
+        if matched == 0 {
+            println!("{}", super::steps::QUEUE_DELAY);
+        }
         if pending_approval > 0 {
             println!("{pending_approval} {PENDING}");
         }

@@ -11,6 +11,10 @@ use crate::cli::cells::labelled;
 use crate::cli::response::{decode, decode_record};
 use crate::telemetry::text::printable;
 
+/// Explains an empty queue during the first minutes of an incident.
+pub(super) const QUEUE_DELAY: &str = "a failing request enters the queue after two minutes; \
+                                      `oncegate records list --recent` shows newer ones";
+
 /// Prints a record. Scripts read standard output as JSON, so the summary goes to standard error.
 pub(super) fn print_record(mut document: Value, as_json: bool) {
     let mut copy = document.clone();
@@ -62,8 +66,8 @@ fn summary(record: &AdminRecord<'_>) -> Vec<String> {
         ])
     }));
     if let Some(stored) = &progress.stored_request {
-        lines.extend(stored.scheduled.then(|| format!("resent until {}", stored.resends_until)));
-        lines.extend(stored.advice.clone());
+        let schedule = stored.scheduled.then(|| format!("resent until {}", stored.resends_until));
+        lines.extend(stored.advice.clone().or(schedule));
     }
     lines.retain(|line| !line.is_empty());
     lines
@@ -84,5 +88,8 @@ pub(super) fn print_groups(response: &Value) -> Result<(), CliError> {
     }
     let total: u64 = groups.iter().map(|it| it.requests).sum();
     println!("{}{total} unfinished", if partial { "at least " } else { "" });
+    if total == 0 {
+        println!("{QUEUE_DELAY}");
+    }
     Ok(())
 }

@@ -194,6 +194,29 @@ fn erasure_and_the_end_of_the_retention_delete_it() {
 }
 
 #[test]
+fn operator_is_told_how_to_find_and_release_a_request_that_is_being_resent() {
+    run(async {
+        let (cluster, _upstream) = failing(STORED).await;
+        let records = async |words: &str| {
+            cluster.cli(&format!("records {words} --api {}", cluster.api(0))).await
+        };
+        abandon(&cluster, Order::new("k")).await;
+        for words in ["list --by-step", "list --step save", "pause --all --reason bug"] {
+            assert!(records(words).await.unwrap().contains("list --recent"), "{words}");
+        }
+        assert!(records("list --recent").await.unwrap().contains("key k"));
+        // An attempt may change the fence meanwhile.
+        until("the refusal names the remedy", async || {
+            let record = found(&cluster, "k").await;
+            let (id, fence) = (record["record"].as_str().unwrap(), &record["fence"]);
+            let release = format!("resolve --record {id} --fence {fence} --released --reason x");
+            records(&release).await.unwrap_err().contains("pause it")
+        })
+        .await;
+    });
+}
+
+#[test]
 fn revoked_key_and_another_service_stop_it() {
     run(async {
         let settings = format!("{STORED}resume_auth = 'first_attempt'\n");

@@ -57,6 +57,7 @@ export function outlook({ progress, resumable, state }) {
   if (state === "claimed") return null;
   if (!resumable) return "It waits for an operator.";
   const stored = progress.stored_request;
+  if (stored?.obstacle) return "The cluster cannot finish it by itself for now.";
   if (stored?.scheduled) return `The cluster resends it until ${utc(stored.resends_until, "s")}.`;
   return "The client's next retry resumes it.";
 }
