@@ -10,7 +10,7 @@ use protocol::{Fence, RecordName};
 use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
-use crate::config::{Mode, sub_account_of};
+use crate::config::{Isolate, Mode, sub_account_of};
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::HttpRequest;
@@ -59,7 +59,9 @@ impl Search<'_> {
                     == (rank(oldest), &oldest.0.record.name, &oldest.1)
             };
             let equals = Vec::from_iter(found.iter().filter(is_equal));
-            refuse_if_shared(oldest.0, current.as_ref().ok().filter(|_| is_guess(oldest.0)))?;
+            if is_guess(oldest.0) || self.evaded_isolation(oldest.0, &subject) {
+                refuse_if_shared(oldest.0, current.as_ref().ok())?;
+            }
             let oldest = self.as_stored(oldest, equals, subject.request_mut()).await?.clone();
             // Shards are backed up one by one, so a restored record may hide its own successor.
             let is_restored = floor.is_some_and(|it| oldest.2.epoch() < it.epoch());
@@ -76,6 +78,20 @@ impl Search<'_> {
             None => self.store.clone(),
         };
         Ok(current.map(|record| Located { record, store, subject, is_former: false }))
+    }
+
+    /// Whether the record's own policy would have kept its callers apart, had it known the spelling
+    /// of the request's path. Nobody has then chosen to share the record.
+    fn evaded_isolation(&self, found: &Candidate, subject: &Subject) -> bool {
+        let is_possible = !found.policy.routes.merges_spellings && !self.is_admin();
+        let Some(request) = subject.request().filter(|_| is_possible) else { return false };
+        let route = request.route(self.policy);
+        route.path.as_deref().filter(|_| route.is_respelled).is_some_and(|path| {
+            let meant = found.policy.matching_in(route.service, &request.method, path).settings;
+            // The fingerprint or the name covers the other sources.
+            meant.isolate == Isolate::Credential
+                || meant.scope_by.iter().any(|it| it.header().is_some())
+        })
     }
 
     /// Chooses among the readings of a request that give `hit`'s name to different operations, as
@@ -270,8 +286,8 @@ fn refuse_if_shared(found: &Candidate, current: Option<&NamedRecord>) -> Result<
         (own.credential.is_some() && stored.credential.is_none() && !found.record.is_bound)
             || sub_account_of(&own).len() > sub_account_of(&stored).len()
     });
-    let detail = "this key was used at another path of this operation, possibly by another \
-                  caller; if this is a retry, send it to the path of the first attempt";
+    let detail = "this key was used at a path that did not tell callers apart, so its response \
+                  is withheld; if this is a retry, the request may have been executed";
     if is_shared { Err(Problem::new(Code::KeyReused, detail).may_have_executed()) } else { Ok(()) }
 }
 

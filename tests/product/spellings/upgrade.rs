@@ -25,8 +25,9 @@ async fn check_replays(cluster: &Cluster) {
     })
     .await;
     // This record is shared by the tenant, so it must not reach the isolated route.
-    assert_eq!(post(cluster, "/isolated/", "/isolated").await.json()["executed"], "unknown");
-    assert!(post(cluster, "/isolated/", "/isolated/").await.is_replay());
+    for path in ["/isolated", "/isolated/"] {
+        assert_eq!(post(cluster, "/isolated/", path).await.json()["executed"], "unknown");
+    }
     for paths in PATHS {
         for key in paths {
             for path in paths {
