@@ -29,6 +29,7 @@ use self::rollout::Rollout;
 use super::{CliError, by_secret, folder, print_warnings, read_policy};
 use crate::config::Process;
 use crate::service::backend::{Store, latest_metadata};
+use crate::service::encryption::Encryption;
 
 /// The author of policies and audit entries.
 const AUTHOR: &str = "Helm chart";
@@ -87,6 +88,7 @@ struct Hook<'a> {
     release: Release,
     kubernetes: Kubernetes,
     client: &'a Client,
+    encryption: Encryption,
     policy: Option<String>,
     /// The base directory for paths in the policy.
     folder: PathBuf,
@@ -105,7 +107,8 @@ pub(super) fn run(args: &ChartHookArgs) -> Result<(), CliError> {
         let kubernetes = Kubernetes::in_pod(&release.namespace).map_err(CliError::Message)?;
         let remote = by_secret::connect(process, &options)?;
         let (phase, client, folder) = (args.phase, remote.client(), folder(&args.config));
-        let hook = Hook { phase, release, kubernetes, client, policy, folder };
+        let encryption = Encryption::unloaded(options.encryption.as_ref());
+        let hook = Hook { phase, release, kubernetes, client, encryption, policy, folder };
         let result = match phase {
             Phase::Before => Box::pin(hook.before()).await,
             Phase::After => Box::pin(hook.after()).await,
@@ -194,7 +197,7 @@ impl Hook<'_> {
     }
 
     fn backend(&self) -> Store {
-        Store::from(self.client.clone())
+        Store::Cluster(self.client.clone(), self.encryption.clone())
     }
 }
 

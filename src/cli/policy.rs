@@ -18,6 +18,7 @@ use crate::api::responses::{ApplyPolicyResponse, WarningView};
 use crate::cli::response::decode;
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
 use crate::service::backend::Store;
+use crate::service::encryption::Encryption;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
 use crate::telemetry::text::printable;
 
@@ -201,7 +202,9 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
     let applied = runtime.block_on(async {
         let remote = by_secret::reach(process, &options).await?;
-        let applied = policy::apply(&Store::from(remote.client().clone()), update).await;
+        let encryption = Encryption::unloaded(options.encryption.as_ref());
+        let store = Store::Cluster(remote.client().clone(), encryption);
+        let applied = policy::apply(&store, update).await;
         remote.stop().await;
         applied.map_err(|error| match error {
             ApplyError::Refused(refused) => {

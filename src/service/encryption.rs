@@ -43,8 +43,8 @@ pub(crate) const NO_REQUEST_KEY: &str = "resume_for stores requests, which needs
 pub(crate) struct Encryption {
     keys: Option<Arc<Watched<Keyring>>>,
     encrypts: bool,
-    /// Whether it encrypts stored requests, even if nothing else. `None` in a command that loads no
-    /// keys, and so cannot tell whether the gateways have any.
+    /// Whether it encrypts stored requests, even if nothing else. `None` in a command that cannot
+    /// tell whether the gateways have keys.
     pub(crate) seals_requests: Option<bool>,
     policy: EncryptionPolicy,
     /// Set while records may remain under other digest keys.
@@ -81,6 +81,14 @@ impl Encryption {
         let keys = settings.cloned().map(Watched::start).transpose()?.map(Arc::new);
         let encrypts = settings.is_some_and(|it| !it.decrypt_only);
         Ok(Self { keys, encrypts, seals_requests: Some(encrypts), ..Self::default() })
+    }
+
+    /// For a command that has a process's settings, but loads no keys.
+    pub(crate) fn unloaded(settings: Option<&EncryptionSettings>) -> Self {
+        Self {
+            seals_requests: Some(settings.is_some_and(|it| !it.decrypt_only)),
+            ..Self::default()
+        }
     }
 
     pub(super) fn seal_request(&self, name: &RecordName, plain: &[u8]) -> Option<Sealed> {

@@ -364,5 +364,8 @@ fn nothing_is_stored_or_sent_without_an_encryption_key() {
         apply(&cluster, &rules("")).await;
         let refused = cluster.apply(0, &rules(STORED), false).await;
         assert!(refused.status == 409 && refused.text().contains("key_file"), "{refused:?}");
+        fs::write(cluster.folder.path().join("next.toml"), rules(STORED)).unwrap();
+        let refused = cluster.cli("policy apply next.toml --config 1.toml").await.unwrap_err();
+        assert!(refused.contains("key_file"), "{refused}");
     });
 }
