@@ -230,6 +230,7 @@ async fn deploy(
     context: &ProcessContext,
 ) -> Result<(), CliError> {
     if let Some(deployment) = deployment {
+        tokio::spawn(deployment.remember_key(client.clone()));
         tokio::spawn(deployment.explain_hold(client.clone()));
         Box::pin(deployment.apply(client, context)).await?;
     }
@@ -251,7 +252,7 @@ async fn warn_if_policy_differs(mut metadata: watch::Receiver<Arc<Meta>>, first:
             version,
             author,
             "the --policy file differs from the active policy and is ignored; run `oncegate policy \
-             apply` to activate it"
+             check` before you apply it, because an outdated file can bring back a revoked key"
         );
     }
 }

@@ -128,6 +128,7 @@ fn operators_find_resolve_and_import_passthrough_records() {
             });
             let unreachable = operate(&cluster, "records/import", &import).await.text();
             assert!(unreachable.contains("isolates keys"), "{unreachable}");
+            assert!(unreachable.contains("/v1/admin/credential"), "{unreachable}");
             import["credential"] = credential.clone();
             for (call, body, path) in [("resolve", resolution, lost), ("import", import, "/old")] {
                 let done = operate(&cluster, &format!("records/{call}"), &body).await;

@@ -186,6 +186,11 @@ fn lost_disk_is_restored_with_only_the_variables() {
             drop(lost);
             fs::remove_dir_all(host.path("volume")).unwrap();
 
+            if !secret.is_empty() {
+                host.set("ONCEGATE_SECRET", "ab".repeat(32));
+                host.spawn("").logs("oncegate cluster restore").await;
+                host.set("ONCEGATE_SECRET", secret);
+            }
             let new = host.spawn("");
             new.logs("oncegate cluster restore").await;
             assert_eq!((new.health("healthz").await, new.health("readyz").await), (200, 503));
@@ -194,6 +199,8 @@ fn lost_disk_is_restored_with_only_the_variables() {
             new.ready().await;
             assert!(order.deliver(new.gateway).await.is_replay());
             assert_eq!(upstream.ledger().len(), 1);
+            let is_tied = || async { secret.is_empty() || host.path("volume/key-id").exists() };
+            until("the directory is tied to its secret", is_tied).await;
         });
     }
 }

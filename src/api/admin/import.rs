@@ -294,7 +294,14 @@ fn credential(
         && (separates_callers(policy, matched, tenant)
             || (body.request.is_some() && has_no_gateway_callers(policy, tenant)));
     let Some(credential) = &body.credential else {
+        let passthrough = policy.auth_options.passthrough.as_ref();
         return match (is_isolated, is_ambiguous) {
+            (true, _) if passthrough.is_some_and(|it| &*it.tenant == tenant) => {
+                Err(Problem::invalid(
+                    "this operation isolates keys: \"credential\" is required; to get it, send \
+                 the caller's \"headers\" to POST /v1/admin/credential",
+                ))
+            }
             (true, _) => {
                 Err(Problem::invalid("this operation isolates keys: \"credential\" is required"))
             }

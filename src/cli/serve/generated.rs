@@ -31,7 +31,7 @@ const SET_SECRET: &str = "set ONCEGATE_SECRET to the output of `openssl rand -he
 const LOCAL_SECRET: &str = "cluster.secret";
 
 /// The ID of the key that last encrypted records.
-const KEY_ID: &str = "key-id";
+pub(super) const KEY_ID: &str = "key-id";
 
 const PEER_PORT: &str = "peer-port";
 
@@ -76,12 +76,14 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
     options.startup_wait = STARTUP_WAIT;
     options.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
-    if let Some(id) = key_ids.first() {
+    // A node that may await a restore or its admission leaves this to `Deployment::remember_key`.
+    let may_wait = (node.backup.is_some() || node.join.is_some()) && dir.read(KEY_ID)?.is_none();
+    if let Some(id) = key_ids.first().filter(|_| !may_wait) {
         dir.write(KEY_ID, id)?;
     }
     describe(node, &dir, options.encryption.is_some());
     let folder = file.as_deref().map(folder).unwrap_or_default();
-    let deployment = Some(Deployment::new(dir, &text, file.is_some())?);
+    let deployment = Some(Deployment::new(dir, &text, file.is_some(), key_ids.first().cloned())?);
     let first = Some(InitialPolicy::of(&policy, text));
     Ok(Setup { process, options, first, folder, peers, api, gateway: Some(gateway), deployment })
 }
@@ -124,7 +126,9 @@ fn obstacle(
     let reason = if dir.read(KEY_ID)?.is_some_and(|id| !key_ids.contains(&id)) {
         format!(
             "{SECRET} lacks the key that encrypts this node's records; set it as before, or to \
-             NEW,OLD to rotate it. To start without that key, delete {}",
+             NEW,OLD to rotate it. If that key is lost, delete {}. Its responses are then \
+             not replayed, and passthrough callers get 503 until you restore a backup into an \
+             empty directory with --allow-missing-keys",
             dir.path(KEY_ID).display()
         )
     } else if has_peers && key_ids.is_empty() {

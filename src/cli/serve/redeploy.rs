@@ -3,11 +3,13 @@
 //! The data directory keeps the file of the previous start, which tells an edited policy from one
 //! that is merely out of date.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::Client;
 use cluster::meta::PolicyDocument;
 
+use super::generated::KEY_ID;
 use crate::cli::CliError;
 use crate::cli::data_dir::{DataDir, PROCESS_FILE};
 use crate::server::runtime::ProcessContext;
@@ -32,7 +34,9 @@ const NAMED_MAX: usize = 5;
 
 /// One start of a node without a process file.
 pub(super) struct Deployment {
-    dir: DataDir,
+    dir: Arc<DataDir>,
+    /// The ID of the key that encrypts, if any.
+    key_id: Option<String>,
     previous: String,
     /// `None` without `--policy`, which keeps the active policy.
     wanted: Option<String>,
@@ -40,12 +44,17 @@ pub(super) struct Deployment {
 
 impl Deployment {
     /// `text` is the policy that a new cluster would start with.
-    pub(super) fn new(dir: DataDir, text: &str, is_given: bool) -> Result<Self, CliError> {
+    pub(super) fn new(
+        dir: DataDir,
+        text: &str,
+        is_given: bool,
+        key_id: Option<String>,
+    ) -> Result<Self, CliError> {
         if dir.is_new() {
             dir.write(DEPLOYED, text)?;
         }
         let previous = dir.read(DEPLOYED)?.unwrap_or_default();
-        Ok(Self { dir, previous, wanted: is_given.then(|| text.to_owned()) })
+        Ok(Self { dir: Arc::new(dir), key_id, previous, wanted: is_given.then(|| text.to_owned()) })
     }
 
     pub(super) fn has_policy_file(&self) -> bool {
@@ -147,6 +156,22 @@ impl Deployment {
         };
         let revives = !admitted.is_empty() && any_earlier(client, had_them).await?;
         Ok(revives.then(|| format!("it would bring back revoked access in {}", named(&admitted))))
+    }
+
+    /// Ties the directory to its key once it can have records. Until then, a wrong secret must
+    /// not lock out the right one.
+    pub(super) fn remember_key(&self, client: Client) -> impl Future<Output = ()> + use<> {
+        let (dir, key_id) = (Arc::clone(&self.dir), self.key_id.clone());
+        async move {
+            let is_member = client.meta().wait_for(|meta| meta.policy.is_some()).await.is_ok();
+            let Some(id) = key_id.filter(|_| is_member) else { return };
+            while client.hold_reason().is_some() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            if let Err(error) = dir.write(KEY_ID, &id) {
+                tracing::warn!(%error, "the next start cannot check ONCEGATE_SECRET");
+            }
+        }
     }
 
     /// Says how to restore, for as long as the cluster waits for that.

@@ -74,7 +74,9 @@ fn revoked_key_never_returns() {
         edit(&host, &policy(&["a"], ""));
         host.cli("policy apply policy.toml").await;
         drop(node);
-        assert_revoked(host.deploy(edit(&host, &both.replace('\n', "\r\n"))).await).await;
+        let node = host.deploy(edit(&host, &both.replace('\n', "\r\n"))).await;
+        node.logs("can bring back a revoked key").await;
+        assert_revoked(node).await;
         let stale = both.clone() + KEYED_BY_BODY;
         host.refuses(edit(&host, &stale), "would undo changes to tenant").await;
 
