@@ -129,6 +129,9 @@ impl Deployment {
         };
         let report = policy::apply(&backend, update).await?;
         report.warnings.iter().for_each(|it| tracing::warn!("{}", it.message));
+        for setting in edits::dropped_key_sources(&active.text, wanted) {
+            tracing::warn!("{setting} was removed; new requests that rely on it can execute twice");
+        }
         tracing::info!(version = report.version, "applied the edited policy");
         // The gateway starts with this node's copy of the metadata.
         latest_metadata(&backend, Instant::now() + TIMEOUT).await?;
@@ -147,6 +150,17 @@ impl Deployment {
             return Ok(Some(format!(
                 "{author:?} has applied version {version} since, and it would undo changes to {}",
                 named(&undone)
+            )));
+        }
+        let dropped = edits::dropped_key_sources(text, wanted);
+        if !dropped.is_empty()
+            && edits::only_removes_route_settings(text, wanted)
+            && any_earlier(client, |it| difference(it, wanted).is_empty()).await?
+        {
+            return Ok(Some(format!(
+                "retries could execute again without {}; to accept that, run `oncegate policy \
+                 apply`",
+                named(&dropped)
             )));
         }
         let (admitted, _) = revived_access(text, wanted);

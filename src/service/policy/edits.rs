@@ -22,6 +22,25 @@ pub(crate) fn digests(text: &str) -> BTreeSet<String> {
     items.filter_map(|it| Some(it.as_str()?.to_lowercase())).collect()
 }
 
+/// The settings that tell `active` where to find a key, and that `edited` lacks.
+pub(crate) fn dropped_key_sources(active: &str, edited: &str) -> Vec<String> {
+    let dropped = Difference::between(active, edited).changes.into_iter().filter(|change| {
+        let is_source = matches!(
+            change.path.keys()[..],
+            ["operation" | "defaults", "key_from" | "natural_key" | "headers"]
+        );
+        is_source && change.after.is_none()
+    });
+    dropped.map(|it| it.path.to_string()).collect()
+}
+
+/// Whether `edited` only removes settings of routes, so that skipping it skips no revocation.
+pub(crate) fn only_removes_route_settings(active: &str, edited: &str) -> bool {
+    let changes = Difference::between(active, edited).changes;
+    !may_protect_more(active, edited)
+        && changes.iter().all(|it| it.is_within(&["operation", "defaults"]))
+}
+
 /// Whether `edited` may protect a request that `active` passes through.
 pub(crate) fn may_protect_more(active: &str, edited: &str) -> bool {
     Difference::between(active, edited).changes.iter().any(|change| {

@@ -52,6 +52,23 @@ fn edit_is_active_before_the_first_request() {
 }
 
 #[test]
+fn rollback_keeps_reading_keys_from_the_body() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (host, first) = (Host::new(&upstream), policy(&["a"], ""));
+        host.deploy(edit(&host, &first)).await;
+        host.deploy(edit(&host, &policy(&["a"], KEYED_BY_BODY))).await;
+        refund_twice(&host.spawn(edit(&host, &first))).await;
+        assert_eq!(upstream.ledger().len(), 1);
+
+        host.deploy(edit(&host, &policy(&["a", "b"], KEYED_BY_BODY))).await;
+        let node = host.deploy(edit(&host, &first)).await;
+        node.logs("key_from was removed").await;
+        assert_revoked(node).await;
+    });
+}
+
+#[test]
 fn resume_for_is_added_only_with_the_secret() {
     run(async {
         let mut host = Host::new(&Upstream::start().await);
