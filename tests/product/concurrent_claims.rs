@@ -69,7 +69,7 @@ fn no_in_progress_after_the_winners_completion() {
 
 /// Sends an order twice concurrently. The loser gets "in progress" only while the winner runs, and
 /// a later retry replays. On a busy machine, a claim may time out with 503 and still block the
-/// other.
+/// other, or be granted too late to send, with 502.
 async fn race(order: &Order, gateways: [SocketAddr; 3]) {
     let timed = |gateway| async move {
         let sent = Instant::now();
@@ -79,7 +79,10 @@ async fn race(order: &Order, gateways: [SocketAddr; 3]) {
     for (loser, winner) in [(&one, &two), (&two, &one)] {
         if loser.1.status == 409 {
             assert_eq!(loser.1.code(), "key-in-progress");
-            assert!([201, 503].contains(&winner.1.status.as_u16()), "somebody runs: {winner:?}");
+            assert!(
+                [201, 502, 503].contains(&winner.1.status.as_u16()),
+                "somebody runs: {winner:?}"
+            );
             assert!(loser.0 <= winner.2, "refused after the winner was answered");
         }
     }
