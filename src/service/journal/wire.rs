@@ -22,10 +22,12 @@ pub(crate) fn header(journal: &Journal) -> String {
         // A client that predates decisions then blocks on the step, and does not repeat its call.
         let mut unrepeatable = journal.clone();
         unrepeatable.provider = Millis::ZERO;
-        format!("{unrepeatable}; report")
+        unrepeatable.to_string()
     } else {
-        format!("{journal}; report")
+        journal.to_string()
     };
+    // A handler that was written for 0.4.0 may look for `restored` at the end.
+    value.insert_str(value.find("; restored").unwrap_or(value.len()), "; report");
     if let finished @ 1.. = journal.steps.finished() {
         value += &format!("; finished={finished}");
     }

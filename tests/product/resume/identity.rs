@@ -219,7 +219,7 @@ fn unmarked_final_error_of_a_worker_is_not_stored_after_a_restore() {
             json!({ "fence": first["fence"], "token": first["token"], "response": response });
         assert_eq!(call("/v1/claims/complete", error).await["code"], "outcome-indeterminate");
         let second = call("/v1/claims", json!({ "attempt": "2", "payload": 1 })).await;
-        assert!(second["journal"].as_str().unwrap().contains("; restored"), "{second}");
+        assert!(second["journal"].as_str().unwrap().ends_with("; restored"), "{second}");
     });
 }
 

@@ -18,7 +18,7 @@ async fn continued(settings: &str, responses: &'static [(u16, &str)], cards: &[u
     let ledger = upstream.ledger();
     let sent = Vec::from_iter(ledger.iter().map(|it| it.headers[JOURNAL].to_str().unwrap()));
     assert!(sent.is_sorted_by(|a, b| key_and_since(a) < key_and_since(b)), "{sent:?}");
-    sent.iter().map(|it| it.ends_with("; restored; released; report")).collect()
+    sent.iter().map(|it| it.ends_with("; restored; released")).collect()
 }
 
 #[test]

@@ -38,9 +38,10 @@ async fn check_replays(cluster: &Cluster) {
 }
 
 /// What identifies a request to the API: its derived key and its journal.
-fn identity(grant: &Value) -> (&Value, &Value) {
+fn identity(grant: &Value) -> (&Value, String) {
     let headers = grant["headers"].as_array().unwrap_or_else(|| panic!("no grant: {grant}"));
-    (headers.iter().find(|it| it[0] == "idempotency-key").unwrap(), &grant["journal"])
+    let journal = grant["journal"].to_string().replace("; report", "");
+    (headers.iter().find(|it| it[0] == "idempotency-key").unwrap(), journal)
 }
 
 #[test]
