@@ -21,7 +21,15 @@ def serve(node):
 
 
 def configure(gateway):
-    gateway.shell("\n".join(lab.shell_blocks("deploy.md", "Create a cluster")[:2]))
+    gateway.shell(r"""
+        umask 077
+        oncegate cluster init payments --tls --encrypt --data-dir /var/lib/oncegate \
+          --upstream http://api.internal:3000 --node node1.internal:7101=eu-west \
+          --node node2.internal:7101=us-east --node node3.internal:7101=ap-south \
+          --json | jq -r .admin_token > admin.token
+        printf '[auth.passthrough]\ntenant = "app"\ncredentials = "stable"\n' >> policy.toml
+        for n in 1 2; do deploy/certificate.sh node-$n node$n.internal; done
+    """)
     # The gateway lists only node 1, and learns the other names from the cluster.
     gateway.shell(r"""
         openssl rand -hex 32 > api.key
