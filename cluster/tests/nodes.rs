@@ -166,7 +166,14 @@ async fn claim_that_would_outlive_a_tombstone_is_refused() {
     let node = cluster.node(0);
     let mut seen = node.seen(&name("early")).unwrap();
     seen.time = seen.time.plus(Millis::from_secs(3600));
-    let reply = node.submit(claim_as(seen, "early", "one"), Instant::now() + TIMEOUT).await;
+    // The router retries this refusal, and its last try may cross the deadline.
+    let (mut reply, until) = (Err(SubmitError::TimedOut), Instant::now() + TIMEOUT);
+    while matches!(reply, Err(SubmitError::TimedOut | SubmitError::Expired))
+        && Instant::now() < until
+    {
+        let deadline = Instant::now() + TIMEOUT / 20;
+        reply = node.submit(claim_as(seen, "early", "one"), deadline).await;
+    }
     assert_eq!(reply, Err(SubmitError::ClockNotTrusted));
     granted(node, "early").await;
 }

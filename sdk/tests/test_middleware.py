@@ -259,8 +259,11 @@ def test_unreachable_cluster_fails_closed(spawn, proxy, key):
 
 
 def test_each_retry_recovers_its_own_unanswered_claim(spawn, proxy, key):
-    proxy.loses = lambda path: True
     app = serve(spawn([proxy.url], timeout=2))
+    # A cold JVM can use up its timeout before it has sent a claim, which then is never granted.
+    execute(app, key, {})
+    proxy.grants.clear()
+    proxy.loses = lambda path: True
     natural = {"path": "/natural", "body": '{"id":"KEY"}', "key": None}
     requests = [(key + suffix, step) for suffix in "ab" for step in ({}, natural)]
 
