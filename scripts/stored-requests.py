@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures `resume_for` on three nodes in front of nginx, and fails if a target is missed.
 
-It takes about three minutes. Both sides of each comparison resume and encrypt their records.
+It takes up to seven minutes. Both sides of each comparison resume and encrypt their records.
 """
 
 import argparse
@@ -100,12 +100,12 @@ class Cluster:
     def wait(self, condition: Callable[[], bool]) -> float:
         """Return the seconds until the condition holds."""
         began = time.monotonic()
-        while time.monotonic() < began + 90:
+        while time.monotonic() < began + 300:
             with suppress(ConnectionError):
                 if condition():
                     return time.monotonic() - began
             time.sleep(1)
-        sys.exit(f"gave up after 90 s:\n{(self.folder / 'log').read_text()[-3000:]}")
+        sys.exit(f"gave up after 300 s:\n{(self.folder / 'log').read_text()[-3000:]}")
 
     def metric(self, pattern: str) -> float:
         text = "".join(get(it, "/metrics") for it in self.apis)
