@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -19,11 +20,26 @@ type statement string
 type dialect struct {
 	now      string
 	variants map[statement]*strings.Replacer
+	// translations maps each statement that has run to its translation.
+	translations sync.Map
+}
+
+// translation is a statement as a driver takes it, with the names of its parameters in order.
+type translation struct {
+	text  string
+	names []string
 }
 
 var (
-	postgres = &dialect{now: "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)"}
-	mysql    = &dialect{
+	postgres = &dialect{
+		now: "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)",
+		variants: map[statement]*strings.Replacer{
+			// The commit of sqlStart or sqlFinish syncs this row before anything relies on it.
+			sqlCreate: strings.NewReplacer("ON CONFLICT",
+				"AND set_config('synchronous_commit', 'off', true) IS NOT NULL ON CONFLICT"),
+		},
+	}
+	mysql = &dialect{
 		now: "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)",
 		variants: map[statement]*strings.Replacer{
 			sqlCreate: strings.NewReplacer("INSERT", "INSERT IGNORE", "WHERE", "FROM DUAL WHERE",
@@ -44,17 +60,37 @@ var (
 	missingColumn = regexp.MustCompile(`column ["'](provider_key|error)["']`)
 )
 
+// withLimit makes PostgreSQL do the work of sqlLimit in the statement that starts a step.
+func withLimit(start statement) statement {
+	limit := strings.Replace(string(sqlLimit), "SELECT", "AND", 1) + " IS NOT NULL FOR UPDATE"
+	return statement(strings.Replace(string(start), "FOR UPDATE", limit, 1))
+}
+
 func (d *dialect) bind(s statement, values object) (text string, arguments []any) {
-	if text = string(s); d.variants[s] != nil {
+	found, isKnown := d.translations.Load(s)
+	if !isKnown {
+		found, _ = d.translations.LoadOrStore(s, d.translate(s))
+	}
+	translated := found.(translation)
+	for _, name := range translated.names {
+		arguments = append(arguments, values[name])
+	}
+	return translated.text, arguments
+}
+
+func (d *dialect) translate(s statement) translation {
+	var names []string
+	text := string(s)
+	if d.variants[s] != nil {
 		text = d.variants[s].Replace(text)
 	}
 	text = placeholder.ReplaceAllStringFunc(text, func(name string) string {
-		if arguments = append(arguments, values[name[1:]]); d == mysql {
+		if names = append(names, name[1:]); d == mysql {
 			return "?"
 		}
-		return "$" + strconv.Itoa(len(arguments))
+		return "$" + strconv.Itoa(len(names))
 	})
-	return strings.TrimSpace(strings.ReplaceAll(text, "NOW_MS", d.now)), arguments
+	return translation{strings.TrimSpace(strings.ReplaceAll(text, "NOW_MS", d.now)), names}
 }
 
 // session runs statements on a connection or in a transaction.

@@ -62,6 +62,7 @@ func (t *transaction) run(ctx context.Context) (outcome, error) {
 // startLimited starts and executes the step. The database ends it if this process freezes.
 func (t *transaction) startLimited(ctx context.Context, conn *sql.Conn, tx *sql.Tx) (err error) {
 	db, idle := session{t.journal.pool(), tx}, cmp.Or(t.journal.IdleTimeout, 10*time.Second)
+	start, limit := t.startStatement(), object{"idle_ms": fmt.Sprint(idle.Milliseconds())}
 	switch {
 	case idle < time.Millisecond:
 		err = errorf(ErrJournal, "IdleTimeout must be at least a millisecond")
@@ -69,11 +70,13 @@ func (t *transaction) startLimited(ctx context.Context, conn *sql.Conn, tx *sql.
 		defer restore(ctx, conn, "wait_timeout")
 		defer tx.Rollback() // The limit lasts as long as the transaction.
 		err = db.override(ctx, "wait_timeout", idle)
+	case t.isFinished:
+		_, err = db.run(ctx, sqlLimit, limit)
 	default:
-		_, err = db.run(ctx, sqlLimit, object{"idle_ms": fmt.Sprint(idle.Milliseconds())})
+		start = withLimit(start)
 	}
 	if err == nil && !t.isFinished {
-		err = asHolder(db.changes(ctx, t.startStatement(), t.parameters(nil)))
+		err = asHolder(db.changes(ctx, start, t.parameters(limit)))
 	}
 	if err != nil {
 		return err

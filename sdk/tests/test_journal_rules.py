@@ -2,6 +2,7 @@
 
 import itertools
 import statistics
+from collections.abc import Callable
 from contextlib import closing
 
 import pytest
@@ -14,6 +15,7 @@ from journal_harness import (
     POINTS,
     RECEIPT,
     SAVE,
+    Application,
     Request,
     background,
     blocked,
@@ -250,8 +252,28 @@ def test_every_commit_after_the_first_is_synced(it: Request) -> None:
         first, *others = (row[1] for row in query(url, "SELECT DISTINCT * FROM commits ORDER BY 1"))
     finally:
         query(url, "DROP FUNCTION watch CASCADE")
-    assert others == [True] * 4
-    assert not first or it.app.variant.startswith(("go", "java"))
+    assert (first, others) == (False, [True] * 4)
+
+
+def test_a_call_and_a_transaction_take_eight_round_trips(
+    app: Application, new: Callable[[], Request]
+) -> None:
+    if not app.database.startswith("postgresql"):
+        pytest.skip("only PostgreSQL sets the limit in another statement")
+    counts = []
+    for _ in range(8):  # Drivers prepare a statement once for each connection.
+        before = app.relay.round_trips
+        assert new().send(steps=[CHARGE, SAVE]) == "complete"
+        counts.append(app.relay.round_trips - before - 1)  # One is the application's insert.
+    # JDBC sends BEGIN with the next statement.
+    assert min(counts) == (7 if app.variant == "java" else 8)
+
+
+def test_an_attempt_whose_journal_was_lost_before_its_first_sync_does_nothing(it: Request) -> None:
+    first = it.hold("before:charge")
+    it.sql("DELETE FROM oncegate_journals")
+    assert (marker(first()), it.count()) == ("incomplete", (0, 0, 0))
+    it.finish()
 
 
 def test_a_call_step_takes_at_most_three_round_trips(it):

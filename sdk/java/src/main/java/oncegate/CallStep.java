@@ -1,6 +1,7 @@
 package oncegate;
 
 import java.lang.reflect.Type;
+import java.util.Map;
 import java.util.UUID;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
@@ -79,7 +80,8 @@ final class CallStep extends RunningStep {
     try {
       journal.pool().use(session -> {
         hasSentStart = true;
-        start(session, ownKey);
+        recorder.start(session, startStatement(ownKey), name,
+            ownKey == null ? Map.of("kind", kind) : Map.of("kind", kind, "provider_key", ownKey));
         return null;
       });
     } catch (JournalException error) {

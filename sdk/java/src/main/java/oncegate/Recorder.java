@@ -70,10 +70,8 @@ final class Recorder {
     return JournalHeader.providerKey(request.key(), journal.began(), name);
   }
 
-  void start(Session session, String statement, String name, String kind, String key) {
-    Map<String, Object> step = step(name, Map.of("kind", kind));
-    step.put("provider_key", key);
-    asHolder(session.changes(statement, step));
+  void start(Session session, String statement, String name, Map<String, ?> values) {
+    asHolder(session.changes(statement, step(name, values)));
   }
 
   void restart(String name) {

@@ -123,9 +123,8 @@ abstract class RunningStep {
   }
 
   /** Names the newer columns only if the step needs them, so that older tables still work. */
-  final void start(Session session, String ownKey) {
-    boolean isPlain = ownKey == null && rules.isEmpty();
-    recorder.start(session, isPlain ? Statements.START : Statements.START_WITH, name, kind, ownKey);
+  final String startStatement(String ownKey) {
+    return ownKey == null && rules.isEmpty() ? Statements.START : Statements.START_WITH;
   }
 
   final <T> T decode(String result) {

@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.regex.Pattern;
 
 /** Runs statements in the notation of the journal contract, on PostgreSQL or MySQL. */
@@ -20,7 +21,17 @@ record Session(Connection connection) {
   private static final Pattern INNER_LOCK = Pattern.compile("FOR UPDATE(?=\\s*\\))");
   private static final String CREATE_MYSQL = Statements.CREATE.replace("INSERT", "INSERT IGNORE")
       .replace("WHERE", "FROM DUAL WHERE").replace("ON CONFLICT DO NOTHING", "");
+  /** The commit of START or FINISH syncs this row before anything relies on it. */
+  private static final String CREATE_UNSYNCED = Statements.CREATE.replace(
+      "ON CONFLICT", "AND set_config('synchronous_commit', 'off', true) IS NOT NULL ON CONFLICT");
+  private static final String LIMITED_LOCK =
+      Statements.LIMIT.replace("SELECT", "AND") + "IS NOT NULL FOR UPDATE";
   private static final Pattern PLACEHOLDER = Pattern.compile(":([a-z_]+)");
+  /** Statements depend on the code and its settings, and never on a request. */
+  private static final Map<String, Translation> TRANSLATIONS = new ConcurrentHashMap<>();
+
+  /** A statement as each driver takes it, with the names of its parameters in order. */
+  private record Translation(String postgres, String mySql, List<String> names) {}
 
   interface Reader<T> {
     T read(ResultSet row) throws SQLException;
@@ -91,19 +102,36 @@ record Session(Connection connection) {
     };
   }
 
+  /** Makes PostgreSQL do the work of LIMIT in the statement that starts a step. */
+  static String withLimit(String start) {
+    return start.replace("FOR UPDATE", LIMITED_LOCK);
+  }
+
+  private static Translation translate(String statement) {
+    boolean isCreate = statement.equals(Statements.CREATE);
+    String postgres = (isCreate ? CREATE_UNSYNCED : statement).replace("NOW_MS", NOW);
+    String mySql = INNER_LOCK.matcher(isCreate ? CREATE_MYSQL : statement)
+        .replaceAll("LOCK IN SHARE MODE").replace("NOW_MS", NOW_MYSQL);
+    return new Translation(
+        PLACEHOLDER.matcher(postgres).replaceAll("?"),
+        PLACEHOLDER.matcher(mySql).replaceAll("?"),
+        PLACEHOLDER.matcher(statement).results().map(it -> it.group(1)).toList());
+  }
+
+  private static Translation translation(String statement) {
+    return TRANSLATIONS.computeIfAbsent(statement, Session::translate);
+  }
+
   private PreparedStatement prepare(String statement) throws SQLException {
-    String text = isMySql()
-        ? INNER_LOCK.matcher(statement.equals(Statements.CREATE) ? CREATE_MYSQL : statement)
-            .replaceAll("LOCK IN SHARE MODE").replace("NOW_MS", NOW_MYSQL)
-        : statement.replace("NOW_MS", NOW);
-    return connection.prepareStatement(PLACEHOLDER.matcher(text).replaceAll("?"));
+    Translation texts = translation(statement);
+    return connection.prepareStatement(isMySql() ? texts.mySql() : texts.postgres());
   }
 
   private static PreparedStatement bind(
       PreparedStatement prepared, String statement, Map<String, ?> values) throws SQLException {
-    var names = PLACEHOLDER.matcher(statement);
-    for (int index = 1; names.find(); index++) {
-      prepared.setObject(index, values.get(names.group(1)));
+    int index = 1;
+    for (String name : translation(statement).names()) {
+      prepared.setObject(index++, values.get(name));
     }
     return prepared;
   }

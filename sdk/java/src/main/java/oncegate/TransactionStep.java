@@ -140,7 +140,7 @@ final class TransactionStep extends RunningStep {
       Session session = new Session(connection);
       session.checkInTransaction();
       if (recorder != null) {
-        limit(session);
+        startLimited(session);
       }
       result = perform(session);
     } catch (Exception error) {
@@ -152,9 +152,11 @@ final class TransactionStep extends RunningStep {
     }
   }
 
-  /** Makes the database end the transaction if this process freezes. */
-  private void limit(Session session) {
+  /** Starts the step, and makes the database end the transaction if this process freezes. */
+  private void startLimited(Session session) {
     Duration idle = journal.idleTimeout();
+    Map<String, String> values = Map.of("kind", kind, "idle_ms", Long.toString(idle.toMillis()));
+    String start = startStatement(null);
     if (session.isMySql()) {
       Runnable restore = session.override("wait_timeout", idle);
       if (Spring.isUndecided() && !isEnclosed) {
@@ -162,16 +164,18 @@ final class TransactionStep extends RunningStep {
       } else {
         restoreLimit = restore;
       }
+    } else if (recorder.isFinished()) {
+      session.run(Statements.LIMIT, values);
     } else {
-      session.run(Statements.LIMIT, Map.of("idle_ms", Long.toString(idle.toMillis())));
+      start = Session.withLimit(start);
+    }
+    if (!recorder.isFinished()) {
+      recorder.start(session, start, name, values);
     }
   }
 
   private String perform(Session session) throws Exception {
     boolean repeatsRejection = recorder != null && recorder.isFinished();
-    if (recorder != null && !repeatsRejection) {
-      start(session, null);
-    }
     Object value;
     try {
       value = invoke(work, session.connection());
