@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import Annotated, Any
 
+import anyio
 import asyncpg
 import pytest
 from databases import Servers, connect, query
@@ -42,7 +43,7 @@ from oncegate.journal import (
     _pools,
 )
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
-from sqlalchemy import Engine, create_engine, orm, text
+from sqlalchemy import Engine, create_engine, event, orm, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from starlette.testclient import TestClient
@@ -200,6 +201,28 @@ def test_a_step_without_a_journal_outwaits_starvation(
         saving = background(attempt.transaction, "save", lambda _: 7)
         wait_for(lambda: REMEDY in caplog.text or saving.done())
     assert saving.result() == 7
+
+
+@pytest.mark.parametrize("driver", ["asyncpg", "psycopg"])
+@pytest.mark.usefixtures("short_stall")
+def test_an_asynchronous_engine_survives_cancellation_and_starvation(url: str, driver: str) -> None:
+    async def main() -> None:
+        address = url.replace(":", f"+{driver}:", 1)
+        engine = create_async_engine(address, pool_size=1, max_overflow=1)
+        journal = AsyncJournal(engine)
+        attempt = await journal.begin(HEADER)
+        async with engine.connect(), engine.connect():
+            with pytest.raises(JournalError, match=REMEDY):
+                await attempt.call("charge", pytest.fail)
+        with anyio.CancelScope() as scope, connect(url) as db, db.transaction():
+            db.execute("LOCK oncegate_journals")
+            event.listen(engine.sync_engine, "before_cursor_execute", lambda *_: scope.cancel())
+            await journal.begin(HEADER)
+        assert (scope.cancelled_caught, engine.pool.checkedout()) == (True, 0)
+        assert await (await journal.begin(HEADER)).finish(201) == "complete"
+        await engine.dispose()
+
+    asyncio.run(main())
 
 
 def test_a_step_can_return_the_cursor_of_a_write(engines: Engines, url: str) -> None:

@@ -2,7 +2,7 @@
 
 import importlib
 import inspect
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
@@ -18,7 +18,7 @@ from ._connection import Adapter, Connection, Result, entered, resolved
 from ._errors import JournalError, warn_once
 from ._pools import Pool, asyncpg_gauge, engine_gauge, psycopg_gauge
 from ._sessions import listen, watching
-from ._sql import dialect_named
+from ._sql import dialect_named, translate
 from ._values import packages
 
 _IN_TRANSACTION = "the journal commits by itself, so it needs a connection outside a transaction"
@@ -183,7 +183,20 @@ class _SqlAlchemy(Connection):
         self._is_autocommit = native.dialect.detect_autocommit_setting(driver)
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
-        result = await resolved(self._native.exec_driver_sql(text, values))
+        return self._read(await resolved(self._native.exec_driver_sql(text, values)))
+
+    @classmethod
+    def run_alone(cls, engine: Any, statement: str, values: Mapping[str, object]) -> Result:
+        """Borrow a connection of a blocking engine, and commit one statement."""
+        with engine.connect() as native:
+            self = cls(native, None)
+            if not self._is_autocommit:
+                native.execution_options(isolation_level="AUTOCOMMIT")
+            text, names = translate(statement, self.dialect, self.placeholder)
+            return cls._read(native.exec_driver_sql(text, tuple(values[it] for it in names)))
+
+    @staticmethod
+    def _read(result: Any) -> Result:
         return Result(result.rowcount, [tuple(it) for it in result] if result.returns_rows else [])
 
     @asynccontextmanager
@@ -261,7 +274,8 @@ def connector(database: Any, is_async: bool) -> Pool:
             raise TypeError("the journal needs SQLAlchemy 2.0.43 or later")
         _require_kind(engine.dialect.is_async, is_async)
         connect = partial(_from_engine, engine, sessions)
-        return Pool(connect, is_async, engine_gauge(engine), partial(_beside_engine, engine))
+        spare, shortcut = partial(_beside_engine, engine), partial(_in_one_greenlet, engine)
+        return Pool(connect, is_async, engine_gauge(engine), spare, shortcut)
     if "psycopg_pool" in libraries:
         _require_kind(hasattr(database, "__aenter__"), is_async)
         connect = partial(_from_function, database.connection, is_async)
@@ -294,6 +308,22 @@ async def _from_django(alias: str) -> AsyncIterator[Connection]:
 async def _from_engine(engine: Any, sessions: Any) -> AsyncIterator[Connection]:
     async with entered(engine.connect()) as native:
         yield _SqlAlchemy(native, sessions)
+
+
+def _in_one_greenlet(
+    engine: Any, statement: str, values: Mapping[str, object]
+) -> Awaitable[Result] | None:
+    """An `AsyncConnection` would take four greenlets and a task for the statement."""
+    # Elsewhere, returning a connection takes I/O, which needs that task's shield.
+    if not (engine.dialect.is_async and engine.dialect.name == "postgresql"):
+        return None
+    # A pool that has all its overflow to spare never waits, so it cannot starve.
+    limit = getattr(pool := engine.pool, "_max_overflow", 0)
+    if not limit or pool.overflow() > 0:
+        return None
+    spawn = importlib.import_module("sqlalchemy.util").greenlet_spawn
+    running: Awaitable[Result] = spawn(_SqlAlchemy.run_alone, engine.sync_engine, statement, values)
+    return running
 
 
 @asynccontextmanager

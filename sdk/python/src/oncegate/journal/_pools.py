@@ -6,7 +6,7 @@ A pool starves when requests hold all its connections while each waits for one m
 import asyncio
 import contextvars
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from importlib import import_module
@@ -14,11 +14,13 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._recovery import log
-from ._connection import Connect, Connection, run_blocking
+from ._connection import Connect, Connection, Result, run_alone, run_blocking
 from ._errors import JournalError
 
 # Returns None unless the pool is exhausted, and then a value that changes as it makes progress.
 Gauge = Callable[[], object]
+# A cheaper `run_alone`. It returns None if it might have to wait for a connection.
+Shortcut = Callable[[str, Mapping[str, object]], Awaitable[Result] | None]
 
 _STALL_SECONDS, _CHECK_SECONDS = 3, 0.1
 _loans: WeakKeyDictionary[object, dict[int, object]] = WeakKeyDictionary()
@@ -39,9 +41,11 @@ class Pool:
         is_async: bool,
         gauge: Gauge = lambda: None,
         spare: Connect | None = None,
+        shortcut: Shortcut = lambda *_: None,
     ) -> None:
         self.is_async, self._connect, self._gauge, self._spare = is_async, connect, gauge, spare
-        self._borrowed: set[Connection] = set()
+        self._shortcut = shortcut
+        self._borrowed: set[object] = set()
         self._starved_at = float("-inf")
 
     @asynccontextmanager
@@ -52,7 +56,19 @@ class Pool:
             stack.callback(self._borrowed.discard, connection)
             yield connection
 
-    def insist(self) -> AbstractAsyncContextManager[Connection]:
+    async def run(
+        self, statement: str, values: Mapping[str, object], insists: bool = False
+    ) -> Result:
+        """Run and commit one statement."""
+        if (running := self._shortcut(statement, values)) is None:
+            return await run_alone(self._insist if insists else self, statement, values)
+        self._borrowed.add(running)
+        try:
+            return await running
+        finally:
+            self._borrowed.discard(running)
+
+    def _insist(self) -> AbstractAsyncContextManager[Connection]:
         """For an outcome that would be lost: connect beside a starved pool, or keep waiting."""
         return self.wait(self._spare)
 

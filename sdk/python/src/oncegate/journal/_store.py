@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from ._admin import Entry, Kind, Step, load
-from ._connection import Connection, Result, pause, run_alone
+from ._connection import Connection, Result, pause
 from ._errors import JournalError, MigrationError, SupersededError, blocked
 from ._header import Header
 from ._pools import Pool
@@ -76,9 +76,7 @@ class Store:
     async def run(self, statement: str, on: Connection | None = None, **values: object) -> Result:
         values = self._values | values
         with _advising():
-            return await (
-                on.run(statement, values) if on else run_alone(self._pool, statement, values)
-            )
+            return await (on or self._pool).run(statement, values)
 
     async def hold(self, statement: str, on: Connection | None = None, **values: object) -> None:
         """Run a statement that changes a row only for the journal's holder."""
@@ -132,7 +130,7 @@ class Store:
         while True:
             try:
                 with _advising():
-                    return await run_alone(self._pool.insist, statement, values)
+                    return await self._pool.run(statement, values, insists=True)
             except JournalError:
                 raise
             except Exception as error:
