@@ -51,20 +51,33 @@ const MYSQL = new Map<string, string>([
 
 type Value = string | number | bigint | null | undefined;
 
+/** For each statement, the pieces of its text alternate with the names of its parameters. */
+const translations = {
+  postgresql: new Map<string, string[]>(),
+  mysql: new Map<string, string[]>(),
+};
+
+function translate(dialect: Dialect, statement: string): string[] {
+  const source = (dialect === "mysql" ? MYSQL : POSTGRESQL).get(statement) ?? statement;
+  const pieces = source.replaceAll("NOW_MS", NOW_MS[dialect]).trim().split(/:([a-z_]+)/);
+  translations[dialect].set(statement, pieces);
+  return pieces;
+}
+
 /** Returns a statement's text and parameters. Numbers are sent as text, which all drivers take. */
 export function bind(dialect: Dialect, statement: string, named = {}): [string, (string | null)[]] {
   const values: (string | null)[] = [];
   const isMysql = dialect === "mysql";
-  const source = (isMysql ? MYSQL : POSTGRESQL).get(statement) ?? statement;
-  const text = source.replace(/:([a-z_]+)/g, (_, name: string) => {
+  const add = (name: string): string => {
     const value = Reflect.get(named, name) as Value;
     // A MySQL connection's character set may lack emoji, for example.
     const isEscaped = isMysql && typeof value === "string" && ["result", "error"].includes(name);
     values.push(isEscaped ? toAscii(value) : (value?.toString() ?? null));
     const [place, integer] = isMysql ? ["?", "SIGNED"] : [`$${values.length}`, "bigint"];
     return ["number", "bigint"].includes(typeof value) ? `CAST(${place} AS ${integer})` : place;
-  });
-  return [text.replaceAll("NOW_MS", NOW_MS[dialect]).trim(), values];
+  };
+  const pieces = translations[dialect].get(statement) ?? translate(dialect, statement);
+  return [pieces.map((it, index) => (index % 2 ? add(it) : it)).join(""), values];
 }
 
 export function toAscii(json: string): string {

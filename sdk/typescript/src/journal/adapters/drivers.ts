@@ -5,6 +5,7 @@ import type { EventEmitter } from "node:events";
 import type { Adapter, Result } from "../adapter.js";
 import { checkStrayWrite } from "../context.js";
 import { JournalError } from "../errors.js";
+import { Prepared } from "./prepared.js";
 import { checkRoot, fromMysql, intercept, isWrite, lend, observe } from "./shared.js";
 
 /** A connection that is checked out of a pool, such as a `PoolClient` of `pg`. */
@@ -76,12 +77,25 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
       return proceed();
     });
   });
+  const prepared = new Prepared();
+  /** The connection behind each loan of a running transaction. */
+  const lenders = new Map<Connection, Connection>();
   let emptyQueues = 0;
   return {
     dialect: "postgresql",
-    query: (text, values, db) => db?.query(text, values) ?? borrow((it) => it.query(text, values)),
+    query(text, values, db) {
+      if (!db) return borrow((it) => prepared.query(it, text, values, true));
+      const lender = lenders.get(db);
+      return lender ? prepared.query(lender, text, values, false) : db.query(text, values);
+    },
     transaction: (work) =>
-      borrow((connection) => transact((it) => connection.query(it, []), connection, work)),
+      borrow((connection) => {
+        const send = (text: string): Promise<Result> => connection.query(text, []);
+        return transact(send, connection, (db) => {
+          lenders.set(db, connection);
+          return work(db).finally(() => lenders.delete(db));
+        });
+      }),
     progress() {
       // A pool without a queue is not starved, however long a paused database takes to connect.
       if (Reflect.get(pool, "waitingCount") === 0) emptyQueues++;
