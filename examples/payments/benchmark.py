@@ -74,7 +74,8 @@ async def round_trips(url: str, is_recorded: bool) -> dict[str, int]:
     return counts
 
 
-def report_cost(stacks: dict[str, Stack], url: str) -> None:
+def report_cost(stacks: dict[str, Stack], url: str) -> float:
+    """Return the ratio of the median latencies."""
     samples: dict[str, list[float]] = {name: [] for name in stacks}
     for _ in range(PAYMENTS):
         for name, stack in stacks.items():
@@ -86,6 +87,7 @@ def report_cost(stacks: dict[str, Stack], url: str) -> None:
     sizes = (f"pg_total_relation_size('oncegate_{it}')" for it in ("journals", "steps"))
     [(size,)] = query(url, f"SELECT {' + '.join(sizes)}")
     print(f"Journal tables and indexes: {size // PAYMENTS} bytes for each of {PAYMENTS} payments")
+    return median(samples["with resume"]) / median(samples["without resume"])
 
 
 def report(name: str, samples: list[float], target: float) -> bool:
@@ -100,10 +102,11 @@ def main(binary: str) -> bool:
         with running(binary, with_driver(url)) as stack:
             policy = POLICY.partition("on_unknown")[0]
             with running(binary, with_driver(url), policy) as plain:
-                report_cost({"without resume": plain, "with resume": stack}, url)
+                ratio = report_cost({"without resume": plain, "with resume": stack}, url)
             print(f"Round trips without resume: {asyncio.run(round_trips(url, False))}")
             print(f"Round trips with resume: {(trips := asyncio.run(round_trips(url, True)))}")
             verdicts = [
+                report("A payment with resume against one without", [ratio], 1.2),
                 report("Round trips of a call step", [trips["call"]], 3),
                 report("Killed handler, s", [killed_handler(stack) for _ in range(5)], 0.5),
                 report("Killed gateway, s", [killed_gateway(stack) for _ in range(2)], LEASE + 1),
