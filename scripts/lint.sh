@@ -21,3 +21,4 @@ files '*.py' ':!sdk' ':!examples' | xargs -0r ruff check --no-cache --quiet
 files '*.py' ':!sdk' ':!examples' ':!tests' | xargs -0r mypy --strict --cache-dir /dev/null
 files '*.js' '*.cjs' '*.mjs' ':!sdk' | xargs -0r eslint --config tests/apps/lint/eslint.config.cjs
 tsc --project src/api/console
+scripts/payments.sh --check

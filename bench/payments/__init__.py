@@ -1,0 +1,1 @@
+"""Measures a three-step payment with oncegate and with Restate."""

@@ -1,0 +1,140 @@
+"""Runs the same payment through each system in turn, and checks its effects."""
+
+import argparse
+import json
+import signal
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+from statistics import fmean, median, quantiles
+
+from incidents.stack import free_port
+
+from . import clusters
+from .database import Database
+from .processes import Group, connect, fetch
+
+SYSTEMS = ["oncegate", "restate", "oncegate-early", "restate-tuned"]
+WARM_UP_CLIENTS = 64
+# For each number of clients and each system, the latencies of every run in milliseconds.
+Results = dict[tuple[int, str], list[list[float]]]
+
+
+class Benchmark:
+    """The applications outlive the clusters, so that their code stays compiled."""
+
+    def __init__(self, group: Group, options: argparse.Namespace) -> None:
+        self._options, self._database = options, Database(group, options.nodes)
+        self._ports = {it: free_port() for it in ("provider", "oncegate", "restate")}
+        self._warm: set[str] = set()
+        for name, port in self._ports.items():
+            group.spawn(
+                "node",
+                f"{options.programs}/{name}.mjs",
+                PORT=str(port),
+                DATABASE_URL=self._database.url,
+                PROVIDER_URL=f"http://127.0.0.1:{self._ports['provider']}",
+                NODE_ENV="production",
+                RESTATE_LOGGING="WARN",
+            )
+            group.wait_for(connect, port)
+
+    def run(self, system: str) -> list[list[float]]:
+        """Return the latencies for each number of clients."""
+        options, (product, _, variant) = self._options, system.partition("-")
+        warm_up = options.warm_up * (1 if product in self._warm else 7)
+        self._warm.add(product)
+        phases = [(WARM_UP_CLIENTS, warm_up)]
+        phases += [(it, options.seconds) for it in options.clients]
+        start = clusters.oncegate if product == "oncegate" else clusters.restate
+        with Group() as group:
+            binary = getattr(options, product).resolve()
+            ports = start(group, binary, options.nodes, self._ports[product], bool(variant))
+            plan = json.dumps({"ports": ports, "phases": phases})
+            command = ["node", f"{options.programs}/load.mjs", plan]
+            limit = 60 + sum(seconds for _, seconds in phases)
+            outcome = json.loads(subprocess.check_output(command, timeout=limit))
+        self._check(product, sorted(outcome["paid"]))
+        return list(outcome["latencies"][1:])
+
+    def _check(self, product: str, paid: list[list[str]]) -> None:
+        """Compare the effects with the clients' receipts, and then remove them."""
+        query, steps = self._database.query, 3 * len(paid) if product == "oncegate" else 0
+        calls = json.loads(fetch(self._ports["provider"], "/"))
+        reservations, payments = query("TABLE reservations"), query("TABLE payments")
+        for name, found, expected in (
+            ("charges", [list(it) for it in set(map(tuple, calls))], paid),
+            ("reservations", [it[:-1] for it in reservations], [[it] for it, _ in paid]),
+            ("payments", [it[:-1] for it in payments], [[it, "1200", ch] for it, ch in paid]),
+            ("steps", query("SELECT count(result) FROM oncegate_steps"), [[str(steps)]]),
+        ):
+            if sorted(found) != expected:
+                sys.exit(f"{product}: the {name} do not match the {len(paid)} receipts")
+        rewrites = sum(int(it[-1]) - 1 for it in reservations + payments)
+        if rewrites and product == "oncegate":
+            sys.exit("oncegate: a transaction step has committed twice")
+        if repeats := rewrites + len(calls) - len(paid):
+            print(f"{product}: {repeats} steps ran again, without a second effect", file=sys.stderr)
+        query("TRUNCATE reservations, payments, oncegate_journals, oncegate_steps")
+
+
+def rate(clients: int, latencies: list[float]) -> float:
+    """By Little's law. Payments end in waves, so a count would depend on where the time ends."""
+    return 1000 * clients / fmean(latencies)
+
+
+def print_table(results: Results, baseline: str) -> None:
+    print(f"| Clients | System | Median | p99 | Payments per second | ÷ {baseline} |")
+    print("|--:|---|--:|--:|--:|--:|")
+    for (clients, system), runs in sorted(results.items()):
+        times = [it for run in runs for it in run]
+        pairs = zip(runs, results[clients, baseline], strict=True)
+        ratios = [rate(clients, own) / rate(clients, other) for own, other in pairs]
+        print(
+            f"| {clients} | {system} | {median(times):.1f} ms"
+            f" | {quantiles(times, n=100, method='inclusive')[-1]:.1f} ms"
+            f" | {rate(clients, times):.0f}"
+            f" | {median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f}) |"
+        )
+
+
+def positive(text: str) -> int:
+    if (value := int(text)) < 1:
+        raise ValueError(text)
+    return value
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("scripts/payments.sh", description=__doc__)
+    parser.formatter_class, add = argparse.ArgumentDefaultsHelpFormatter, parser.add_argument
+    add("oncegate", type=Path, metavar="BINARY", help="a release build of oncegate")
+    add("--nodes", type=int, choices=(1, 3), default=3, help="of each cluster and of PostgreSQL")
+    add("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS, help="ratios refer to the last")
+    add("--clients", nargs="+", type=positive, default=[1, 64], help="concurrent clients")
+    add("--runs", type=positive, default=3, help="of each system")
+    add("--seconds", type=positive, default=4, help="for each number of clients in a run")
+    add("--warm-up", type=positive, default=3, help="seconds; seven times that for a new process")
+    for name in ("--programs", "--restate"):
+        add(name, type=Path, required=True, help=argparse.SUPPRESS)
+    return parser.parse_args()
+
+
+def main() -> None:
+    options = parse_options()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    results: Results = defaultdict(list)
+    with Group() as group:
+        benchmark = Benchmark(group, options)
+        for run in range(options.runs):
+            first = run % len(options.systems)
+            for system in options.systems[first:] + options.systems[:first]:
+                latencies = benchmark.run(system)
+                for clients, times in zip(options.clients, latencies, strict=True):
+                    results[clients, system].append(times)
+                rates = [round(it) for it in map(rate, options.clients, latencies)]
+                print(f"run {run + 1}, {system}: {rates} per second", file=sys.stderr)
+    print_table(results, options.systems[-1])
+
+
+main()

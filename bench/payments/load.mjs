@@ -1,0 +1,56 @@
+/**
+ * Sends payments from closed-loop clients to each node in turn. Prints the latencies of each phase,
+ * and every payment's charge, as JSON. Any failure ends it.
+ */
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+
+import { post } from "./post.mjs";
+
+/** A phase's first payments do not count, because all its clients start together. */
+const RAMP_MS = 500;
+
+/** @type {{ ports: number[], phases: [clients: number, seconds: number][] }} */
+const { ports, phases } = JSON.parse(process.argv[2]);
+const urls = ports.map((port) => new URL(`http://127.0.0.1:${port}/payments/pay`));
+/** @type {[reference: string, charge: unknown][]} */
+const paid = [];
+let turn = 0;
+
+/** @param {string} reference */
+async function pay(reference) {
+  const receipt = await post(urls[turn++ % urls.length], reference, { reference, cents: 1200 });
+  assert.equal(receipt.reference, reference);
+  return receipt.charge;
+}
+
+/**
+ * Returns the latencies of the payments that start in time. The load lasts until they have ended.
+ * @param {number} clients
+ * @param {number} seconds
+ */
+async function measure(clients, seconds) {
+  const from = performance.now() + RAMP_MS;
+  const until = from + 1000 * seconds;
+  /** @type {number[]} */
+  const latencies = [];
+  let counted = 0;
+  async function client() {
+    while (performance.now() < until || latencies.length < counted) {
+      const [reference, start] = [randomUUID(), performance.now()];
+      const isCounted = from <= start && start < until;
+      if (isCounted) counted++;
+      paid.push([reference, await pay(reference)]);
+      if (isCounted) latencies.push(performance.now() - start);
+    }
+  }
+  await Promise.all(Array.from({ length: clients }, client));
+  return latencies;
+}
+
+const latencies = [];
+for (const phase of phases) latencies.push(await measure(...phase));
+// Without working idempotency keys, these retries would have effects.
+for (const [reference, charge] of paid.slice(-20)) assert.equal(await pay(reference), charge);
+console.log(JSON.stringify({ latencies, paid }));
