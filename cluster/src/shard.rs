@@ -4,6 +4,7 @@
 //! holds no authoritative state: if it fails, pending responses are lost but decisions are not.
 
 mod actor;
+mod expiry;
 mod gather;
 mod inflight;
 #[cfg(feature = "testing")]

@@ -77,7 +77,7 @@ fn a_blocked_disk_read_delays_only_its_shard() {
 
         let hang = cluster.hang_reads(0);
         assert_eq!(cold.try_post(gateway).await.unwrap().code(), "shard-unavailable");
-        // One key in 16 belongs to the blocked shard.
+        // One key in 16 belongs to the blocked shard. The expiry scans of all shards hang too.
         let responses = post_all(&new_orders(32), gateway).await;
         let created = responses.iter().filter(|response| response.status == 201).count();
         assert!(created >= 16, "{created} of 32 succeeded");

@@ -10,9 +10,10 @@ use protocol::internal::Command;
 use protocol::internal::machine::{Directive, LogEntry};
 use protocol::{RecordName, Timestamp};
 use tokio::sync::mpsc;
-use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
 use super::Submit;
+use super::expiry::{EXPIRY_MAX, Expiry, ExpiryStep};
 use super::gather::Gatherer;
 use super::inflight::{InflightEntries, ProposalPermit};
 #[cfg(feature = "testing")]
@@ -44,13 +45,6 @@ const COMMAND_BYTES: usize = 256;
 /// How long commands wait for a newly elected leader to be confirmed by a quorum.
 const BEGIN_MAX: Duration = Duration::from_secs(1);
 
-/// How often a leader scans for due records. Correctness does not depend on it, since every command
-/// checks expiry itself. The scan only frees space and updates idle records.
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The maximum number of expiries per entry, which limits the delay to claims.
-const EXPIRY_MAX: usize = 256;
-
 pub(super) struct Actor {
     replica: Replica,
     stamper: Stamper,
@@ -65,7 +59,7 @@ pub(super) struct Actor {
     proposals: Proposals,
     version: ActiveVersion,
     metadata: SharedMetaState,
-    expiry: Interval,
+    expiry: Expiry,
     #[cfg(feature = "testing")]
     exchange: injected_bugs::Exchange,
 }
@@ -83,8 +77,6 @@ impl Actor {
         mailbox: mpsc::Receiver<Submit>,
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
-        let mut expiry = interval(EXPIRY_INTERVAL);
-        expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             stamper: Stamper::new(replica.clone(), guard),
             repair: Repair::default(),
@@ -98,7 +90,7 @@ impl Actor {
             proposals,
             version,
             metadata,
-            expiry,
+            expiry: Expiry::new(),
             #[cfg(feature = "testing")]
             exchange: injected_bugs::Exchange::default(),
         }
@@ -116,8 +108,10 @@ impl Actor {
                 self.transfer_leadership(request).await;
             }
             // Expiry alternates with commands, so that a busy mailbox cannot starve it.
-            if std::mem::take(&mut expiry_is_next) && self.expiry.tick().now_or_never().is_some() {
-                self.propose_due(permit).await;
+            if std::mem::take(&mut expiry_is_next)
+                && let Some(step) = self.expiry.next().now_or_never()
+            {
+                self.propose_due(step, permit).await;
                 continue;
             }
             if self.waiting.is_empty() {
@@ -132,8 +126,8 @@ impl Actor {
                             return;
                         }
                     }
-                    _ = self.expiry.tick() => {
-                        self.propose_due(permit).await;
+                    step = self.expiry.next() => {
+                        self.propose_due(step, permit).await;
                         continue;
                     }
                 }
@@ -350,12 +344,16 @@ impl Actor {
     }
 
     /// Proposes the expiry of records that are due or need repair, if this node leads the shard.
-    async fn propose_due(&mut self, permit: ProposalPermit) {
+    async fn propose_due(&mut self, step: ExpiryStep, permit: ProposalPermit) {
         if !self.replica.takes_proposals() {
             return;
         }
         let Ok(stamp) = self.stamper.stamp().await else { return };
-        let Ok(due) = self.replica.due(stamp.at.as_millis(), EXPIRY_MAX).await else { return };
+        let ExpiryStep::Found(due) = step else {
+            let (replica, until_ms) = (self.replica.clone(), stamp.at.as_millis());
+            let scan = async move { replica.due(until_ms, EXPIRY_MAX).await.unwrap_or_default() };
+            return self.expiry.begin(scan);
+        };
         let mut names = self.repair.next(&self.replica).await;
         for name in due {
             if !self.stamper.withholds(&stamp, &name).await {
@@ -363,7 +361,7 @@ impl Actor {
             }
         }
         if names.len() >= EXPIRY_MAX {
-            self.expiry.reset_immediately();
+            self.expiry.hurry();
         }
         let commands: Vec<_> = names.into_iter().map(|name| Command::Expire { name }).collect();
         if !commands.is_empty() || stamp.is_urgent {
