@@ -5,5 +5,6 @@ pub(crate) mod batcher;
 pub(crate) mod engine;
 pub mod failpoint;
 pub(crate) mod metric_names;
+pub(crate) mod priority;
 pub(crate) mod random;
 pub(crate) mod task;

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
+use crate::runtime::priority::in_background;
+
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "partly used only by the WAL tests"))]
 pub(crate) mod faulty;
@@ -12,6 +14,9 @@ pub(crate) mod faulty;
 /// The write size for zero-filling. Larger writes create large pages in the page cache, which make
 /// every later sync write more.
 const ZEROS: usize = 16 << 10;
+
+/// Zero-filling syncs after this many bytes. The log's syncs wait for whatever the disk is writing.
+const ZEROS_PER_SYNC: u64 = 512 << 10;
 
 /// File and directory operations. A creation, rename or removal is durable only after
 /// [`Disk::sync_dir`].
@@ -164,7 +169,7 @@ impl DiskFile for OsFile {
     fn zero_fill(&self, bytes: u64) -> io::Result<()> {
         let end = self.bytes()?;
         reserve(&self.0, bytes)?;
-        fill(&self.0, end, bytes)
+        in_background(|| fill(&self.0, end, bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -204,6 +209,9 @@ fn fill(file: &File, mut offset: u64, bytes: u64) -> io::Result<()> {
         let piece = zeros.len().min(usize::try_from(bytes - offset).unwrap_or(usize::MAX));
         file.write_all_at(&zeros[..piece], offset)?;
         offset += piece as u64;
+        if offset % ZEROS_PER_SYNC < piece as u64 {
+            file.sync_data()?;
+        }
     }
     Ok(())
 }

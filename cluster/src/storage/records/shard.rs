@@ -18,6 +18,7 @@ use super::usage::{self, Shifts, Tallies, Tally};
 use super::view::RecordsView;
 use super::write_buffer::{Change, WriteBuffer};
 use super::{Installer, RecordsError, Store, WriteBatch};
+use crate::runtime::priority::in_background;
 use crate::types::ShardId;
 
 /// The write buffer size that triggers an early flush.
@@ -212,12 +213,15 @@ impl ShardRecords {
         self.shard.flush()
     }
 
-    /// Makes every committed batch of this shard durable. Blocks.
+    /// Makes every committed batch of this shard durable, at a low priority. Blocks.
     ///
     /// # Errors
     /// An error leaves the state on disk unknown, so the store accepts no further writes.
     pub(crate) fn sync(&self) -> Result<(), RecordsError> {
-        self.shard.sync()
+        self.shard.flush()?;
+        let tree = self.shard.current();
+        // A simulation has no disk, and only one thread.
+        if self.shard.store.disk().is_some() { in_background(|| tree.sync()) } else { tree.sync() }
     }
 
     /// Takes a point-in-time view, which pins the files it reads until it is dropped. Blocks.

@@ -4,7 +4,8 @@
 //! while writers wait for it, and frees the space of expired records on an idle node.
 //!
 //! One thread runs short leveled compactions, which keep lookups cheap. The other runs full
-//! compactions, which free space. They never work on the same tree at once.
+//! compactions, which free space. They never work on the same tree at once. Only leveled ones give
+//! way to requests: a slower full compaction would let level 0 fill, and then stop all writes.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,8 +18,9 @@ use lsm_tree::{AbstractTree, AnyTree};
 
 use super::engine::DiskEngine;
 use super::tree::{DiskTree, NO_HISTORY, TreeState, sync_blob_names};
-use super::tuning::L0_RUNS_COMPACT;
+use super::tuning::{L0_RUNS_URGENT, Thresholds};
 use super::{KeyValueTree, Tuning, scrubber};
+use crate::runtime::priority::in_background;
 use crate::storage::records::RecordsError;
 
 /// How long closing waits for running compactions. Exiting during one is as safe as a crash.
@@ -74,8 +76,10 @@ impl Drop for Compactor {
 
 fn run(engine: &DiskEngine, kind: Kind) {
     while let Ok(tree) = engine.wait_for(|| pick(engine, kind)) {
+        let is_urgent = tree.state().level0_runs >= L0_RUNS_URGENT;
         let compact = |lsm| match kind {
-            Kind::Leveled => compact_leveled(&tree, lsm, &engine.tuning),
+            Kind::Leveled if is_urgent => compact_leveled(&tree, lsm, &engine.tuning),
+            Kind::Leveled => in_background(|| compact_leveled(&tree, lsm, &engine.tuning)),
             Kind::Full => compact_full(&tree, lsm, &engine.tuning),
         };
         let result = engine.detect_damage(tree.id(), || tree.lsm.get().map_or(Ok(()), compact));
@@ -106,15 +110,14 @@ fn pick(engine: &DiskEngine, kind: Kind) -> Option<Arc<DiskTree>> {
 fn priority(state: &TreeState, kind: Kind, tuning: &Tuning) -> Option<u64> {
     match kind {
         Kind::Leveled if state.stuck => None,
-        Kind::Leveled => (state.more_work || state.level0_runs >= L0_RUNS_COMPACT)
+        Kind::Leveled => (state.more_work || state.level0_runs >= state.thresholds.level0_runs)
             .then_some(state.level0_runs as u64),
         Kind::Full if state.stuck => Some(u64::MAX),
         Kind::Full => {
-            // Waiting until a third of the tree is garbage bounds the cost to two bytes rewritten
-            // for each byte freed.
             let live = state.live_bytes?;
             let garbage = state.disk_bytes.saturating_sub(live + state.overhead_bytes);
-            (garbage > tuning.garbage_bytes_min.max(live / 2)).then_some(garbage)
+            let tolerated = live / 100 * state.thresholds.garbage_percent;
+            (garbage > tuning.garbage_bytes_min.max(tolerated)).then_some(garbage)
         }
     }
 }
@@ -138,7 +141,8 @@ fn compact_leveled(tree: &DiskTree, lsm: &AnyTree, tuning: &Tuning) -> Result<()
     state.more_work = progressed;
     // The strategy considers only its highest-scoring level and may find nothing to merge there.
     // A full compaction always empties level 0.
-    state.stuck = !progressed && level0_runs >= L0_RUNS_COMPACT;
+    state.stuck = !progressed && level0_runs >= state.thresholds.level0_runs;
+    state.thresholds.level0_runs = Thresholds::default().level0_runs;
     Ok(())
 }
 
@@ -149,6 +153,8 @@ fn compact_full(tree: &DiskTree, lsm: &AnyTree, tuning: &Tuning) -> Result<(), R
     lsm.major_compact(tuning.table_bytes, NO_HISTORY)?;
     // The first pass only finds out which blobs are garbage; the second frees them.
     if lsm.stale_blob_bytes() > 0 {
+        // This releases the input of the first pass.
+        tree.refresh(lsm, &lsm.get_flush_lock());
         lsm.major_compact(tuning.table_bytes, NO_HISTORY)?;
     }
     sync_blob_names(lsm)?;
@@ -157,7 +163,7 @@ fn compact_full(tree: &DiskTree, lsm: &AnyTree, tuning: &Tuning) -> Result<(), R
     // Records deleted during the compaction are garbage for the next one, not overhead.
     let live = before.live_bytes.max(state.live_bytes);
     state.overhead_bytes = live.map_or(0, |live| state.disk_bytes.saturating_sub(live));
-    (state.stuck, state.more_work) = (false, false);
+    (state.stuck, state.more_work, state.thresholds) = (false, false, Thresholds::default());
     let (shard, from, to) = (tree.id().shard.0, before.disk_bytes, state.disk_bytes);
     drop(state);
     tracing::debug!(shard, from, to, stuck = before.stuck, "full compaction finished");

@@ -2,13 +2,13 @@
 //!
 //! The storage engine's own lookup may read a table, and takes a lock that is held across manifest
 //! syncs. This one does neither. It decides nearly all lookups of new and recently written keys.
+//! Of the others, only those that find a blob need that lock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
-use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, AnyTree, KeyRange, Memtable, SeqNo, Table};
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, Memtable, SeqNo, Table, ValueType};
 
 use super::{Probe, Slice};
 
@@ -25,13 +25,9 @@ pub(super) struct Resident(RwLock<Parts>);
 struct Parts {
     /// Newest first.
     memtables: Vec<Arc<FilteredMemtable>>,
-    /// Runs of disjoint tables in key order. They pin no files, and stay valid after a compaction.
-    runs: Vec<Vec<TableFilter>>,
-}
-
-struct TableFilter {
-    keys: KeyRange,
-    filter: Option<FilterBlock>,
+    /// Runs of disjoint tables in key order. After a compaction, they stay readable until the next
+    /// refresh. The newest run is first.
+    runs: Vec<Vec<Table>>,
 }
 
 /// A memtable with a blocked Bloom filter, which spares absent keys a skip list search.
@@ -43,15 +39,23 @@ pub(super) struct FilteredMemtable {
 impl Resident {
     pub(super) fn probe(&self, key: &[u8]) -> Probe<Slice> {
         let (parts, hash) = (self.0.read().expect(UNPOISONED), Builder::get_hash(key));
-        let mut memtables = parts.memtables.iter().filter(|it| it.may_contain(hash));
-        if let Some(item) = memtables.find_map(|it| it.memtable.get(key, SeqNo::MAX)) {
-            return Probe::Known((!item.is_tombstone()).then_some(item.value));
+        match parts.in_memtables(key, hash) {
+            Some(item) => value_of(item),
+            None if parts.candidates(key, hash).next().is_some() => Probe::NeedsDisk,
+            None => Probe::Known(None),
         }
-        let may_contain = |run: &Vec<TableFilter>| {
-            let index = run.partition_point(|table| &table.keys.max()[..] < key);
-            run.get(index).is_some_and(|table| table.may_contain(key, hash))
-        };
-        if parts.runs.iter().any(may_contain) { Probe::NeedsDisk } else { Probe::Known(None) }
+    }
+
+    /// Like [`Self::probe`], but also reads tables, so that only a blob is left to the caller.
+    pub(super) fn read(&self, key: &[u8]) -> lsm_tree::Result<Probe<Slice>> {
+        let (parts, hash) = (self.0.read().expect(UNPOISONED), Builder::get_hash(key));
+        if let Some(item) = parts.in_memtables(key, hash) {
+            return Ok(value_of(item));
+        }
+        let tables = Vec::from_iter(parts.candidates(key, hash).cloned());
+        drop(parts);
+        let found = tables.iter().find_map(|table| table.get(key, SeqNo::MAX, hash).transpose());
+        Ok(found.transpose()?.map_or(Probe::Known(None), value_of))
     }
 
     /// The memtable that receives writes.
@@ -66,28 +70,42 @@ impl Resident {
         self.0.write().expect(UNPOISONED).memtables.insert(0, filtered);
     }
 
-    /// Takes the tree's current filters and drops flushed memtables. Requires its flush lock.
+    /// Takes the tree's current tables and drops flushed memtables. Requires its flush lock.
     pub(super) fn refresh(&self, lsm: &AnyTree) {
         let (version, unflushed) = (lsm.current_version(), 1 + lsm.sealed_memtable_count());
         let runs = version.iter_levels().flat_map(|level| level.iter());
-        let runs = runs.map(|run| run.iter().map(TableFilter::of).collect()).collect();
+        let runs = runs.map(|run| run.iter().cloned().collect()).collect();
         let mut parts = self.0.write().expect(UNPOISONED);
         let memtables = parts.memtables.iter().take(unflushed).cloned().collect();
         let previous = std::mem::replace(&mut *parts, Parts { memtables, runs });
-        // Freeing a memtable takes milliseconds, so unlock first.
+        // Freeing a memtable or deleting a table takes milliseconds, so unlock first.
         drop(parts);
         drop(previous);
     }
 }
 
-impl TableFilter {
-    fn of(table: &Table) -> Self {
-        Self { keys: table.metadata.key_range.clone(), filter: table.pinned_filter_block.clone() }
+impl Parts {
+    fn in_memtables(&self, key: &[u8], hash: u64) -> Option<InternalValue> {
+        let mut memtables = self.memtables.iter().filter(|it| it.may_contain(hash));
+        memtables.find_map(|it| it.memtable.get(key, SeqNo::MAX))
     }
 
-    fn may_contain(&self, key: &[u8], hash: u64) -> bool {
-        self.filter.as_ref().is_none_or(|filter| filter.maybe_contains_hash(hash).unwrap_or(true))
-            && self.keys.contains_key(key)
+    /// The tables that may contain `key`, newest first.
+    fn candidates(&self, key: &[u8], hash: u64) -> impl Iterator<Item = &Table> {
+        let ends_before = move |table: &Table| &table.metadata.key_range.max()[..] < key;
+        let tables = self.runs.iter().filter_map(move |it| it.get(it.partition_point(ends_before)));
+        tables.filter(move |table| {
+            let filter = table.pinned_filter_block.as_ref();
+            filter.is_none_or(|filter| filter.maybe_contains_hash(hash).unwrap_or(true))
+                && table.metadata.key_range.contains_key(key)
+        })
+    }
+}
+
+fn value_of(item: InternalValue) -> Probe<Slice> {
+    match item.key.value_type {
+        ValueType::Indirection => Probe::NeedsDisk,
+        _ => Probe::Known((!item.is_tombstone()).then_some(item.value)),
     }
 }
 

@@ -13,7 +13,7 @@ use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo, SequenceNumberCounter};
 
 use super::engine::DiskEngine;
 use super::resident::Resident;
-use super::tuning::L0_RUNS_MAX;
+use super::tuning::{L0_RUNS_MAX, Thresholds};
 use super::{Batch, Items, KeyValueTree, Probe, Slice, TreeId, directory};
 use crate::storage::records::RecordsError;
 
@@ -49,6 +49,7 @@ pub(in crate::storage::records) struct TreeState {
     pub(super) memtable_bytes: u64,
     pub(super) level0_runs: usize,
     pub(super) level0_bytes: u64,
+    pub(super) thresholds: Thresholds,
     pub(super) flushing_since: Option<Instant>,
     /// The owner's estimate of the live data; `None` while the tree is being loaded.
     pub(super) live_bytes: Option<u64>,
@@ -161,7 +162,12 @@ impl KeyValueTree for DiskTree {
         self.engine.read(self.id, || {
             #[cfg(feature = "testing")]
             crate::runtime::failpoint::hang_reads(self.engine.directory.path());
-            self.lsm.get().map_or(Ok(None), |lsm| Ok(lsm.get(key, SeqNo::MAX)?))
+            match self.resident.read(key)? {
+                Probe::Known(value) => Ok(value),
+                Probe::NeedsDisk => {
+                    self.lsm.get().map_or(Ok(None), |lsm| Ok(lsm.get(key, SeqNo::MAX)?))
+                }
+            }
         })
     }
 
@@ -172,6 +178,8 @@ impl KeyValueTree for DiskTree {
     fn range(&self, range: Range<Vec<u8>>) -> Items {
         debug_assert!(!crate::runtime::engine::is_current(), "disk read on an engine thread");
         let Some(lsm) = self.lsm.get() else { return Box::new(std::iter::empty()) };
+        #[cfg(feature = "testing")]
+        crate::runtime::failpoint::hang_reads(self.engine.directory.path());
         // Without the lock, a newer batch could be flushed before the iterator pins its files, and
         // discard values that the iterator must see.
         let _writer = self.writer.lock().expect("no holder panics");

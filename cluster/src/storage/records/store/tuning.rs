@@ -1,16 +1,27 @@
 //! Sizes and thresholds of the LSM trees. None is stored, so they can change between releases.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy};
 use lsm_tree::{Config, KvSeparationOptions};
+use rand::RngExt;
+
+use crate::runtime::random;
 
 /// Files that a node keeps open for reads.
 pub(super) const OPEN_FILES: usize = 200;
 
 /// Level-0 runs at which a tree is compacted. A lookup probes the Bloom filter of every run.
-pub(super) const L0_RUNS_COMPACT: usize = 8;
+const L0_RUNS_COMPACT: RangeInclusive<usize> = 6..=10;
+
+/// Level-0 runs from which a compaction no longer gives way to requests.
+pub(super) const L0_RUNS_URGENT: usize = 16;
+
+/// Garbage, as a percentage of the live data, at which a tree is compacted in full. That rewrites
+/// at most 2.5 bytes for each byte freed.
+const GARBAGE_PERCENT: RangeInclusive<u64> = 40..=50;
 
 /// Level-0 runs at which flushes wait for compaction. The distance from [`L0_RUNS_COMPACT`] absorbs
 /// the writes that arrive during a full compaction.
@@ -27,6 +38,23 @@ const L1_TABLES: u8 = 2;
 
 /// The size ratio of adjacent levels.
 const LEVEL_RATIO: f32 = 5.0;
+
+/// What starts a tree's next compaction. Replicas hold the same data, so each draws its own
+/// thresholds, and a majority is seldom compacting at once.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Thresholds {
+    pub(super) level0_runs: usize,
+    pub(super) garbage_percent: u64,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self {
+            level0_runs: random::rng().random_range(L0_RUNS_COMPACT),
+            garbage_percent: random::rng().random_range(GARBAGE_PERCENT),
+        }
+    }
+}
 
 /// The sizes that tests scale down to reach deep trees with little data.
 #[derive(Clone, Copy, Debug)]

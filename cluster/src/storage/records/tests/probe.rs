@@ -41,3 +41,21 @@ fn flushes_compactions_and_restarts_never_hide_a_record() {
     let absent = (4000..8000).filter(|number| is_absent(&shard, *number)).count();
     assert!(absent > 3600, "only {absent} of 4,000 new keys avoid the disk");
 }
+
+/// The storage engine holds this lock across the syncs that end a flush or a compaction.
+#[test]
+fn table_reads_do_not_wait_for_the_manifest() {
+    let fixture = Fixture::new();
+    let shard = fixture.shard();
+    commit(&shard, |batch| [b"a", b"b"].iter().for_each(|it| batch.put(*it, b"old".to_vec())));
+    shard.sync().unwrap();
+    commit(&shard, |batch| batch.put(b"a", b"new".to_vec()));
+    commit(&shard, |batch| batch.remove(b"b"));
+    shard.sync().unwrap();
+    let tree = fixture.records.store.disk().unwrap().trees().remove(0);
+    let _manifest = lsm_tree::AbstractTree::get_version_history_lock(tree.lsm.get().unwrap());
+    let (report, found) = std::sync::mpsc::sync_channel(1);
+    std::thread::spawn(move || report.send([b"a", b"b"].map(|it| shard.get(it).unwrap())));
+    let found = found.recv_timeout(std::time::Duration::from_secs(30));
+    assert_eq!(found, Ok([Some("new".into()), None]));
+}

@@ -84,7 +84,7 @@ fn writes_continue_until_the_tree_is_four_levels_deep() {
         insert(&fixture.shard(), count..count + 250);
         count += 250;
     }
-    eventually("level 0 drains without writes", || fixture.records.stats().level0_runs < 8);
+    eventually("level 0 drains without writes", || fixture.records.stats().level0_runs < 10);
     assert_holds(&fixture.reopened().shard(), count, |_| true);
 }
 
