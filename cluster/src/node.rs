@@ -3,6 +3,7 @@
 mod background;
 mod balance;
 mod bootstrap;
+mod checkpoints;
 mod feature_activation;
 mod first_hold;
 mod formation;

@@ -1,4 +1,4 @@
-//! Background tasks: checkpoints, and disk, clock and failure monitoring.
+//! Background tasks: log purges, and disk, clock and failure monitoring.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
-    Inner, Node, balance, feature_activation, formation, joining, known_peers, liveness,
-    membership, rename_recovery, saved_time, shard_sets, witness,
+    Inner, Node, balance, checkpoints, feature_activation, formation, joining, known_peers,
+    liveness, membership, rename_recovery, saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
 use crate::clock;
@@ -65,6 +65,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(formation::run(inner())),
         Box::pin(witness::run(inner())),
         Box::pin(rounds(inner())),
+        Box::pin(checkpoints::run(inner())),
         Box::pin(saved_time::run(inner())),
         Box::pin(watch_log(inner())),
         Box::pin(watch_records(inner())),

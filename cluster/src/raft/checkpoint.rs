@@ -82,17 +82,24 @@ pub(super) fn check_records_cover_purged_log(
 }
 
 impl Replica {
-    /// Starts a checkpoint if one is due, and purges the log that earlier ones have made obsolete.
+    /// How many times the log since the last checkpoint has reached a limit of [`Checkpoints`].
+    pub(crate) fn checkpoints_due(&self) -> u64 {
+        let (durable, applied) = (self.position.durable(), self.position.shard_position().index);
+        let by_bytes = self.log.bytes_in(durable + 1..applied + 1) / self.checkpoints.bytes;
+        by_bytes.max(applied.saturating_sub(durable) / self.checkpoints.entries)
+    }
+
+    /// Starts a checkpoint, unless one is running.
+    pub(crate) async fn start_checkpoint(&self) {
+        // A trigger fails only if Raft has stopped, which the node notices by itself.
+        let _ = self.raft.trigger().snapshot().await;
+    }
+
+    /// Purges the log that checkpoints have made obsolete.
     /// A leader keeps up to `budget` of log for followers that are down or behind.
     pub(crate) async fn compact_log(&self, budget: FollowerLog) {
         self.purge_archived();
-        let (durable, applied) = (self.position.durable(), self.position.shard_position().index);
-        let due = applied.saturating_sub(durable) >= self.checkpoints.entries
-            || self.log.bytes_in(durable + 1..applied + 1) >= self.checkpoints.bytes;
-        // These fail only if Raft has stopped, which the node notices by itself.
-        if due {
-            let _ = self.raft.trigger().snapshot().await;
-        }
+        let durable = self.position.durable();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let Some(Targets { archive, purge }) = self.targets(&metrics, durable, budget) else {
             return;
