@@ -83,6 +83,7 @@ impl Gateway {
         operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let reserve = async {
+            self.shared.resources.executions.shed(tenant)?;
             let limit = self.shared.settings.max_request_body.as_u64();
             let body =
                 buffer::read(body, limit, memory.for_new_work()).await.map_err(unbuffered)?;

@@ -1,5 +1,7 @@
 //! Limits and paces a gateway's executions, so that it keeps serving requests under overload.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,13 +21,23 @@ pub(super) const EXECUTIONS_MAX: u32 = 2048;
 const UNPACED_MAX: usize = 256;
 
 /// How many paced executions start in one pass over the runtime's ready tasks.
-const STARTS_PER_PASS: usize = 128;
+const STARTS_PER_PASS: usize = 32;
 
-/// How many refusals are sent in one pass. A refusal costs about a quarter of an execution, so
-/// without this bound, enough excess requests would leave no CPU for the admitted ones.
-const REFUSALS_PER_PASS: usize = 64;
+/// How many executions may be starting or waiting to start while the gateway is overloaded.
+const OVERLOADED_QUEUE: usize = 2 * STARTS_PER_PASS;
 
-/// How long a refusal waits for its turn at most.
+/// Each execution pays for this many immediate refusals. One costs about a fifth of an execution,
+/// so without this bound, enough excess requests would leave no CPU for the admitted ones.
+const REFUSALS_PER_START: usize = 3;
+
+/// How many refusals may be unpaid before the next ones are held back.
+const REFUSAL_BURST: usize = 2048;
+const DEBT_MAX: usize = 2 * REFUSAL_BURST;
+
+/// How many held refusals are sent in one pass.
+const REFUSALS_PER_PASS: usize = 4;
+
+/// How long a refusal is held at most.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long the gateway counts as overloaded after a refusal.
@@ -41,7 +53,11 @@ const SHARED_FOR: Duration = Duration::from_secs(10);
 pub(super) struct ExecutionSlots {
     pub(super) free: Arc<Semaphore>,
     shares: FairShares,
+    /// The front of the queue for `starts`.
+    places: Semaphore,
     starts: Semaphore,
+    /// The refusals that executions have not paid for.
+    debt: AtomicUsize,
     refusals: Semaphore,
     recent: Mutex<RecentTenants>,
     refused_at: Mutex<Option<Instant>>,
@@ -64,11 +80,24 @@ impl ExecutionSlots {
         Self {
             free: Arc::new(Semaphore::new(EXECUTIONS_MAX as usize)),
             shares: FairShares::default(),
+            places: Semaphore::new(OVERLOADED_QUEUE),
             starts: Semaphore::new(STARTS_PER_PASS),
+            debt: AtomicUsize::new(0),
             refusals: Semaphore::new(REFUSALS_PER_PASS),
             recent: Mutex::default(),
             refused_at: Mutex::default(),
         }
+    }
+
+    /// Refuses a request that would only queue, before its body is buffered.
+    ///
+    /// The queue of [`Self::acquire`] absorbs bursts. Once it has overflowed, it would only add
+    /// latency, so it is kept short.
+    pub(super) fn shed(&self, tenant: &Arc<str>) -> Result<(), Refusal> {
+        if self.places.available_permits() == 0 && self.is_overloaded() && self.is_paced(tenant) {
+            return Err(self.refuse("the gateway is overloaded; nothing was executed, retry later"));
+        }
+        Ok(())
     }
 
     /// Takes a slot from the tenant's share, and waits for the execution's turn to start.
@@ -76,36 +105,24 @@ impl ExecutionSlots {
     /// When the CPU is saturated, new executions queue here instead of in the runtime. They then
     /// delay neither completions nor refusals, and their claims and leases have not begun to age.
     /// With CPU to spare, a turn takes microseconds, however slow the upstream or the cluster is.
-    /// The queue absorbs bursts. Once it has overflowed, it would only add latency, so a request
-    /// that cannot start in this pass is refused.
     pub(super) async fn acquire(&self, tenant: &Arc<str>) -> Result<InFlight, Refusal> {
-        let changed_at = self.note(tenant);
-        let refuse = |detail: &str| {
-            executions_exhausted();
-            *self.refused_at.lock().expect("no holder panics") = Some(Instant::now());
-            let is_shared = changed_at.is_some_and(|at| at.elapsed() < SHARED_FOR);
-            let delay = if is_shared { SHARED_REFUSAL_DELAY } else { Duration::ZERO };
-            Refusal { problem: Problem::unavailable(detail), delay }
-        };
+        self.note(tenant);
         let permit = Arc::clone(&self.free).try_acquire_owned().map_err(|_| {
-            refuse("too many executions in flight; nothing was executed, retry later")
+            self.refuse("too many executions in flight; nothing was executed, retry later")
         })?;
-        let (mut share, free) = (self.shares.of(tenant), self.free.available_permits());
-        if !share.try_grow(1, free) {
-            return Err(refuse(
+        let mut share = self.shares.of(tenant);
+        if !share.try_grow(1, self.free.available_permits()) {
+            return Err(self.refuse(
                 "the tenant has too many executions in flight; nothing was executed, retry later",
             ));
         }
-        // A tenant with few requests does not queue behind the flood of another.
-        let is_paced =
-            EXECUTIONS_MAX as usize - free > UNPACED_MAX && share.tenant_total() > STARTS_PER_PASS;
-        if is_paced && self.starts.available_permits() == 0 && self.is_overloaded() {
-            return Err(refuse("the gateway is overloaded; nothing was executed, retry later"));
-        }
         let slot = InFlight::new(permit).charged_to(share);
-        if is_paced {
+        if self.is_paced(tenant) {
+            let _place = self.places.acquire().await;
             take_turn(&self.starts).await;
         }
+        let repay = |debt: usize| (debt > 0).then(|| debt.saturating_sub(REFUSALS_PER_START));
+        self.debt.try_update(Relaxed, Relaxed, repay).ok();
         Ok(slot)
     }
 
@@ -114,7 +131,9 @@ impl ExecutionSlots {
         if !delay.is_zero() {
             sleep(delay).await;
         }
-        timeout(REFUSAL_WAIT_MAX, take_turn(&self.refusals)).await.ok();
+        if self.debt.update(Relaxed, Relaxed, |debt| DEBT_MAX.min(debt + 1)) >= REFUSAL_BURST {
+            timeout(REFUSAL_WAIT_MAX, take_turn(&self.refusals)).await.ok();
+        }
         problem
     }
 
@@ -123,13 +142,27 @@ impl ExecutionSlots {
         refused_at.is_some_and(|at| at.elapsed() < OVERLOADED_FOR)
     }
 
-    /// Returns when a request last followed that of another tenant.
-    fn note(&self, tenant: &Arc<str>) -> Option<Instant> {
+    /// A tenant with few requests does not queue behind the flood of another.
+    fn is_paced(&self, tenant: &Arc<str>) -> bool {
+        EXECUTIONS_MAX as usize - self.free.available_permits() > UNPACED_MAX
+            && self.shares.of(tenant).tenant_total() > UNPACED_MAX / 2
+    }
+
+    fn refuse(&self, detail: &str) -> Refusal {
+        executions_exhausted();
+        *self.refused_at.lock().expect("no holder panics") = Some(Instant::now());
+        let changed_at = self.recent.lock().expect("no holder panics").changed_at;
+        let is_shared = changed_at.is_some_and(|at| at.elapsed() < SHARED_FOR);
+        let delay = if is_shared { SHARED_REFUSAL_DELAY } else { Duration::ZERO };
+        Refusal { problem: Problem::unavailable(detail), delay }
+    }
+
+    /// Notes when a request follows that of another tenant.
+    fn note(&self, tenant: &Arc<str>) {
         let mut recent = self.recent.lock().expect("no holder panics");
         if recent.last.as_ref() != Some(tenant) {
             recent.changed_at = recent.last.replace(Arc::clone(tenant)).map(|_| Instant::now());
         }
-        recent.changed_at
     }
 }
 
@@ -171,19 +204,31 @@ mod tests {
         let (slots, busy) = (ExecutionSlots::new(), "busy".into());
         let (mut held, _) = fill(&slots, &busy).await;
         held.truncate(UNPACED_MAX);
-        let _turns = slots.starts.acquire_many(STARTS_PER_PASS as u32).await.unwrap();
-        assert!(slots.acquire(&busy).now_or_never().unwrap().is_err());
-        assert!(slots.acquire(&"other".into()).now_or_never().unwrap().is_ok());
+        let mut queue = Vec::new();
+        while slots.shed(&busy).is_ok() {
+            assert!(queue.push_mut(Box::pin(slots.acquire(&busy))).now_or_never().is_none());
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(queue.len(), OVERLOADED_QUEUE);
+        assert!(slots.shed(&"other".into()).is_ok());
         tokio::time::advance(OVERLOADED_FOR).await;
-        assert!(slots.acquire(&busy).now_or_never().is_none());
+        assert!(slots.shed(&busy).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refusal_is_sent_even_if_it_gets_no_turn() {
-        let slots = ExecutionSlots::new();
-        let (_held, refusal) = fill(&slots, &"busy".into()).await;
+    async fn refusals_are_immediate_until_they_far_outnumber_executions() {
+        let (slots, start) = (ExecutionSlots::new(), Instant::now());
         let _turns = slots.refusals.acquire_many(REFUSALS_PER_PASS as u32).await.unwrap();
-        assert!(timeout(2 * REFUSAL_WAIT_MAX, slots.pace(refusal)).await.is_ok());
+        let refuse = async |count| {
+            for _ in 0..count {
+                slots.pace(slots.refuse("")).await;
+            }
+            start.elapsed()
+        };
+        assert_eq!(refuse(REFUSAL_BURST).await, Duration::ZERO);
+        assert!(slots.acquire(&"busy".into()).await.is_ok());
+        assert_eq!(refuse(REFUSALS_PER_START).await, Duration::ZERO);
+        assert_eq!(refuse(1).await, REFUSAL_WAIT_MAX);
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use http::HeaderMap;
 use http::header::EXPECT;
 use http_body::{Body, Frame, SizeHint};
@@ -70,6 +71,11 @@ impl Body for LingerBody {
 impl Drop for LingerBody {
     fn drop(&mut self) {
         if self.held_back || self.is_end_stream() {
+            return;
+        }
+        // A small body has usually arrived with its head, and then needs no task.
+        drop(self.frame().now_or_never());
+        if self.is_end_stream() {
             return;
         }
         if let (Some(body), Ok(runtime)) = (self.body.take(), Handle::try_current()) {
