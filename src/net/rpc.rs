@@ -55,16 +55,18 @@ impl RpcProtocol {
 
     /// The protocol of a request or response body that consists of frames.
     pub(crate) fn of_body(headers: &HeaderMap) -> Option<Self> {
-        const MEDIA_TYPES: [(&str, RpcProtocol); 4] = [
-            ("application/grpc", RpcProtocol::Grpc),
-            ("application/grpc-web", RpcProtocol::GrpcWeb),
-            ("application/grpc-web-text", RpcProtocol::GrpcWebText),
-            ("application/connect", RpcProtocol::ConnectStream),
+        const TYPE: &[u8] = b"application/";
+        const SUBTYPES: [(&str, RpcProtocol); 4] = [
+            ("grpc", RpcProtocol::Grpc),
+            ("grpc-web", RpcProtocol::GrpcWeb),
+            ("grpc-web-text", RpcProtocol::GrpcWebText),
+            ("connect", RpcProtocol::ConnectStream),
         ];
-        let value = headers.get(CONTENT_TYPE)?.as_bytes();
-        let name = value.split(|byte| matches!(byte, b'+' | b';')).next()?.trim_ascii();
-        let known = MEDIA_TYPES.iter().find(|(it, _)| name.eq_ignore_ascii_case(it.as_bytes()));
-        known.map(|(_, protocol)| *protocol)
+        let value = headers.get(CONTENT_TYPE)?.as_bytes().trim_ascii_start();
+        let (kind, rest) = value.split_at_checked(TYPE.len())?;
+        let name = rest.split(|byte| matches!(byte, b'+' | b';')).next()?.trim_ascii_end();
+        let known = SUBTYPES.iter().find(|(it, _)| name.eq_ignore_ascii_case(it.as_bytes()));
+        known.filter(|_| kind.eq_ignore_ascii_case(TYPE)).map(|(_, protocol)| *protocol)
     }
 
     /// Whether a client may keep its request open while it reads the response.

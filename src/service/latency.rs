@@ -201,14 +201,12 @@ impl Windows {
     fn p99(&self) -> Option<Millis> {
         let counts = || self.current.iter().zip(&self.before).map(|(one, other)| one + other);
         let all: u64 = counts().map(u64::from).sum();
-        let mut slower = all.checked_sub(COUNT_MIN).map(|_| all / 100)?;
-        for (index, count) in counts().enumerate().rev() {
-            match slower.checked_sub(u64::from(count)) {
-                Some(left) if index > 0 => slower = left,
-                _ => return Some(end(index)),
-            }
-        }
-        None
+        let mut faster = all.checked_sub(COUNT_MIN).map(|_| all - all / 100)?;
+        let is_last = |count: u32| {
+            faster = faster.saturating_sub(count.into());
+            faster == 0
+        };
+        counts().position(is_last).map(end)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Chooses the operation of a path, and gives the path its canonical spelling.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
@@ -87,7 +88,7 @@ impl Policy {
         path: &str,
         headers: Option<&HeaderMap>,
     ) -> RouteMatch<'a> {
-        let (routes, wanted) = (&self.routes, RequestPath::new(path));
+        let (routes, wanted) = (&self.routes, LazyCell::new(|| RequestPath::new(path)));
         let merges = routes.merges_spellings && path.starts_with('/');
         let entries = routes.entries.iter().filter(|it| {
             it.route.method() == method
@@ -118,7 +119,7 @@ impl Policy {
         let Some(entry) = exact.or_else(|| Routes::best(respelled, rank)) else {
             let own = (merges && !spelling::is_plain(path)).then(|| spelling::of_unlisted(path));
             let own = own.filter(|it| it != path && it.len() <= TARGET_BYTES_MAX);
-            let name = format!("{method} {}", own.as_deref().unwrap_or(path));
+            let name = [method.as_str(), " ", own.as_deref().unwrap_or(path)].concat();
             return RouteMatch { path: own, ..self.of_unlisted(name) };
         };
         let (settings, is_respelled) = (&self.operations[entry.operation], exact.is_none());
