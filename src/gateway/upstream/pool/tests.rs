@@ -63,7 +63,8 @@ async fn a_refused_connection_is_unreachable() {
 
 #[tokio::test]
 async fn an_unknown_name_is_unreachable() {
-    let name = "http://no-such-host.invalid:1".parse().unwrap();
+    // A label of more than 63 bytes cannot be encoded, so the resolver fails without a query.
+    let name = format!("http://{}.invalid:1", "a".repeat(64)).parse().unwrap();
     let upstream = Upstream::new(&name, None, Arc::new(|| Duration::ZERO));
     assert!(upstream.connection().await.is_err());
 }
