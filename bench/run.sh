@@ -62,7 +62,7 @@ source "$here/servers/oncegate.sh"
 suite_servers() { # SUITE
     [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
     case $1 in
-    peers) echo oncegate ${baseline:+baseline} etcd nats redis postgres postgres-standby ;;
+    peers) echo oncegate ${baseline:+baseline} etcd nats redis postgres postgres-quorum ;;
     disk) echo oncegate ${baseline:+baseline} postgres ;;
     shards) echo oncegate+shards={1,3,16,64} ;;
     nodes) echo oncegate+nodes={1,3,5,9} ;;
@@ -81,7 +81,7 @@ default_cases() { # SUITE SERVER
     counters/*) echo cycle:64,claim:64 ;;
     */nginx | */hyper* | */upstream) echo passthrough:64 ;;
     peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
-    peers/postgres-standby) echo "${single%,replay*}" ;;
+    peers/postgres-*) echo "${single%,replay*}" ;;
     peers/*) echo "$single" ;;
     disk/*) echo cold:64 ;;
     *) echo claim:64 ;;

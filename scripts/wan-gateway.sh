@@ -135,3 +135,6 @@ rows durable
 printf '[defaults]\nrespond = "early"\n' >>"$work/policy.toml"
 "$bin" policy apply "$work/policy.toml" --api "$(api 1)" >/dev/null
 rows early
+printf '[[operation]]\nmatch = "POST /bench"\non_unknown = "resume"\n' >>"$work/policy.toml"
+"$bin" policy apply "$work/policy.toml" --api "$(api 1)" >/dev/null
+rows "early, with resume"

@@ -12,7 +12,9 @@ check_peer() {
             fail "$nats_server is older than 2.10; run 'bench/install.sh nats' or set NATS_SERVER"
         ;;
     redis) require redis-server redis-server && redis-server --version | cut -d ' ' -f 1-3 ;;
-    postgres | postgres-standby) require "$postgres_bin/postgres" postgresql && "$postgres_bin/postgres" --version ;;
+    postgres | postgres-standby | postgres-quorum)
+        require "$postgres_bin/postgres" postgresql && "$postgres_bin/postgres" --version
+        ;;
     hyper) ;;
     nginx | hyper-proxy | upstream) require nginx nginx-light && nginx -v 2>&1 ;;
     *) fail "unknown server '$1'; see bench/README.md" ;;
@@ -84,17 +86,24 @@ start_postgres() {
     driver=postgres endpoints=("$(address 1)")
 }
 
-standby_is_synchronous() { [[ $(sql "SELECT sync_state FROM pg_stat_replication") == sync ]]; }
+has_standbys() { [[ $(sql "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == "$1" ]]; }
 
-start_postgres_standby() {
+start_postgres_with_standbys() { # COUNT: a commit waits for any one of them
+    local node
     start_postgres
-    "${as_postgres[@]}" "$postgres_bin/pg_basebackup" "${primary[@]}" -R -c fast -D "$work/postgres2" \
-        >"$work/basebackup.log" 2>&1
-    launch_postgres 2
-    sql "ALTER SYSTEM SET synchronous_standby_names = '*'"
+    for ((node = 2; node <= $1 + 1; node++)); do
+        "${as_postgres[@]}" "$postgres_bin/pg_basebackup" "${primary[@]}" -R -c fast -D "$work/postgres$node" \
+            >"$work/basebackup.log" 2>&1
+        launch_postgres "$node"
+    done
+    sql "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'"
     sql "SELECT pg_reload_conf()" >/dev/null
-    wait_until "the standby" standby_is_synchronous
+    wait_until "the standbys" has_standbys "$1"
 }
+
+start_postgres_standby() { start_postgres_with_standbys 1; }
+
+start_postgres_quorum() { start_postgres_with_standbys 2; }
 
 upstream_address=$(address 20) proxy_address=$(address 21)
 

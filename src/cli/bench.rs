@@ -11,13 +11,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use clap::{Args, Subcommand};
 use hdrhistogram::Histogram;
 use tokio::net::TcpListener;
 
 use super::listen::parse_socket_addr;
+use crate::protocols::effect::journal::JOURNAL;
 
 /// Measures a running cluster.
 #[derive(Debug, Args)]
@@ -236,7 +237,10 @@ pub(super) fn fresh_key() -> String {
 }
 
 async fn serve_upstream(args: &UpstreamArgs) -> Result<(), String> {
-    let app = Router::new().fallback(post(|| async { (StatusCode::CREATED, r#"{"id":1}"#) }));
+    let app = Router::new().fallback(post(async |headers: HeaderMap| {
+        let marker = headers.contains_key(JOURNAL).then_some([(JOURNAL, "complete")]);
+        (StatusCode::CREATED, marker, r#"{"id":1}"#)
+    }));
     let listener = TcpListener::bind(args.listen).await;
     let listener = listener.map_err(|error| format!("{}: {error}", args.listen))?;
     let stop = async {
