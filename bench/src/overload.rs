@@ -16,6 +16,9 @@ use crate::workloads::proxy::{Answer, ProxyClient};
 
 const LOADS: [f64; 5] = [0.25, 0.5, 0.8, 2.0, 5.0];
 
+/// Bounds each measurement at or above capacity. Only the tail needs longer steps.
+const SATURATED_MAX: Duration = Duration::from_secs(5);
+
 /// Longer than the default lease, after which an abandoned key becomes indeterminate.
 const LEASE_WAIT: Duration = Duration::from_secs(12);
 
@@ -49,19 +52,22 @@ struct Step {
 
 pub async fn measure(options: &Options, server: &Server, case: Case) -> Result<Row> {
     let endpoint = &options.endpoints[0];
-    let rate = |count: u64| count as f64 / options.seconds.as_secs_f64();
-    let window = || {
+    let short = options.seconds.min(SATURATED_MAX);
+    let window = |length| {
         let start = Instant::now() + options.warm_up;
-        start..start + options.seconds
+        start..start + length
     };
 
     let (mut steps, mut refused) = (Vec::new(), Vec::new());
     let mut pool = arrivals::Pool::connect(endpoint).await?;
     for load in LOADS {
         let clients = server.clients(case).await?.0;
-        let capacity = rate(load::run(clients, window()).await?.latency.len());
+        let completed = load::run(clients, window(short)).await?.latency.len();
+        let capacity = completed as f64 / short.as_secs_f64();
         ensure!(capacity > 0.0, "no protected request succeeded");
-        let outcome = pool.offer(load * capacity, window()).await?;
+        let length = if load < 1.0 { options.seconds } else { short };
+        let rate = |count: u64| count as f64 / length.as_secs_f64();
+        let outcome = pool.offer(load * capacity, window(length)).await?;
         steps.push(Step {
             capacity,
             load,
