@@ -25,7 +25,8 @@ pub(crate) fn in_background<T: Send>(work: impl Fn() -> T + Sync) -> T {
     })
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use super::*;
 
