@@ -208,6 +208,12 @@ impl Driver {
             Action::Answer(_) if self.stream().is_some() => {}
             // The scheduler only learns whether the request has finished.
             Action::Answer(it) if self.job.claim.is_background() && !resend::is_finished(&it) => {}
+            // The grant may continue a request that was released, perhaps wrongly.
+            Action::Answer(ClientResponse::Unreachable { .. })
+                if self.attempt.is_some_and(|it| it.generation != it.fence) =>
+            {
+                self.respond(ClientResponse::Unreachable { earlier_may_have_run: true });
+            }
             Action::Answer(response) => self.respond(response),
             Action::Finish if self.resender.execution().has_lost_early_response() => {
                 let record = self.job.backend.log_id(&self.job.claim.name);
@@ -320,8 +326,8 @@ impl Driver {
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))
             }
-            (ClientResponse::Unreachable { .. }, _) if self.job.upstream.is_refused => {
-                self.job.terms.render_problem(response::service_failing())
+            (reply @ ClientResponse::Unreachable { .. }, _) if self.job.upstream.is_refused => {
+                self.job.terms.render_problem(response::service_failing(&reply))
             }
             (ClientResponse::InProgress { lease_left }, _) => {
                 return drop(client.send(waiting::conflict(&self.job, lease_left)));

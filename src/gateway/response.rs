@@ -169,9 +169,9 @@ fn problem(response: ClientResponse, terms: &ResponseOptions) -> Problem {
 }
 
 /// The refusal of a new key while its service keeps failing.
-pub(super) fn service_failing() -> Problem {
+pub(super) fn service_failing(unreachable: &ClientResponse) -> Problem {
     let detail = "recent requests to the upstream have all failed, so this one was not sent";
-    Problem::new(Code::UpstreamUnreachable, detail).retry_after(Millis::from_secs(1))
+    failed(unreachable).with_detail(detail).retry_after(Millis::from_secs(1))
 }
 
 fn failed(response: &ClientResponse) -> Problem {

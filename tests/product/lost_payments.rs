@@ -11,6 +11,8 @@ use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 use crate::encryption::{ENCRYPTION, KEY_ID, write_keys};
 use crate::record_details::records;
@@ -84,6 +86,9 @@ struct Shop {
     cluster: Cluster,
     api: SocketAddr,
     ledger: Shared,
+    /// Stops the API.
+    stop: Arc<Notify>,
+    server: JoinHandle<std::io::Result<()>>,
 }
 
 impl Shop {
@@ -93,7 +98,10 @@ impl Shop {
         let api = listener.local_addr().unwrap();
         let routes = Router::new().route("/payments", post(pay));
         let routes = routes.route("/payments/{key}", get(look_up)).with_state(ledger.clone());
-        tokio::spawn(axum::serve(listener, routes).into_future());
+        let stop = Arc::new(Notify::new());
+        let server =
+            axum::serve(listener, routes).with_graceful_shutdown(stop.clone().notified_owned());
+        let server = tokio::spawn(server.into_future());
         let mut setup = Setup::single(shop_policy(api, settings), api);
         setup.gateway = ENCRYPTION.to_owned();
         let mut cluster = setup.prepare();
@@ -101,7 +109,7 @@ impl Shop {
         cluster.start(0, &[]);
         cluster.ready().await;
         Admin("ops", cluster.api(0)).features_active().await;
-        Self { cluster, api, ledger }
+        Self { cluster, api, ledger, stop, server }
     }
 
     fn admin(&self, name: &'static str) -> Admin {
@@ -159,6 +167,23 @@ impl Shop {
             }
         }
     }
+}
+
+#[test]
+fn a_released_payment_is_not_reported_as_unexecuted_while_the_api_is_down() {
+    run(async {
+        let mut shop = Shop::start(SLOW, &[(502, None)]).await;
+        assert_eq!(shop.pay(1).await.code(), "outcome-unknown");
+        shop.stop.notify_one();
+        (&mut shop.server).await.unwrap().unwrap();
+        shop.release("").await;
+        // The second order is another request, and has never run.
+        for (order, executed) in [(1, "unknown"), (2, "no"), (1, "unknown")] {
+            let response = shop.pay(order).await;
+            assert_eq!(response.code(), "upstream-unreachable");
+            assert_eq!(response.json()["executed"], executed);
+        }
+    });
 }
 
 #[test]
