@@ -6,10 +6,13 @@ use http::Method;
 
 use super::former::FormerPolicy;
 use super::{FormerRules, PolicyChange};
-use crate::config::{OperationSettings, Policy, Route, parse_unlisted, spelling};
+use crate::config::{OperationSettings, Policy, Route, RouteMatch, parse_unlisted, spelling};
 
 /// The most unusual spellings that one request looks up in one former naming.
 const LOOKUPS_MAX: usize = 16;
+
+/// Bounds the work for a record whose path has very many segments.
+const ROOT_SEGMENTS_MAX: usize = 16;
 
 /// Bounds the patterns, and the single paths, that a former naming lists. A record under a further
 /// one is found by a retry that spells its path in the same way.
@@ -97,7 +100,16 @@ impl FoundSpellings {
         let stored = former.policy.of_record(operation);
         let unlisted = parse_unlisted(stored.name_in_policy()).filter(|_| !stored.listed);
         let Some((method, path)) = unlisted else { return };
-        let route = active.matching_in(stored.service, &method, path);
+        // Middleware may have routed the path below a root, which the record does not show.
+        for (root, _) in path.match_indices('/').take(ROOT_SEGMENTS_MAX + 1) {
+            let route = active.matching_in(stored.service, &method, &path[root..]);
+            if root == 0 || route.listed {
+                self.add_path(&route, &method, &path[root..]);
+            }
+        }
+    }
+
+    fn add_path(&mut self, route: &RouteMatch<'_>, method: &Method, path: &str) {
         let Some(canonical) = &route.path else { return };
         let pattern = route.settings.routes().find_map(|it| it.pattern_of(path));
         if let Some(pattern) = &pattern {

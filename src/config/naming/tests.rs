@@ -308,12 +308,15 @@ fn one_pattern_finds_any_number_of_respelled_records() {
     for id in 0..3000 {
         found.add(&active.former.policies()[0], &active, &format!("POST //Pay/{id}:Capture/"));
     }
+    found.add(&active.former.policies()[0], &active, "POST /root/v1/PAY/%61:capture");
     found.note_in(history.namings[0].rules.as_mut().unwrap());
 
     let active = load(&history);
     let former = &active.former.policies()[0];
     let paths = former.other_paths(&active, None, &http::Method::POST, "/pay/2999:capture");
     assert!(paths.contains(&"//Pay/2999:Capture/".to_owned()), "{paths:?}");
+    let below_root = former.other_paths(&active, None, &http::Method::POST, "/pay/a:capture");
+    assert!(below_root.contains(&"/PAY/%61:capture".to_owned()), "{below_root:?}");
     for route in active.listed().flat_map(|it| it.routes()) {
         assert_eq!(former.was_respelled(route), route.path().starts_with("/pay"), "{route}");
     }
