@@ -154,6 +154,8 @@ fn has_come_to_rest(entry: &Entry, record: &Value) -> bool {
             stored["scheduled"] == false
                 && matches!(record["cause"].as_str(), Some("blocked" | "crashing"))
         }
+        // A held key was never granted, so nothing was stored.
+        None if record["cause"] == "quarantined" && entry.effects.is_empty() => true,
         None => {
             let is_whole = entry.effects.last().is_none_or(|it| it.name == "row");
             let is_open = matches!(record["state"].as_str(), Some("claimable" | "indeterminate"));
