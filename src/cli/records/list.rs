@@ -20,7 +20,7 @@ pub(super) struct ListArgs {
     /// Search records in any state for this reference, key, request ID or trace ID
     #[arg(value_name = "VALUE")]
     value: Option<String>,
-    /// Only records in this state
+    /// Only records in this state. Any but indeterminate needs a value to search for
     #[arg(long, value_parser = PossibleValuesParser::new(STATES))]
     state: Option<String>,
     /// Also look for --reference in records from before their operation was indexed
@@ -36,7 +36,7 @@ pub(super) struct ListArgs {
     api: ApiArgs,
     #[command(flatten)]
     filters: Filters,
-    /// Maximum number of records to list
+    /// Maximum number of records to list, up to 100
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
     limit: u32,
     /// Pagination cursor printed by the previous page
