@@ -17,7 +17,10 @@ fn refused_for_quota(response: Result<CommandOutput, SubmitError>) -> bool {
 
 async fn is_refused_for_quota(node: &Client, key: &str) -> bool {
     let deadline = Instant::now() + TIMEOUT;
-    refused_for_quota(node.submit(claim(node, key, "one"), deadline).await)
+    let Command::Claim(mut claim) = claim(node, key, "one") else { unreachable!() };
+    // The lease must outlast several restarts.
+    claim.lease = Millis::from_secs(60);
+    refused_for_quota(node.submit(Command::Claim(claim), deadline).await)
 }
 
 #[tokio::test]
