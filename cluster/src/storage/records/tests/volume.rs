@@ -166,14 +166,19 @@ fn a_flush_waits_for_disk_space_but_does_not_block_shutdown() {
 async fn a_failed_compaction_stops_the_store_and_names_the_cause() {
     let fixture = Fixture::new();
     let tree = fixture.folder.path().join("records/shards/3-0");
-    for number in 0..8 {
-        insert(&fixture.shard(), number..=number);
+    let shard = fixture.shard();
+    let disk_tree = fixture.records.store.disk().unwrap().trees().remove(0);
+    // The compaction waits until level 0 has reached any threshold that the tree may have drawn.
+    disk_tree.state().busy = true;
+    for number in 0..10 {
+        insert(&shard, number..=number);
         fixture.flush_to_tables();
         if number == 0 {
             let table = fs::read_dir(tree.join("tables")).unwrap().next().unwrap().unwrap();
             fs::remove_file(table.path()).unwrap();
         }
     }
+    disk_tree.state().busy = false;
     let error = fixture.records.failed().await.to_string();
     assert!(error.contains("shards/3-0: damaged") && error.contains("No such file"), "{error}");
 }
