@@ -55,14 +55,28 @@ impl Scenario {
 
     /// Leaves `node` stopped, with 20 keys in its older table and its log position in the newer.
     async fn write_two_tables(&mut self, node: usize) {
-        self.complete(node, 20).await;
-        self.assert_replayed(node).await;
-        assert_eq!(self.cluster.stop(node).await, Some(0));
+        self.write_table(node, 20).await;
         self.cluster.start(node, &[]);
         self.cluster.ready().await;
-        self.complete(node, 1).await;
+        self.write_table(node, 1).await;
+    }
+
+    /// Completes `count` keys and stops `node`, which then flushes them to a table.
+    async fn write_table(&mut self, node: usize, count: usize) {
+        self.complete(node, count).await;
         self.assert_replayed(node).await;
+        // A replay proves nothing about the local replica, because a gateway can ask the leader.
+        self.wait_for_equal_replicas().await;
         assert_eq!(self.cluster.stop(node).await, Some(0));
+    }
+
+    async fn wait_for_equal_replicas(&self) {
+        until("the replicas are equal", async || {
+            let nodes = 0..self.cluster.nodes.len();
+            let digests = join_all(nodes.map(|node| self.digest(node))).await;
+            digests.iter().all(|digest| digest.is_some() && *digest == digests[0])
+        })
+        .await;
     }
 
     async fn assert_start_refused(&mut self, node: usize, message: &str) {
@@ -77,11 +91,7 @@ impl Scenario {
     async fn assert_rebuilt(&mut self, node: usize) {
         until("it is emptied", async || self.cluster.log(node).contains(REBUILDING)).await;
         self.complete((node + 1) % 3, 1).await;
-        until("the replicas are equal", async || {
-            let digests = join_all((0..3).map(|node| self.digest(node))).await;
-            digests.iter().all(|digest| digest.is_some() && *digest == digests[0])
-        })
-        .await;
+        self.wait_for_equal_replicas().await;
         self.cluster.ready().await;
         let rebuilt = (0..3).filter(|node| self.cluster.log(*node).contains(REBUILDING));
         assert_eq!(Vec::from_iter(rebuilt), [node]);

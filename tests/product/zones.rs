@@ -120,6 +120,12 @@ fn holders(cluster: &Cluster, text: &str) -> Vec<usize> {
     (0..cluster.nodes.len()).filter(holds).collect()
 }
 
+/// Checks that only the `expected` nodes hold `text`. A replica outside the majority can lag.
+async fn assert_holders(cluster: &Cluster, text: &str, expected: &[usize]) {
+    until("every replica holds it", async || holders(cluster, text).len() >= expected.len()).await;
+    assert_eq!(holders(cluster, text), expected);
+}
+
 fn signal(cluster: &Cluster, nodes: &[usize], signal: Signal) {
     nodes.iter().for_each(|index| kill(cluster.nodes[*index].pid(), signal).unwrap());
 }
@@ -212,7 +218,7 @@ fn zone_home_stays_in_its_region_through_membership_changes_and_a_restore() {
         admin(&cluster, &format!("move-shard --shard 0 {ends} --wait 2m")).await.unwrap();
         admin(&cluster, "remove-node --id 2 --wait 2m").await.unwrap();
         assert_replayed(&orders, cluster.gateway(4), &upstream).await;
-        assert_eq!(holders(&cluster, &marker), [1, 2, 3, 5]);
+        assert_holders(&cluster, &marker, &[1, 2, 3, 5]).await;
 
         // The new cluster starts with the home's replicas in every region.
         cluster.cli("cluster backup backup --config 3.toml").await.unwrap();
@@ -222,7 +228,7 @@ fn zone_home_stays_in_its_region_through_membership_changes_and_a_restore() {
         start(&mut cluster).await;
         cluster.cli("cluster restore backup --config 3.toml --use-backup-policy").await.unwrap();
         assert_replayed(&orders, cluster.gateway(0), &upstream).await;
-        assert_eq!(holders(&cluster, &marker), EU);
+        assert_holders(&cluster, &marker, &EU).await;
     });
 }
 
@@ -268,14 +274,14 @@ fn zone_home_serves_without_other_regions_and_moves_online() {
         assert_eq!((retry.status.as_u16(), &*retry.code()), (503, "shard-unavailable"));
         signal(&cluster, &EU, Signal::SIGCONT);
         cluster.ready().await;
-        assert_eq!(holders(&cluster, &marker), EU);
+        assert_holders(&cluster, &marker, &EU).await;
 
         apply(&cluster, "us", "zone").await;
         orders.extend(place_orders(cluster.gateway(4), &fresh_key()).await);
         await_regions(&cluster, ["us"; 3]).await;
         let later = fresh_key();
         orders.extend(place_orders(cluster.gateway(1), &later).await);
-        assert_eq!(holders(&cluster, &later), [0, 5, 6]);
+        assert_holders(&cluster, &later, &[0, 5, 6]).await;
         assert!(!holders(&cluster, &marker).contains(&4), "it passed through no third region");
         apply(&cluster, "us", "region").await;
         await_regions(&cluster, ["ap", "eu", "us"]).await;
