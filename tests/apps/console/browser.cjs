@@ -18,6 +18,8 @@ exports.launch = () => chromium.launch({ executablePath: process.env.CHROMIUM, a
 exports.run = async (scenario) => {
   const browser = await exports.launch();
   const faults = [];
+  // A script that fails to load leaves a blank page, and no other trace.
+  const failed = [];
   let page;
   /**
    * Opens the console in a new browser profile, and returns the page. `credential` is an admin
@@ -30,6 +32,7 @@ exports.run = async (scenario) => {
     page.on("pageerror", (error) => faults.push(error.stack));
     page.on("console", (it) => /Content Security Policy/.test(it.text()) && faults.push(it.text()));
     page.on("request", (it) => hosts.includes(new URL(it.url()).host) || faults.push(it.url()));
+    page.on("requestfailed", (it) => failed.push(`${it.url()}: ${it.failure()?.errorText}`));
     await page.goto(`http://${address}/console${hash}`);
     if (credential.provider) await exports.logIn(page, credential);
     else {
@@ -43,7 +46,7 @@ exports.run = async (scenario) => {
     assert.deepEqual(faults, []);
   } catch (error) {
     process.exitCode = 1;
-    console.error(error, faults, page?.isClosed() || (await page?.innerText("body")));
+    console.error(error, faults, failed, page?.isClosed() || (await page?.innerText("body")));
   } finally {
     await browser.close();
   }
