@@ -8,6 +8,7 @@
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
 #              LANGUAGES selects the clients [python typescript rust go java].
 #              EXHAUSTIVE=1 runs the whole matrix of faults, as sdk/tests/README.md describes.
+#              SDK_BUILD names a directory that scripts/sdk-build.sh has filled, and skips the build.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
@@ -15,118 +16,14 @@ export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
 export ONCEGATE_CHECKOUT=$root
 export LANGUAGES=${LANGUAGES:-python typescript rust go java}
 tools=$ONCEGATE_TOOLS/sdk
-work=$(mktemp -d)
-trap 'wait; rm -rf "$work"' EXIT
-cd "$root"
-git ls-files -z --cached --others --exclude-standard sdk examples docs/{reference/journal,guides/{callers,resume,webhooks}}.md |
-    xargs -0 cp --parents -t "$work"
+work=${SDK_BUILD:-}
+if [[ -z $work ]]; then
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    "$root/scripts/sdk-build.sh" "$work"
+fi
+work=$(realpath -e "$work")
 export PYTHONPATH=$work/site-packages
-
-is_selected() { [[ " $LANGUAGES " == *" $1 "* ]]; }
-
-# The tests of every client import this package.
-python_package() (
-    scripts/test-tools.sh sdk
-    cd "$work/sdk"
-    "$tools/bin/python" -m build --quiet --no-isolation --outdir "$work" python
-    "$tools/bin/pip" install --quiet --disable-pip-version-check --no-deps --target "$PYTHONPATH" "$work"/*.whl
-    "$tools/bin/ruff" check --quiet --config ruff.toml . ../examples
-    "$tools/bin/ruff" format --check --quiet --config ruff.toml . ../examples
-    is_selected python || return 0
-    "$tools/bin/mypy" --strict python/src examples tests/driver.py
-    "$tools/bin/mypy" --strict ../examples/{payments,express} tests/databases.py
-)
-
-typescript_package() (
-    export npm_config_loglevel=error npm_config_audit=false npm_config_fund=false
-    local orms=$ONCEGATE_TOOLS/orms/node_modules
-    scripts/test-tools.sh orms callers
-    cd "$work/sdk/typescript"
-    npm ci --ignore-scripts
-    npm pack --pack-destination "$work"
-    npm run lint
-    # The application has the packed client, and finds Express and the types one level up.
-    mv node_modules "$work"
-    mkdir "$work/app"
-    cp test/* examples/* "$work"/examples/express/*.ts "$work/app"
-    cd "$work/app"
-    echo '{"type": "module"}' >package.json
-    npm install --legacy-peer-deps "$work"/*.tgz
-    ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
-        "$ONCEGATE_TOOLS"/callers/node_modules/{axios,ky,playwright-core} \
-        "$orms"/{@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,stripe,typeorm}
-    sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
-    # Generating needs no migration engine, so none is downloaded.
-    for schema in *.prisma; do
-        CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/false "$orms/.bin/prisma" generate --no-hints --schema "$schema"
-    done
-    "$work/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext ./*.ts
-)
-
-# Outside the workspace, the crate gets none of the features that the server enables.
-rust_package() (
-    export CARGO_TARGET_DIR=$tools-target CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
-    rm -rf "$CARGO_TARGET_DIR/package"
-    cargo package --quiet --package oncegate-client --locked --no-verify --allow-dirty
-    mkdir "$work/crate"
-    tar -xmf "$CARGO_TARGET_DIR"/package/*.crate --strip-components 1 -C "$work/crate"
-    cargo install --quiet --locked --debug --path "$work/crate" --example driver --root "$work"
-)
-
-# Enters a copy of a client of 0.4.0 and of its driver, if the checkout has that commit.
-unpack_released() {
-    git -C "$root" cat-file -e b39db48f 2>/dev/null && mkdir -p "$work/released" && cd "$work/released" &&
-        git -C "$root" archive b39db48f sdk/{,tests/}"$1" | tar -x
-}
-
-# Most of the time goes to compiling the standard library, so nothing is optimised.
-go_package() (
-    export PATH=${tools%/*}/go/bin:$PATH GOCACHE=$tools-go-cache GOTOOLCHAIN=local CGO_ENABLED=0
-    export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -trimpath"
-    cd "$work/sdk/go"
-    gofmt -d . ../tests/go | diff /dev/null -
-    go vet .
-    go test -vet=off .
-    cd ../tests/go
-    go mod vendor
-    go vet .
-    go build -o "$work/go-driver"
-    go test -vet=off -c -o "$work/go-driver.test"
-    if unpack_released go; then go build -C sdk/tests/go -o "$PWD/go-driver"; fi
-)
-
-# Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
-java_package() (
-    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api postgresql tomcat10-embed-core
-        HikariCP mariadb-java-client slf4j-{api,nop})
-    local optional=(spring3-{beans,core,jdbc,transaction} commons-logging junit-jupiter-{api,engine}
-        junit-platform-{commons,console,engine,launcher,reporting} apiguardian-api opentest4j picocli
-        open-test-reporting-{events,schema})
-    local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path spring
-    cd "$work/sdk/java"
-    cp -rs /usr/share/maven-repo "$work/maven"
-    MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --offline -Dmaven.repo.local="$work/maven" \
-        -Dsurefire.version=2.22.3 -DargLine="${quick[*]}" -Dmaven.compiler.failOnWarning package
-    checkstyle -c checkstyle.xml src ../tests/java
-    mkdir "$work/java"
-    cp target/*.jar "$work/java/oncegate.jar"
-    path=$(printf '/usr/share/java/%s.jar:' "${libraries[@]}")$work/java/oncegate.jar
-    spring=$(printf '/usr/share/java/%s.jar:' "${optional[@]}")$path
-    javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$spring" -d "$work/java" ../tests/java/*.java
-    echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
-    echo "${quick[*]} -cp \"$spring:$work/java\"" >"$work/java/arguments-spring"
-    if unpack_released java; then
-        javac "${quick[@]/#/-J}" -cp "${path%:*}" -d . sdk/{java/src/main/java/oncegate,tests/java}/*.java
-        echo "${quick[*]} -cp \"${path%:*}:$PWD\" Driver" >arguments
-    fi
-)
-
-for language in rust go java; do
-    if is_selected $language; then ${language}_package; fi
-done &
-python_package
-if is_selected typescript; then typescript_package; fi
-wait $!
 
 cd "$work/sdk/tests"
 # These would slow the start of each of several hundred processes.
