@@ -75,3 +75,10 @@ def test_the_readme_shows_the_code_of_the_example() -> None:
     blocks = re.findall(r"```ts\n(.*?)```", readme.partition("## Journal")[2], re.DOTALL)
     source = (EXAMPLES / "express/app.ts").read_text()
     assert blocks and [it for it in "\n".join(blocks).split("\n\n") if it not in source] == []
+
+
+def test_the_guide_shows_the_code_of_the_example() -> None:
+    guide = (EXAMPLES.parent / "docs/guides/resume.md").read_text()
+    (block,) = re.findall(r"```ts\n(.*?)```", guide, re.DOTALL)
+    source = (EXAMPLES / "express/app.ts").read_text()
+    assert [it for it in re.split(r"\n\n| *// …\n", block) if it not in source] == []
