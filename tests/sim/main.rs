@@ -181,6 +181,8 @@ fn a_seed_gives_the_same_history_twice() {
 
 #[test]
 fn a_run_frees_its_memory() {
+    // The first run in a process also builds static tables, such as 26 MB for Raft's histograms.
+    run::simulate(1);
     let allocations = allocation_counter::measure(|| drop(run::simulate(1)));
     assert!(allocations.bytes_current < 64 << 10, "{allocations:?}");
 }
