@@ -34,10 +34,11 @@ pub(crate) fn formats() -> Vec<Format> {
             Some(wire::encode_append(&request).into())
         }),
         append_reply.rewritten(|bytes| {
-            Some(wire::encode_append_reply(&wire::decode_append_reply(bytes).ok()?).into())
+            Some(codec::encode(codec::APPEND_REPLY, &wire::decode_append_reply(bytes).ok()?))
         }),
         vote_request.rewritten(|bytes| {
-            Some(wire::encode_vote_request(&wire::decode_vote_request(bytes).ok()?).into())
+            let request: wire::WireVoteRequest = codec::decode(codec::VOTE_REQUEST, bytes).ok()?;
+            Some(codec::encode(codec::VOTE_REQUEST, &request))
         }),
         vote_reply.rewritten(|bytes| {
             Some(wire::encode_vote_reply(&wire::decode_vote_reply(bytes).ok()?).into())

@@ -60,6 +60,8 @@ enum ServeError {
     TooFarAhead { ahead_ms: u64 },
     #[error("the candidate lacks entries that this replica had and dropped")]
     Dropped,
+    #[error("the entries would leave a gap in the log")]
+    Gap,
     #[error("the record store is behind the log")]
     ApplyBacklog,
     #[error("the replica is fenced, or the peer has not verified it yet")]
@@ -178,7 +180,8 @@ impl Inbound {
 
     /// Decodes a vote request and checks it against any dropped log, which Raft cannot see.
     fn decode_vote_request(&self, body: &[u8]) -> Result<VoteRequest<TypeConfig>, ServeError> {
-        let request = wire::decode_vote_request(body)?;
+        let own = self.raft.metrics().borrow_watched().vote;
+        let request = wire::decode_vote_request(body, own)?;
         let dropped = self.log.has_dropped_beyond(request.last_log_id);
         match dropped.map_err(raft_error)? {
             true => Err(ServeError::Dropped),
@@ -269,6 +272,9 @@ impl Inbound {
     /// its entry.
     fn decode_append(&self, body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, ServeError> {
         let request = wire::decode_append(body)?;
+        if has_gap(&request) {
+            return Err(ServeError::Gap);
+        }
         self.check_leader(&request.vote, request.prev_log_id, &request.entries)?;
         if self.shard == ShardId::META {
             // The meta group does not depend on timestamps.
@@ -295,6 +301,16 @@ impl Inbound {
         }
         Ok(request)
     }
+}
+
+/// Whether the entries do not follow `prev_log_id` one by one. A follower that acknowledged them
+/// would vouch for entries that it lacks.
+pub(super) fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut previous = request.prev_log_id.index();
+    request.entries.iter().any(|entry| {
+        let index = entry.log_id.index;
+        previous.replace(index) != index.checked_sub(1)
+    })
 }
 
 /// Feeds the appends of one connection to Raft in the order of arrival, several at a time. Replies

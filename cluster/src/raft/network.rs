@@ -12,8 +12,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::catch_up::CatchUp;
@@ -23,6 +23,7 @@ use super::snapshot::{
     CHUNK_BYTES, CHUNK_TIMEOUT, ChunkHead, Finish, INSTALL_TIMEOUT, SnapshotData,
 };
 use super::types::{LogId, Snapshot, TypeConfig, Vote};
+use super::wire::WireAppendReply;
 use super::{pipeline, snapshot, wire};
 use crate::runtime::random;
 use crate::runtime::task;
@@ -198,10 +199,10 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT);
         let reply = self.call(Opcode::Append, wire::encode_append(&request), timeout).await?;
-        wire::decode_append_reply(&reply).map_err(unreadable)
+        AppendRange::of(&request).result(&reply)
     }
 
     fn stream_append<'s, S>(
@@ -211,7 +212,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >
@@ -271,6 +272,35 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     }
 }
 
+/// The positions of an append, which its reply does not repeat.
+pub(super) struct AppendRange {
+    pub(super) previous: Option<LogId>,
+    pub(super) last: Option<LogId>,
+}
+
+impl AppendRange {
+    pub(super) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        let previous = request.prev_log_id;
+        Self { previous, last: request.entries.last().map(|entry| entry.log_id).or(previous) }
+    }
+
+    /// Decodes the follower's reply to this append.
+    pub(super) fn result(
+        &self,
+        reply: &[u8],
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        Ok(match wire::decode_append_reply(reply).map_err(unreadable)? {
+            WireAppendReply::Success => Ok(self.last),
+            WireAppendReply::PartialSuccess(log_id) => Ok(log_id.map(Into::into)),
+            WireAppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+            WireAppendReply::Conflict => {
+                let log_id = self.previous.ok_or_else(|| unreadable("a conflict with no entry"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+        })
+    }
+}
+
 fn outdated() -> RPCError<TypeConfig> {
     Unreachable::from_string("the log after the snapshot has been purged").into()
 }
@@ -284,6 +314,6 @@ fn rpc_type(opcode: Opcode) -> RPCTypes {
     }
 }
 
-pub(super) fn unreadable(error: impl std::fmt::Display) -> RPCError<TypeConfig> {
+fn unreadable(error: impl std::fmt::Display) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(format!("unreadable: {error}")))
 }

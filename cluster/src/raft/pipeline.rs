@@ -12,12 +12,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, Stream, StreamExt};
-use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::network::{APPEND_TIMEOUT, PeerReplica, unreadable};
+use super::network::{APPEND_TIMEOUT, AppendRange, PeerReplica};
 use super::types::TypeConfig;
 use super::wire;
 use crate::transport::rpc::Opcode;
@@ -29,7 +28,7 @@ const WINDOW: usize = 8;
 /// between the entries of a busy shard. No client waits for a follower to apply an entry.
 const HOLD: Duration = Duration::from_millis(20);
 
-type Reply = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Reply = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// The replies to `input`, in order. Ends with the input, or after the first reply that is not a
@@ -81,7 +80,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<S> {
                 biased;
                 Some(reply) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     self.matched |= matches!(reply, Ok(Ok(_)));
-                    if let Ok(Err(StreamAppendError::Conflict(missing))) = &reply {
+                    if let Ok(Err(AppendError::Conflict { log_id: missing, .. })) = &reply {
                         self.peer.note_conflict(missing.index);
                     }
                     return Some(reply);
@@ -122,8 +121,6 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<S> {
             let error = Unreachable::from_string("the follower is too far behind");
             return self.in_flight.push_back(std::future::ready(Err(error.into())).boxed());
         }
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(RaftEntry::log_id).or(previous);
         if std::mem::take(&mut self.probes)
             && let Some(known) = self.peer.has(request)
         {
@@ -134,10 +131,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<S> {
         }
         let reply =
             self.peer.call(Opcode::StreamAppend, wire::encode_append(request), APPEND_TIMEOUT);
-        let reply = async move {
-            let reply = wire::decode_append_reply(&reply.await?).map_err(unreadable)?;
-            Ok(reply.into_stream_result(previous, last))
-        };
-        self.in_flight.push_back(reply.boxed());
+        let range = AppendRange::of(request);
+        self.in_flight.push_back(async move { range.result(&reply.await?) }.boxed());
     }
 }

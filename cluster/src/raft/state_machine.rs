@@ -277,7 +277,7 @@ impl StateMachine {
         &mut self,
         pending: &mut PendingRecords,
         log_id: LogId,
-        payload: &EntryPayload<super::types::EncodedBatch, u64, ()>,
+        payload: &EntryPayload<super::types::EncodedBatch, openraft::Membership<u64, ()>>,
     ) -> Result<Applied, ApplyError> {
         let applied = match payload {
             EntryPayload::Blank => Applied::Nothing,

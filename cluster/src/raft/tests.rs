@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::alias::VoteOf;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftMetrics, StorageError};
@@ -180,6 +180,26 @@ async fn rejoined_replica_is_elected_only_with_its_former_entries() {
     wal.close();
 }
 
+#[test]
+fn entries_must_follow_the_previous_one_without_a_gap() {
+    let has_gap = |previous: Option<u64>, indexes: &[u64]| {
+        let entry = |index: &u64| Entry { log_id: log_id(1, *index), payload: EntryPayload::Blank };
+        super::inbound::has_gap(&AppendEntriesRequest {
+            vote: VoteOf::<TypeConfig>::new_committed(1, 2),
+            prev_log_id: previous.map(|index| log_id(1, index)),
+            leader_commit: None,
+            entries: indexes.iter().map(entry).collect(),
+        })
+    };
+    assert!(!has_gap(None, &[0, 1]));
+    assert!(!has_gap(Some(4), &[]));
+    assert!(!has_gap(Some(4), &[5, 6]));
+    assert!(has_gap(None, &[1]));
+    assert!(has_gap(Some(4), &[6, 7]));
+    assert!(has_gap(Some(4), &[5, 7]));
+    assert!(has_gap(Some(u64::MAX), &[0]));
+}
+
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 2 }, index)
 }
@@ -231,15 +251,15 @@ fn appends_survive_the_wire() {
             (request.vote, request.prev_log_id, request.leader_commit)
         );
     }
+    let range =
+        super::network::AppendRange { previous: Some(log_id(1, 1)), last: Some(log_id(1, 2)) };
     for reply in [
-        AppendEntriesResponse::<TypeConfig>::Success,
-        AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-        AppendEntriesResponse::PartialSuccess(None),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote),
+        Ok(range.last),
+        Err(AppendError::Conflict { log_id: log_id(1, 1), hint: None }),
+        Err(AppendError::HigherVote(vote)),
     ] {
         let bytes = wire::encode_append_reply(&reply);
-        assert_eq!(wire::decode_append_reply(&bytes).unwrap(), reply);
+        assert_eq!(range.result(&bytes).unwrap(), reply);
     }
 }
 
@@ -260,9 +280,13 @@ fn votes_survive_the_wire() {
     let vote = VoteOf::<TypeConfig>::new(7, 3);
     assert_eq!(wire::decode_vote(&wire::encode_vote(&vote)).unwrap(), vote);
     let mut request = VoteRequest::<TypeConfig>::new(vote, Some(log_id(6, 9)));
-    request.leadership_transfer = true;
-    let decoded = wire::decode_vote_request(&wire::encode_vote_request(&request)).unwrap();
-    assert_eq!(decoded, request);
+    let leader = VoteOf::<TypeConfig>::new_committed(6, 1);
+    request.leadership_transfer_from = Some(leader);
+    let bytes = wire::encode_vote_request(&request);
+    assert_eq!(wire::decode_vote_request(&bytes, leader).unwrap(), request);
+    let newer_leader = VoteOf::<TypeConfig>::new_committed(7, 2);
+    let delayed = wire::decode_vote_request(&bytes, newer_leader).unwrap();
+    assert_eq!(delayed.leadership_transfer_from, None);
     let reply = VoteResponse::<TypeConfig>::new(vote, None, true);
     assert_eq!(wire::decode_vote_reply(&wire::encode_vote_reply(&reply)).unwrap(), reply);
 }
@@ -275,7 +299,8 @@ fn hostile_bytes_are_errors() {
         assert!(wire::decode_entry(copy.clone()).is_err(), "{bytes:?}");
         assert!(wire::decode_append(copy).is_err(), "{bytes:?}");
         assert!(wire::decode_vote(bytes).is_err(), "{bytes:?}");
-        assert!(wire::decode_vote_request(bytes).is_err(), "{bytes:?}");
+        let own = VoteOf::<TypeConfig>::new(1, 1);
+        assert!(wire::decode_vote_request(bytes, own).is_err(), "{bytes:?}");
         assert!(wire::decode_transfer(bytes).is_err(), "{bytes:?}");
     }
 }

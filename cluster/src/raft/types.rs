@@ -51,7 +51,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = openraft::Vote<LeaderId>;
-    type Payload = openraft::EntryPayload<EncodedBatch, u64, ()>;
+    type Membership = openraft::Membership<u64, ()>;
+    type MembershipEdit = openraft::ChangeMembers<u64, ()>;
+    type Payload = openraft::EntryPayload<EncodedBatch, Self::Membership>;
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
     type Responder<T>
         = FanOut<T>

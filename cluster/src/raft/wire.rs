@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
@@ -256,29 +256,17 @@ pub(super) enum WireAppendReply {
     HigherVote(WireVote),
 }
 
-pub(super) fn encode_append_reply(reply: &AppendEntriesResponse<TypeConfig>) -> Bytes {
+pub(super) fn encode_append_reply(reply: &AppendResult<TypeConfig>) -> Bytes {
     let wire = match reply {
-        AppendEntriesResponse::Success => WireAppendReply::Success,
-        AppendEntriesResponse::PartialSuccess(log_id) => {
-            WireAppendReply::PartialSuccess(log_id.map(Into::into))
-        }
-        AppendEntriesResponse::Conflict => WireAppendReply::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => WireAppendReply::HigherVote(vote.into()),
+        Ok(_) => WireAppendReply::Success,
+        Err(AppendError::Conflict { .. }) => WireAppendReply::Conflict,
+        Err(AppendError::HigherVote(vote)) => WireAppendReply::HigherVote(vote.into()),
     };
     codec::encode(codec::APPEND_REPLY, &wire).into()
 }
 
-pub(super) fn decode_append_reply(
-    bytes: &[u8],
-) -> Result<AppendEntriesResponse<TypeConfig>, CodecError> {
-    Ok(match codec::decode(codec::APPEND_REPLY, bytes)? {
-        WireAppendReply::Success => AppendEntriesResponse::Success,
-        WireAppendReply::PartialSuccess(log_id) => {
-            AppendEntriesResponse::PartialSuccess(log_id.map(Into::into))
-        }
-        WireAppendReply::Conflict => AppendEntriesResponse::Conflict,
-        WireAppendReply::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
-    })
+pub(super) fn decode_append_reply(bytes: &[u8]) -> Result<WireAppendReply, CodecError> {
+    codec::decode(codec::APPEND_REPLY, bytes)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -292,15 +280,24 @@ pub(super) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
     let wire = WireVoteRequest {
         vote: (&request.vote).into(),
         last_log_id: request.last_log_id.map(Into::into),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     };
     codec::encode(codec::VOTE_REQUEST, &wire).into()
 }
 
-pub(super) fn decode_vote_request(bytes: &[u8]) -> Result<VoteRequest<TypeConfig>, CodecError> {
+/// Decodes a request to a replica whose vote is `own`.
+pub(super) fn decode_vote_request(
+    bytes: &[u8],
+    own: Vote,
+) -> Result<VoteRequest<TypeConfig>, CodecError> {
     let wire: WireVoteRequest = codec::decode(codec::VOTE_REQUEST, bytes)?;
-    let mut request = VoteRequest::new(wire.vote.into(), wire.last_log_id.map(Into::into));
-    request.leadership_transfer = wire.leadership_transfer;
+    let mut request =
+        VoteRequest::<TypeConfig>::new(wire.vote.into(), wire.last_log_id.map(Into::into));
+
+    // The format does not name the leader that authorized a transfer. Its target campaigns in the
+    // next term, so a delayed request from an earlier term cannot override this leader's lease.
+    let is_next_term = request.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    request.leadership_transfer_from = (wire.leadership_transfer && is_next_term).then_some(own);
     Ok(request)
 }
 
