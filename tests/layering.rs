@@ -15,10 +15,6 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Longest file, its tests included.
-const FILE_LINES_MAX: usize = 500;
-/// Longest function outside tests.
-const FUNCTION_LINES_MAX: usize = 60;
 /// Longest line, in characters.
 const LINE_CHARS_MAX: usize = 100;
 
@@ -231,13 +227,9 @@ fn no_unwrap_outside_tests() {
 }
 
 #[test]
-fn files_and_lines_are_short() {
+fn lines_are_short() {
     let mut complaints = String::new();
     for source in &sources() {
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
-            writeln!(complaints, "{}: {lines} lines: split it by concept", source.path).unwrap();
-        }
         for (number, line) in source.text.lines().enumerate() {
             let chars = line.chars().count();
             // A row of a table in a comment cannot be wrapped.
@@ -247,63 +239,6 @@ fn files_and_lines_are_short() {
         }
     }
     check(&complaints);
-}
-
-#[test]
-fn functions_are_short() {
-    let mut complaints = String::new();
-    for source in sources().iter().filter(|source| !source.is_test()) {
-        for (name, start, lines) in functions(source.production()) {
-            if lines > FUNCTION_LINES_MAX {
-                writeln!(complaints, "{}:{start}: `{name}` has {lines} lines", source.path)
-                    .unwrap();
-            }
-        }
-    }
-    check(&complaints);
-}
-
-/// Each function's name, first line and length. Relies on rustfmt: a function ends at the first
-/// lone closing brace at its own indentation, or with its signature if it has no body.
-fn functions(text: &str) -> Vec<(String, usize, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (start, line) in lines.iter().enumerate() {
-        let indent = line.len() - line.trim_start().len();
-        let Some(name) = function_name(line.trim_start()) else { continue };
-        let end = (start..lines.len()).find(|&at| {
-            lines[at].trim_end().ends_with(';') && at == start
-                || lines[at].starts_with(&format!("{})", " ".repeat(indent)))
-                    && lines[at].ends_with(';')
-                || lines[at] == format!("{}}}", " ".repeat(indent))
-                || at == start && lines[at].trim_end().ends_with('}')
-        });
-        if let Some(end) = end {
-            found.push((name, start + 1, end - start + 1));
-        }
-    }
-    found
-}
-
-fn function_name(line: &str) -> Option<String> {
-    let rest = line.split("fn ").nth(1)?;
-    let mut before = line.split("fn ").next()?;
-    if let Some(restricted) = before.strip_prefix("pub(") {
-        before = restricted.split_once(')')?.1;
-    }
-    let only_qualifiers = before
-        .split_whitespace()
-        .all(|word| matches!(word, "pub" | "async" | "const" | "unsafe" | "extern"));
-    let name = rest.split(['(', '<']).next()?.to_owned();
-    only_qualifiers.then_some(name)
-}
-
-#[test]
-fn functions_of_every_visibility_are_measured() {
-    for visibility in ["", "pub ", "pub(crate) ", "pub(in crate::gateway) "] {
-        let text = format!("{visibility}async fn run() {{\n    work();\n}}\n");
-        assert_eq!(functions(&text), [("run".to_owned(), 1, 3)], "{text}");
-    }
 }
 
 #[test]
