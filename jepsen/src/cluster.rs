@@ -72,6 +72,8 @@ pub struct Cluster {
     pub binary: PathBuf,
     /// Proxy addresses through which peers reach the spare nodes.
     pub doors: BTreeMap<u8, SocketAddr>,
+    /// The flags of the nodes that start without a process file.
+    pub(crate) flags: BTreeMap<u8, Vec<String>>,
     endpoints: Endpoints,
     environment: Vec<(String, String)>,
     namespaces: bool,
@@ -108,6 +110,7 @@ impl Cluster {
             shards,
             binary: binary.canonicalize()?,
             doors,
+            flags: BTreeMap::new(),
             endpoints: Arc::new(endpoints),
             environment: setup.environment,
             namespaces,
@@ -165,6 +168,11 @@ impl Cluster {
         self.folder.join(format!("{id}.toml")).display().to_string()
     }
 
+    /// The variable that holds the secret of nodes which start from flags.
+    pub(crate) fn secret(&self) -> Option<(&'static str, String)> {
+        (!self.flags.is_empty()).then(|| ("ONCEGATE_SECRET", crate::policy::digest("flags")))
+    }
+
     /// A node's log output, across restarts.
     pub fn log(&self, node: u8) -> String {
         fs::read_to_string(self.folder.join(format!("{node}.log"))).unwrap_or_default()
@@ -186,7 +194,10 @@ impl Cluster {
             Command::new(&self.binary)
         };
         command.arg(if is_gateway(node) { "gateway" } else { "serve" });
-        command.arg("--config").arg(file(&format!("{node}.toml")));
+        match self.flags.get(&node) {
+            Some(flags) => command.args(flags).envs(self.secret()),
+            None => command.arg("--config").arg(file(&format!("{node}.toml"))),
+        };
         if !is_gateway(node) {
             command.arg("--policy").arg(file("policy.toml"));
             command.args(self.bug.iter().flat_map(|bug| ["--failpoint", bug]));

@@ -19,7 +19,7 @@ pub async fn run(
     timeout: Duration,
 ) -> Result<Option<Output>, String> {
     let mut command = Command::new(&cluster.binary);
-    command.args(args).env("ONCEGATE_TOKEN", ADMIN).kill_on_drop(true);
+    command.args(args).env("ONCEGATE_TOKEN", ADMIN).envs(cluster.secret()).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |error: std::io::Error| format!("{}: {error}", cluster.binary.display());
     let child = command.spawn().map_err(failed)?;

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::feature::{Mishap, Route};
+use super::databases::Databases;
+use super::feature::{Caller, Mishap, Route};
 use super::intent::Intent;
-use super::journal::{Halt, Journals};
+use super::journal::{Halt, pin};
 use super::ledger::Ledger;
 use super::responses;
 use super::wire::Response;
@@ -20,11 +21,25 @@ const FREEZE: Duration = Duration::from_millis(2500);
 pub(super) const JOURNAL_HEADER: &str = "idempotency-journal";
 
 /// What a handler receives.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Delivery {
+    /// The index of the replica that runs the handler.
+    pub(super) replica: usize,
+    /// Whether that replica's code lacks the journal.
+    pub(super) is_old: bool,
     pub(super) attempt: usize,
     pub(super) key: Option<String>,
     pub(super) journal: Option<String>,
+}
+
+/// The code that the API's replicas run on the journal's route.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Deployment {
+    /// For each replica, whether its code lacks the journal.
+    pub(super) is_old: [bool; 2],
+    /// Whether middleware and workers name their database in their claims.
+    pub(super) declares_journal: bool,
+    pub(super) has_shortcut: bool,
 }
 
 /// Why a handler did not succeed.
@@ -48,18 +63,24 @@ struct Database {
     payments: BTreeMap<(String, String), usize>,
     /// The tenants and keys that a lookup has missed.
     missed: BTreeSet<(String, String)>,
-    journals: Journals,
+    journals: Databases,
 }
 
 pub(super) struct Application {
     ledger: Mutex<Ledger>,
     database: Mutex<Database>,
+    deployment: Mutex<Deployment>,
     recorder: Arc<Recorder>,
 }
 
 impl Application {
     pub(super) fn new(recorder: Arc<Recorder>) -> Self {
-        Self { ledger: Mutex::default(), database: Mutex::default(), recorder }
+        Self {
+            ledger: Mutex::default(),
+            database: Mutex::default(),
+            deployment: Mutex::default(),
+            recorder,
+        }
     }
 
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -68,6 +89,14 @@ impl Application {
 
     fn database(&self) -> MutexGuard<'_, Database> {
         self.database.lock().expect("mutex poisoned")
+    }
+
+    pub(super) fn deployment(&self) -> MutexGuard<'_, Deployment> {
+        self.deployment.lock().expect("mutex poisoned")
+    }
+
+    pub(super) fn with_databases<T>(&self, action: impl FnOnce(&mut Databases) -> T) -> T {
+        action(&mut self.database().journals)
     }
 
     /// Adds a line to the run's history.
@@ -88,11 +117,15 @@ impl Application {
 
     /// Runs the handler. Returns `None` if it crashes.
     pub(super) async fn handle(&self, delivery: Delivery) -> Option<Response> {
+        // An attempt that only learns the database's identity must not use up the mishap.
+        let pin = delivery.journal.as_deref().and_then(pin);
+        let can_begin =
+            pin.is_none_or(|pin| pin == self.database().journals.of(delivery.replica).identity);
         let (intent, mishap) = {
             let mut ledger = self.ledger();
             let entry = ledger.entry_of(delivery.attempt);
             entry.running += 1;
-            let first = !std::mem::replace(&mut entry.handled, true);
+            let first = can_begin && !std::mem::replace(&mut entry.handled, true);
             (entry.intent.clone(), entry.intent.mishap.filter(|_| first))
         };
         self.note(format!("intent {} reaches the API: {delivery:?}", intent.id));
@@ -112,10 +145,19 @@ struct Handler<'a> {
 
 impl Handler<'_> {
     async fn respond(&self) -> Option<Response> {
-        if self.mishap == Some(Mishap::Reject) {
-            return Some(responses::rejection(&self.intent));
+        let Delivery { attempt, journal, is_old, .. } = &self.delivery;
+        if *is_old && journal.is_some() {
+            self.effect("charge");
+            return Some(responses::failure(&self.intent, *attempt));
         }
-        let Delivery { attempt, journal, .. } = &self.delivery;
+        let pin = journal.as_deref().and_then(pin);
+        if let Some(response) = self.response_before_begin() {
+            return Some(match pin {
+                Some(_) => response.with(JOURNAL_HEADER, "not-begun"),
+                None => response,
+            });
+        }
+
         let result = match journal {
             Some(header) => self.run_with_journal(header).await,
             None => self.run().await,
@@ -128,8 +170,29 @@ impl Handler<'_> {
             Err(Stop::Crashed) => return None,
             Err(Stop::Journal(Halt::Blocked)) => (failure, "blocked"),
             Err(Stop::Failed | Stop::Journal(Halt::Superseded)) => (failure, "incomplete"),
+            Err(Stop::Journal(Halt::WrongDatabase(own))) => {
+                let marker = format!("wrong-database; database=\"{own}\"");
+                return Some(failure.with(JOURNAL_HEADER, &marker));
+            }
         };
-        Some(if journal.is_some() { response.with(JOURNAL_HEADER, marker) } else { response })
+        Some(match pin {
+            Some(pin) => response.with(JOURNAL_HEADER, &format!("{marker}; database=\"{pin}\"")),
+            None if journal.is_some() => response.with(JOURNAL_HEADER, marker),
+            None => response,
+        })
+    }
+
+    fn response_before_begin(&self) -> Option<Response> {
+        if self.mishap == Some(Mishap::Reject) {
+            return Some(responses::rejection(&self.intent));
+        }
+        // A worker's result does not pass through oncegate, which therefore cannot correct it.
+        let has_shortcut = self.application.deployment().has_shortcut
+            && self.delivery.journal.is_some()
+            && self.intent.caller != Caller::Worker;
+        let has_charged = !self.application.ledger().entries[self.intent.id].effects.is_empty();
+        (has_shortcut && has_charged)
+            .then(|| responses::success(&self.intent, self.delivery.attempt))
     }
 
     /// Does the work, and returns the intent that its receipt names.
@@ -149,26 +212,31 @@ impl Handler<'_> {
 
     async fn run_with_journal(&self, header: &str) -> Result<usize, Stop> {
         let database = || self.application.database();
+        let replica = self.delivery.replica;
         self.pass(0, 6).await?;
-        let hold = database().journals.begin(header)?;
-        let recorded = database().journals.start(&hold, "charge", true)?;
+        let hold = database().journals.of(replica).begin(header)?;
+        self.application.ledger().entries[self.intent.id].has_journal = true;
+        let recorded = database().journals.of(replica).start(&hold, "charge", true)?;
         self.pass(1, 6).await?;
         let owner = recorded.unwrap_or_else(|| self.charge(&hold.provider_key("charge")));
         self.pass(2, 6).await?;
-        let owner = database().journals.record(&hold, "charge", owner);
-        if database().journals.start(&hold, "mail", false)?.is_none() {
+        let owner = database().journals.of(replica).record(&hold, "charge", owner);
+        if database().journals.of(replica).start_once(&hold, "mail")?.is_none() {
             self.effect("mail");
             self.pass(3, 6).await?;
-            database().journals.record(&hold, "mail", owner);
+            database().journals.of(replica).record(&hold, "mail", owner);
         }
         self.pass(4, 6).await?;
         {
             let mut transaction = database();
-            if transaction.journals.start(&hold, "row", false)?.is_none() {
-                transaction.journals.record(&hold, "row", self.effect("row"));
+            if transaction.journals.of(replica).start(&hold, "row", false)?.is_none() {
+                if !transaction.journals.replaces_lost(&hold.provider_key("row")) {
+                    self.effect("row");
+                }
+                transaction.journals.of(replica).record(&hold, "row", owner);
             }
         }
-        database().journals.finish(&hold)?;
+        database().journals.of(replica).finish(&hold)?;
         self.pass(5, 6).await?;
         Ok(owner)
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::application::{Application, Delivery, JOURNAL_HEADER};
+use super::application::{Application, Delivery, Deployment, JOURNAL_HEADER};
 use super::feature::{Caller, Route};
 use super::intent::Intent;
 use super::ledger::Answer;
@@ -25,6 +25,8 @@ const LEASE_MARGIN: Duration = Duration::from_millis(1250);
 /// One attempt.
 pub(super) struct Call {
     pub(super) application: Arc<Application>,
+    /// One process makes the claim and runs the handler, so both see the same code.
+    pub(super) deployment: Deployment,
     pub(super) intent: Intent,
     pub(super) attempt: usize,
     pub(super) to: Endpoint,
@@ -69,6 +71,7 @@ impl Call {
         claim["target"] = latin1(&request.target).into();
         claim["caller"] = self.intent.user.into();
         claim["attempt"] = self.attempt.to_string().into();
+        self.declare_journal(&mut claim);
         let mut target = "/http".to_owned();
         if self.intent.under_root_path {
             let path = latin1(&self.intent.path());
@@ -102,6 +105,7 @@ impl Call {
         let mut claim = call.clone();
         claim["attempt"] = self.attempt.to_string().into();
         claim["request"] = intent.request(self.attempt).to_json();
+        self.declare_journal(&mut claim);
         let sent = Instant::now();
         let reply = self.post("", &claim).await?;
         let grant = reply.document();
@@ -129,11 +133,37 @@ impl Call {
         self.report(target, &call).await.map(|_| response)
     }
 
+    /// The replica of the API in which the middleware or the worker runs.
+    fn replica(&self) -> usize {
+        self.attempt % 2
+    }
+
+    fn is_old(&self) -> bool {
+        self.deployment.is_old[self.replica()]
+    }
+
+    fn declare_journal(&self, claim: &mut Value) {
+        if self.intent.route == Route::Journal && self.deployment.declares_journal && !self.is_old()
+        {
+            let identity =
+                self.application.with_databases(|all| all.of(self.replica()).identity.clone());
+            claim["journal_database"] = identity.into();
+        }
+    }
+
     /// Runs the handler in the caller's process, with the client's key unless `key` replaces it.
     async fn handle(&self, key: Option<&str>, grant: &Value) -> Option<Response> {
         let key = Some(key.unwrap_or(&self.intent.key).to_owned());
         let journal = grant["journal"].as_str().map(str::to_owned);
-        self.application.handle(Delivery { attempt: self.attempt, key, journal }).await
+        self.application
+            .handle(Delivery {
+                replica: self.replica(),
+                is_old: self.is_old(),
+                attempt: self.attempt,
+                key,
+                journal,
+            })
+            .await
     }
 
     /// Reports an outcome. Returns the reply if it was accepted.

@@ -171,9 +171,9 @@ impl SwarmArgs {
                 Feature::Route(route) if route.is_new() => {
                     self.rejection(feature, &scratch).await?
                 }
-                Feature::Setting(Setting::Scoped | Setting::Stored | Setting::Early) => {
-                    self.rejection(feature, &scratch).await?
-                }
+                Feature::Setting(
+                    Setting::Scoped | Setting::Stored | Setting::Early | Setting::Required,
+                ) => self.rejection(feature, &scratch).await?,
                 Feature::Action(Action::Upgrade) if self.programs.old_binary.is_none() => {
                     Some("there is no --old-binary".to_owned())
                 }

@@ -33,7 +33,8 @@ fn can_meet(one: Feature, other: Feature) -> bool {
         (Feature::Caller(_), Feature::Caller(_))
         | (Feature::Route(_), Feature::Route(_))
         | (Feature::Caller(Caller::Import) | Feature::Mishap(_), Feature::Mishap(_))
-        | (Feature::Setting(Setting::Stored | Setting::Early), Feature::Action(Action::Upgrade))
+        | (Feature::Setting(Setting::Shortcut), Feature::Action(Action::Upgrade))
+        | (Feature::Action(Action::SecondDatabase), Feature::Action(Action::Failover))
         | (Feature::Action(Action::Replace), Feature::Action(Action::Disk)) => false,
         _ => one != other,
     }

@@ -91,6 +91,10 @@ pub(super) enum Setting {
     Stored,
     /// Requests with a journal get early responses
     Early,
+    /// The journal is required; in a run that upgrades, from the end of the upgrade
+    Required,
+    /// The handler with a journal reports success before it begins, if it finds its charge
+    Shortcut,
 }
 
 /// What an operator, or a fault, does in one step.
@@ -148,6 +152,18 @@ pub(super) enum Action {
     ReplicaDrains,
     /// One replica dies between a handler's effects and its response
     ReplicaCrashes,
+    /// Both replicas return to code without the journal, which charges and answers 500
+    OldCode,
+    /// One replica runs that code
+    MixedFleet,
+    /// One replica gets a database of its own
+    SecondDatabase,
+    /// The database fails over to a standby that lags, and the operator accepts it
+    Failover,
+    /// Grow from one node that has only flags, on which a run with this step starts, to three
+    Grow,
+    /// The first of those nodes restarts with an empty disk, and is replaced
+    LoseDisk,
     /// Kill one process or all
     Kill,
     /// Suspend a node
@@ -201,13 +217,18 @@ impl Route {
 }
 
 impl Setting {
-    /// The settings of the journal's route. The previous release lacks them.
-    pub(super) const OF_JOURNAL: [Self; 2] = [Self::Stored, Self::Early];
+    /// The settings of the journal's route.
+    pub(super) const OF_JOURNAL: [Self; 4] =
+        [Self::Stored, Self::Early, Self::Required, Self::Shortcut];
 }
 
 impl Action {
     pub(super) const REPLICA_FAULTS: [Self; 4] =
         [Self::ApiFails, Self::ReplicaFails, Self::ReplicaDrains, Self::ReplicaCrashes];
+
+    /// The events that only a required journal survives.
+    pub(super) const JOURNAL_FAULTS: [Self; 4] =
+        [Self::OldCode, Self::MixedFleet, Self::SecondDatabase, Self::Failover];
 
     pub(super) fn loses_the_cluster(self) -> bool {
         matches!(self, Self::Restore | Self::RestoreChanged | Self::RestartEmpty)

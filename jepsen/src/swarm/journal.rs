@@ -6,14 +6,17 @@
 use std::collections::BTreeMap;
 
 /// Why an attempt cannot continue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Halt {
     Superseded,
     Blocked,
+    /// The request is pinned to another database than this one.
+    WrongDatabase(String),
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Journals {
+    pub(super) identity: String,
     journals: BTreeMap<String, Journal>,
     /// The result of each started step, by its provider key.
     steps: BTreeMap<String, Option<usize>>,
@@ -34,6 +37,9 @@ pub(super) struct Hold {
     key: String,
     began: u64,
     holder: u64,
+    pin: Option<String>,
+    /// Whether an operator has accepted a database that may lack steps.
+    is_lost: bool,
 }
 
 impl Hold {
@@ -42,9 +48,32 @@ impl Hold {
     }
 }
 
+/// The database that a request header pins, if its journal is required.
+pub(super) fn pin(header: &str) -> Option<&str> {
+    let mut parts = header.split(';').map(str::trim);
+    parts.find_map(|part| part.strip_prefix("database=")).map(|value| value.trim_matches('"'))
+}
+
 impl Journals {
+    pub(super) fn new(identity: &str) -> Self {
+        Self { identity: identity.to_owned(), ..Self::default() }
+    }
+
+    /// Returns to an earlier state under a new identity. Returns the keys of the steps that it loses.
+    pub(super) fn rewind_to(&mut self, earlier: &Self) -> Vec<String> {
+        self.identity += "-promoted";
+        self.journals = earlier.journals.clone();
+        let steps = std::mem::replace(&mut self.steps, earlier.steps.clone());
+        steps.into_keys().filter(|key| !self.steps.contains_key(key)).collect()
+    }
+
     /// Creates, takes over or replaces the journal that a request header names.
     pub(super) fn begin(&mut self, header: &str) -> Result<Hold, Halt> {
+        let pin = pin(header).map(str::to_owned);
+        if pin.as_ref().is_some_and(|pin| *pin != self.identity) {
+            return Err(Halt::WrongDatabase(self.identity.clone()));
+        }
+
         let parts = Vec::from_iter(header.split(';').map(str::trim));
         let value =
             |name| parts.iter().find_map(|it| it.strip_prefix(name)).ok_or(Halt::Superseded);
@@ -62,7 +91,7 @@ impl Journals {
         } else {
             return Err(Halt::Blocked);
         }
-        Ok(Hold { key, began: journal.began, holder })
+        Ok(Hold { key, began: journal.began, holder, pin, is_lost: parts.contains(&"lost") })
     }
 
     /// Returns a step's recorded result, or `None` if the attempt must now do the work.
@@ -80,6 +109,14 @@ impl Journals {
         }
     }
 
+    /// Starts a call that has no key. An accepted database cannot show that it is new.
+    pub(super) fn start_once(&mut self, hold: &Hold, step: &str) -> Result<Option<usize>, Halt> {
+        match self.start(hold, step, false)? {
+            None if hold.is_lost => Err(Halt::Blocked),
+            result => Ok(result),
+        }
+    }
+
     /// Records a result, and returns the first that was recorded.
     pub(super) fn record(&mut self, hold: &Hold, step: &str, result: usize) -> usize {
         *self.steps.entry(hold.provider_key(step)).or_default().get_or_insert(result)
@@ -90,6 +127,9 @@ impl Journals {
     }
 
     fn held(&mut self, hold: &Hold) -> Result<&mut Journal, Halt> {
+        if hold.pin.as_ref().is_some_and(|pin| *pin != self.identity) {
+            return Err(Halt::Superseded);
+        }
         let journal = self.journals.get_mut(&hold.key);
         journal.filter(|journal| journal.holder == hold.holder).ok_or(Halt::Superseded)
     }

@@ -59,6 +59,10 @@ pub(super) struct Entry {
     pub(super) shadowed: bool,
     /// Whether the cluster stores the request, and finishes it without its client.
     pub(super) stored: bool,
+    /// Whether a handler has begun a journal for it.
+    pub(super) has_journal: bool,
+    /// Whether an operator has declared its success, and so answers for its remaining effects.
+    pub(super) completed_by_hand: bool,
     /// The actions since the first attempt.
     pub(super) actions: BTreeSet<Action>,
     /// The actions that a retry has followed.
@@ -85,6 +89,8 @@ impl Ledger {
             awaits_import: false,
             shadowed: false,
             stored: false,
+            has_journal: false,
+            completed_by_hand: false,
             actions: BTreeSet::new(),
             retried_after: BTreeSet::new(),
         });

@@ -96,6 +96,27 @@ impl World {
         Ok(())
     }
 
+    /// Waits, with no client left, until every unfinished request names the client or an operator.
+    pub(super) async fn await_next_actors(&mut self) -> Result<(), String> {
+        // Releases before 0.6.0 refuse the filter.
+        if self.admin("records?next=any", None).await?.is_err() {
+            return Ok(());
+        }
+        let mut detail = String::new();
+        for _ in 0..STORED_POLLS_MAX {
+            let mut unfinished = self.list("&next=any").await?;
+            unfinished.extend(self.queue().await?);
+            let is_promised = |record: &&Value| {
+                !matches!(record["next"]["actor"].as_str(), Some("client" | "operator"))
+            };
+            let Some(record) = unfinished.iter().find(is_promised) else { return Ok(()) };
+            detail = format!("its next actor does not finish it: {record}");
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.violations.push(Violation { rule: Rule::Stuck, intent: None, detail });
+        Ok(())
+    }
+
     /// Retries every intent until it has an outcome or waits in the operator's queue. This includes
     /// the intents that their clients gave up, because a retry is the only proof that one can end.
     pub(super) async fn finish_intents(&mut self) -> Result<(), String> {
@@ -152,7 +173,8 @@ fn has_come_to_rest(entry: &Entry, record: &Value) -> bool {
         Some(_) => false,
         None if stored.is_object() => {
             stored["scheduled"] == false
-                && matches!(record["cause"].as_str(), Some("blocked" | "crashing"))
+                && (matches!(record["cause"].as_str(), Some("blocked" | "crashing"))
+                    || record["next"]["actor"] == "operator")
         }
         // A held key was never granted, so nothing was stored.
         None if record["cause"] == "quarantined" && entry.effects.is_empty() => true,

@@ -13,6 +13,8 @@ const AFTER_READING: [&str; 3] = ["upstream-unreachable", "key-reused", "operati
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rule {
     SecondEffect,
+    LostEffect,
+    SecondCluster,
     ForeignResponse,
     FalseNotExecuted,
     FalseSuccess,
@@ -39,6 +41,8 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.rule {
             Rule::SecondEffect => "second effect",
+            Rule::LostEffect => "lost effect",
+            Rule::SecondCluster => "second cluster",
             Rule::ForeignResponse => "foreign response",
             Rule::FalseNotExecuted => "false \"not executed\"",
             Rule::FalseSuccess => "false success",
@@ -87,6 +91,7 @@ fn broken_rule(ledger: &Ledger, entry: &Entry, attempt: usize, answer: &Answer) 
         }
         Answer::OtherCall => Some(Rule::ForeignResponse),
         Answer::Receipt(owner) if *owner != entry.intent.id => Some(Rule::ForeignResponse),
+        Answer::Receipt(_) if lacks_a_step(entry) => Some(Rule::LostEffect),
         Answer::Receipt(_) | Answer::Problem { executed: Some(true), .. } => {
             entry.effects.is_empty().then_some(Rule::FalseSuccess)
         }
@@ -100,6 +105,13 @@ fn broken_rule(ledger: &Ledger, entry: &Entry, attempt: usize, answer: &Answer) 
         Answer::Rejection { replayed: true } => Some(Rule::Stuck),
         _ => None,
     }
+}
+
+/// Whether the intent's handler began its journal, and has not had all of its effects.
+fn lacks_a_step(entry: &Entry) -> bool {
+    let has_happened = |name| entry.effects.iter().any(|effect| effect.name == name);
+    let is_whole = ["charge", "mail", "row"].into_iter().all(has_happened);
+    entry.has_journal && !entry.completed_by_hand && !is_whole
 }
 
 #[cfg(test)]
@@ -159,6 +171,21 @@ mod tests {
         assert!(judge(&ledger).is_empty());
         ledger.add_effect(0, "charge");
         assert_eq!(judge(&ledger)[0].rule, Rule::FalseNotExecuted);
+    }
+
+    #[test]
+    fn success_of_a_journal_needs_every_step() {
+        let plan = Plan::draw(1);
+        let intent = Intent::draw(&plan, 1, (Caller::ApiKey, Route::Journal), &mut plan.random(""));
+        let mut ledger = Ledger::default();
+        ledger.add(intent).has_journal = true;
+        let attempt = ledger.begin(0);
+        ledger.end(attempt, Answer::Receipt(0));
+        for name in ["charge", "mail", "row"] {
+            assert_eq!(judge(&ledger)[0].rule, Rule::LostEffect);
+            ledger.add_effect(attempt, name);
+        }
+        assert!(judge(&ledger).is_empty());
     }
 
     #[test]

@@ -40,11 +40,17 @@ impl Plan {
         let settings = every().filter(|it| !Setting::OF_JOURNAL.contains(it));
         let optional = every().map(Feature::Mishap).chain(settings.map(Feature::Setting));
         features.extend(optional.filter(|_| random.random_bool(0.5)));
-        let steps = actions(random).into_iter().zip(1..);
+        let mut actions = actions(random);
         if features.contains(&Feature::Route(Route::Journal)) {
             let settings = Setting::OF_JOURNAL.map(Feature::Setting);
             features.extend(settings.into_iter().filter(|_| random.random_bool(0.5)));
         }
+        if random.random_bool(0.07) {
+            actions = vec![Action::Send, Action::Grow, Action::Retry, Action::LoseDisk];
+        } else if features.contains(&Feature::Setting(Setting::Required)) {
+            add_journal_faults(&mut actions, random);
+        }
+        let steps = actions.into_iter().zip(1..);
         Self {
             seed,
             features,
@@ -55,12 +61,18 @@ impl Plan {
     pub(super) fn has(&self, feature: Feature) -> bool {
         match feature {
             Feature::Action(action) => self.does(action),
+            // Flags decide these settings.
+            Feature::Setting(Setting::Continuous) if self.does(Action::Grow) => true,
+            Feature::Setting(Setting::Encryption | Setting::Standalone)
+                if self.does(Action::Grow) =>
+            {
+                false
+            }
             Feature::Setting(Setting::Continuous) if self.does(Action::RestartEmpty) => true,
             Feature::Setting(Setting::Encryption) if self.does(Action::RotateEncryption) => true,
             Feature::Setting(Setting::Encryption) if self.sets(Setting::Stored) => true,
-            Feature::Setting(Setting::Stored | Setting::Early) if self.does(Action::Upgrade) => {
-                false
-            }
+            // The previous release stores the false success.
+            Feature::Setting(Setting::Shortcut) if self.does(Action::Upgrade) => false,
             _ => self.features.contains(&feature),
         }
     }
@@ -98,6 +110,8 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
     let (disasters, others): (Vec<Action>, Vec<Action>) = every()
         .filter(|action| !matches!(action, Send | Enforce | Upgrade | EndQuarantine))
         .filter(|action| !Action::REPLICA_FAULTS.contains(action))
+        .filter(|action| !Action::JOURNAL_FAULTS.contains(action))
+        .filter(|action| !matches!(action, Action::Grow | Action::LoseDisk))
         .partition(|action| action.loses_the_cluster());
     // Few kinds of action in each run make it likely that one repeats, or undoes itself.
     let mut actions = subset(others.into_iter(), random.random_range(3..=6), random);
@@ -127,6 +141,23 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
     }
     actions.insert(0, Send);
     actions
+}
+
+fn add_journal_faults(actions: &mut Vec<Action>, random: &mut StdRng) {
+    // Requests that began before an upgrade have no required journal.
+    if actions.contains(&Action::Upgrade) {
+        return;
+    }
+    let mut faults = vec![Action::OldCode, Action::MixedFleet];
+    faults.retain(|_| random.random_bool(0.6));
+
+    // Nothing can protect a request that both the cluster and its database have lost.
+    if !actions.iter().any(|action| action.loses_the_cluster()) {
+        faults.extend([Action::SecondDatabase, Action::Failover].choose(random));
+    }
+    for fault in faults {
+        actions.insert(random.random_range(1..=actions.len()), fault);
+    }
 }
 
 /// The arguments that run this plan again.
@@ -161,10 +192,10 @@ mod tests {
 
     #[test]
     fn every_feature_is_in_some_plans_and_missing_from_others() {
-        let plans = Vec::from_iter((1..=200).map(Plan::draw));
+        let plans = Vec::from_iter((1..=400).map(Plan::draw));
         for feature in Feature::all().filter(|it| *it != Feature::Action(Action::Send)) {
             let count = plans.iter().filter(|plan| plan.has(feature)).count();
-            assert!((10..160).contains(&count), "{feature} is in {count} plans");
+            assert!((10..320).contains(&count), "{feature} is in {count} plans");
         }
     }
 

@@ -10,7 +10,8 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
-use super::feature::Action;
+use super::databases::Databases;
+use super::feature::{Action, Route, Setting};
 use super::intent::Retries;
 use super::policy::Policy;
 use super::traffic::SPREAD;
@@ -21,6 +22,9 @@ use crate::policy::digest;
 
 /// Part of the name of the flag that gives up live keys.
 const GIVES_UP: &str = "abandon";
+
+/// The feature version that merges the spellings of a path.
+const CANONICAL_PATHS: u64 = 9;
 
 impl World {
     /// Applies a policy, and waits until every process serves it.
@@ -200,6 +204,7 @@ impl World {
         self.heal().await?;
         self.back_up().await?;
         let naming = self.insist("policy", None).await?["naming"].take();
+        let old_version = self.insist("cluster", None).await?["feature_version"]["active"].as_u64();
         self.context.cluster.binary = self.programs.binary.canonicalize().map_err(text)?;
         for id in self.context.cluster.wanted() {
             self.restart(id).await?;
@@ -211,6 +216,18 @@ impl World {
             status["feature_version"]["active"] == status["feature_version"]["supported"]
         };
         self.watch("cluster", "the new feature version", is_active).await?;
+        if old_version < Some(CANONICAL_PATHS) {
+            self.await_merged_spellings(naming).await?;
+        }
+
+        // Workers declare their journal before the policy requires it.
+        self.application.deployment().declares_journal = self.plan.sets(Setting::Required);
+        let mut next = self.policy.clone();
+        next.old_release = false;
+        self.apply(next).await
+    }
+
+    async fn await_merged_spellings(&mut self, naming: Value) -> Result<(), String> {
         self.send_new("before spellings are merged").await;
         self.watch("policy", "merged spellings", |it| it["naming"] != naming).await?;
         // Until a process has loaded that naming, it passes a respelled request without a key
@@ -218,13 +235,38 @@ impl World {
         for id in self.context.cluster.wanted() {
             self.restart(id).await?;
         }
-        self.policy.old_release = false;
+        Ok(())
+    }
+
+    /// Fails over to a standby that lacks the latest requests, and accepts it.
+    pub(super) async fn fail_over(&mut self) -> Result<(), String> {
+        self.heal().await?;
+        self.application.with_databases(Databases::stop_replication);
+        for batch in ["unreplicated", "before the failover"] {
+            self.send_new(batch).await;
+            tokio::time::sleep(SPREAD / 2).await;
+        }
+        let database = self.application.with_databases(Databases::fail_over);
+        self.send_new("after the failover").await;
+        self.retry(&[Retries::Prompt, Retries::Late]);
+        self.settle().await?;
+
+        if self.policy.requires_journal(&self.plan) {
+            let operation = self.policy.name(Route::Journal);
+            let body =
+                json!({ "operation": operation, "database": database, "reason": "failover" });
+            let refusal = self.admin("records/accept-database", Some(&body)).await?.err();
+            // A conflict means that no request waits.
+            if let Some(refusal) = refusal.filter(|problem| problem["status"] != 409) {
+                return Err(refusal.to_string());
+            }
+        }
         Ok(())
     }
 }
 
 /// A node's entry in a cluster status, or null.
-fn node(status: &Value, id: u8) -> &Value {
+pub(super) fn node(status: &Value, id: u8) -> &Value {
     let mut nodes = status["nodes"].as_array().into_iter().flatten();
     nodes.find(|node| node["id"] == id).unwrap_or(&Value::Null)
 }

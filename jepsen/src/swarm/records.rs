@@ -23,6 +23,7 @@ impl World {
     /// Imports the success of an intent, unless it already has a record.
     pub(super) async fn import(&mut self, intent: &Intent) -> Result<(), String> {
         let mut line = self.import_line(intent).await?;
+        self.application.ledger().entries[intent.id].completed_by_hand = true;
         let mut lines = vec![line.clone()];
         if intent.route == Route::Host {
             // The export has the host as it was received. The operator corrects a rejected line.
@@ -73,9 +74,14 @@ impl World {
 
     /// The indeterminate records.
     pub(super) async fn queue(&mut self) -> Result<Vec<Value>, String> {
+        self.list("").await
+    }
+
+    /// Every record that matches `filter`, which is empty or begins with `&`.
+    pub(super) async fn list(&mut self, filter: &str) -> Result<Vec<Value>, String> {
         let (mut records, mut after) = (Vec::new(), String::new());
         loop {
-            let page = self.insist(&format!("records?limit=100{after}"), None).await?;
+            let page = self.insist(&format!("records?limit=100{filter}{after}"), None).await?;
             records.extend(page["records"].as_array().into_iter().flatten().cloned());
             let Some(next) = page["next"].as_str() else { return Ok(records) };
             after = format!("&after={}", utf8_percent_encode(next, NON_ALPHANUMERIC));
@@ -101,13 +107,15 @@ impl World {
     }
 
     fn verdict(&self, record: &Value) -> Option<Value> {
-        let ledger = self.application.ledger();
-        let mut matches = ledger.entries.iter().filter(|entry| describes(record, &entry.intent));
+        let mut ledger = self.application.ledger();
+        let mut matches =
+            ledger.entries.iter_mut().filter(|entry| describes(record, &entry.intent));
         let entry =
             matches.next().filter(|entry| entry.running == 0 && matches.next().is_none())?;
         Some(if entry.effects.is_empty() {
             json!({ "verdict": "released" })
         } else {
+            entry.completed_by_hand = true;
             json!({ "verdict": "completed", "response": success(&entry.intent, 0).to_json() })
         })
     }

@@ -26,6 +26,9 @@ use super::responses::{CONNECTION_AGE, receipt};
 use super::wire::Response;
 use crate::http::AbortOnDrop;
 
+/// What stands before the path of a request whose journal is required.
+const PREFIX: &str = "/.oncegate/journal/v1/required/attempt/of/";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Condition {
     #[default]
@@ -105,16 +108,23 @@ async fn respond(
         return encode(Response::json(200, &json!({})));
     };
     let (key, journal) = (header("idempotency-key"), header(JOURNAL_HEADER));
+    let replica = usize::from(is_gunicorn);
+    let is_old = application.deployment().is_old[replica];
+    let has_prefix = head.uri.path().starts_with(PREFIX);
+    if has_prefix && is_old {
+        return encode(Response::json(404, &json!({ "detail": "Not Found" })));
+    }
     if *condition.borrow() == Condition::Failing {
         let failure = Response::json(500, &json!({ "error": "the database is down" }));
-        return encode(if journal.is_some() {
-            failure.with(JOURNAL_HEADER, "incomplete")
-        } else {
-            failure
+        return encode(match journal {
+            Some(_) if has_prefix => failure.with(JOURNAL_HEADER, "incomplete; unstarted"),
+            Some(_) => failure.with(JOURNAL_HEADER, "incomplete"),
+            None => failure,
         });
     }
     // The handler outlives its connection, as most real ones do.
-    let handler = async move { application.handle(Delivery { attempt, key, journal }).await };
+    let delivery = Delivery { replica, is_old, attempt, key, journal };
+    let handler = async move { application.handle(delivery).await };
     let response = tokio::spawn(handler).await?.ok_or_else(|| io::Error::other("crashed"))?;
     if *condition.borrow() == Condition::Crashing {
         condition.send_replace(Condition::Exited);

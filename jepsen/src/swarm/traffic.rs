@@ -73,7 +73,7 @@ impl World {
     async fn execute_directly(&self, intent: &Intent) {
         let attempt = self.application.ledger().begin(intent.id);
         let key = Some(intent.key.clone());
-        self.application.handle(Delivery { attempt, key, journal: None }).await;
+        self.application.handle(Delivery { attempt, key, ..Delivery::default() }).await;
         self.application.ledger().end(attempt, Answer::Lost);
     }
 
@@ -110,6 +110,7 @@ impl World {
         let attempt = self.application.ledger().begin(intent.id);
         Call {
             application: self.application.clone(),
+            deployment: *self.application.deployment(),
             attempt,
             to: self.context.cluster.endpoint(process),
             api_key: api_key(intent.tenant, *self.policy.api_keys.end()),

@@ -8,6 +8,7 @@ use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 
 use super::coverage;
+use super::databases::Databases;
 use super::feature::{Action, Setting};
 use super::intent::Retries;
 use super::oracle::{Violation, judge};
@@ -99,6 +100,9 @@ impl World {
         if self.plan.sets(Setting::Encryption) {
             self.policy.key_id = Some(self.add_encryption_key().await?.1);
         }
+        if self.plan.does(Action::Grow) {
+            self.use_flags()?;
+        }
         self.write_policy()?;
         self.start().await?;
         for step in self.plan.steps.clone() {
@@ -111,6 +115,7 @@ impl World {
         self.import_pending().await?;
         self.check_readiness().await?;
         self.await_stored().await?;
+        self.await_next_actors().await?;
         self.finish_intents().await?;
         let executed = self.application.ledger().entries.iter().any(|it| it.handled);
         if executed { Ok(()) } else { Err("no request has reached the API".to_owned()) }
@@ -121,7 +126,8 @@ impl World {
         self.application.note(format!("step {step}"));
         (self.step, self.context.random) = (step, self.plan.random(&step.to_string()));
         let fault = faults(step.action).choose(&mut self.context.random).copied();
-        let is_replica_fault = Action::REPLICA_FAULTS.contains(&step.action);
+        let is_replica_fault = Action::REPLICA_FAULTS.contains(&step.action)
+            || matches!(step.action, Action::OldCode | Action::MixedFleet);
         if fault.is_some() || is_replica_fault {
             self.heal().await?;
         }
@@ -194,6 +200,12 @@ impl World {
                 tokio::time::sleep(SPREAD).await;
                 self.replicas[1].set(Condition::Exited);
             }
+            Action::OldCode => self.application.deployment().is_old = [true, true],
+            Action::MixedFleet => self.application.deployment().is_old = [false, true],
+            Action::SecondDatabase => self.application.with_databases(Databases::add_second),
+            Action::Failover => self.fail_over().await?,
+            Action::Grow => self.grow().await?,
+            Action::LoseDisk => self.lose_disk().await?,
             Action::Send | Action::Kill | Action::Pause | Action::Network => {}
             Action::Clock | Action::Fsync | Action::Disk => {}
         }

@@ -11,7 +11,7 @@ use http::Method;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use super::application::Application;
+use super::application::{Application, Deployment};
 use super::feature::{Action, Setting};
 use super::oracle::Violation;
 use super::plan::{Plan, Step};
@@ -112,6 +112,11 @@ impl World {
     pub(super) async fn new(plan: &Plan, programs: &Programs, dir: &Path) -> Result<Self, String> {
         let recorder = Arc::new(Recorder::create(&dir.join("history.ndjson")).map_err(text)?);
         let application = Arc::new(Application::new(recorder.clone()));
+        *application.deployment() = Deployment {
+            is_old: [false; 2],
+            declares_journal: Policy::initial(plan).requires_journal(plan),
+            has_shortcut: plan.sets(Setting::Shortcut),
+        };
         let [api, second, _] = reserve().map_err(text)?;
         let folder = dir.canonicalize().map_err(text)?.join("cluster");
         fs::create_dir_all(folder.join("backup")).map_err(text)?;
@@ -169,6 +174,7 @@ impl World {
 
     /// Ends the current fault, if there is one.
     pub(super) async fn heal(&mut self) -> Result<(), String> {
+        self.application.deployment().is_old = [false; 2];
         for replica in &mut self.replicas {
             replica.heal().await.map_err(text)?;
         }
@@ -184,7 +190,9 @@ impl World {
 
     /// The API listener that the operator uses.
     pub(super) fn admin_address(&self) -> SocketAddr {
-        self.context.cluster.endpoint(SIZE.first).api
+        let cluster = &self.context.cluster;
+        let has_grown = cluster.nodes().contains(&SIZE.first);
+        cluster.endpoint(if has_grown { SIZE.first } else { 1 }).api
     }
 
     /// Calls the admin API once. The inner error is a definite refusal.
