@@ -421,6 +421,7 @@ impl NodeService {
             Opcode::ShardCommand => router.serve_shard_command(shard, &body, reply),
             Opcode::BackupPage => control.backup.clone().serve_page(shard, &body, reply),
             Opcode::ClusterId => control.backup.serve_cluster_id(reply),
+            Opcode::FormerPeer => reply.send(client.report_former_peer()),
             Opcode::PublishStats => control.stats.serve_publish(&body, reply),
             Opcode::GetStats => control.stats.serve_history(&body, reply),
             Opcode::Usage => router.serve_usage(&body, reply),

@@ -124,6 +124,11 @@ pub(crate) trait Transport: Send + Sync {
     /// The unresolved handshake rejections between this node and its peers.
     fn refusals(&self) -> Vec<Refusal>;
 
+    /// The peers of [`Transport::refusals`] that keep trying, and so are known to be running.
+    fn recently_refused(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     /// Flushes queued frames for a bounded time, then closes all connections. On completion, all
     /// pending calls have failed and the service has been notified of every close.
     fn stop(&self) -> BoxFuture<'_, ()>;

@@ -19,6 +19,7 @@ mod movers;
 mod nearby;
 mod nemesis;
 mod post;
+mod recovery;
 mod renaming;
 mod resends;
 mod run;

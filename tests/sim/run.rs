@@ -45,10 +45,20 @@ thread_local! {
 
 /// Runs the simulation of a seed, on this thread.
 pub(crate) fn simulate(seed: u64) -> Outcome {
+    observe(run(seed, false, async |world| random_faults(world, seed).await))
+}
+
+/// Runs the load of a seed with a script in place of its random faults. Leaders accept that a
+/// follower's log reverts, as they do in production, so the script may rebuild replicas.
+pub(crate) fn simulate_script(seed: u64, script: impl AsyncFnOnce(&World)) -> Outcome {
+    observe(run(seed, true, script))
+}
+
+fn observe(run: impl Future<Output = Vec<Event>>) -> Outcome {
     count_panics();
     PANICS.set(0);
     take_steps();
-    let events = on_simulated_time(run(seed));
+    let events = on_simulated_time(run);
     Outcome { events, steps: take_steps(), panics: PANICS.get() }
 }
 
@@ -74,11 +84,20 @@ fn count_panics() {
     });
 }
 
-async fn run(seed: u64) -> Vec<Event> {
+async fn run(
+    seed: u64,
+    allows_log_reversion: bool,
+    faults: impl AsyncFnOnce(&World),
+) -> Vec<Event> {
     let history = History::begin();
     let mut world = World::new(history.clone(), &mut generator(seed, 0));
     if seed.is_multiple_of(4) {
         world.first_version = BASELINE + (seed / 4 % u64::from(SUPPORTED - BASELINE)) as u16;
+    }
+    if allows_log_reversion {
+        for node in 0..NODES {
+            world.host(node).lock().await.allow_log_reversion();
+        }
     }
     let upstream = Upstream::new(history.clone(), seed);
     let post = Post::new(world.clone(), generator(seed, 700));
@@ -93,7 +112,7 @@ async fn run(seed: u64) -> Vec<Event> {
         history.add(What::Unhealed(format!("never ready: {reason}")));
         return history.events();
     }
-    load(&world, &users, seed).await;
+    load(&world, &users, seed, faults(&world)).await;
     heal(&world).await;
     tokio::join!(post.delivered(), sleep(SETTLED), users.forgotten(generator(seed, 303)));
     sleep(LAST_LEASE).await;
@@ -101,7 +120,7 @@ async fn run(seed: u64) -> Vec<Event> {
     history.events()
 }
 
-async fn load(world: &World, users: &Users, seed: u64) {
+async fn load(world: &World, users: &Users, seed: u64, faults: impl Future<Output = ()>) {
     let begin = world.history.now();
     let mut tasks = JoinSet::new();
     for part in 0..6 {
@@ -115,14 +134,19 @@ async fn load(world: &World, users: &Users, seed: u64) {
     tasks.spawn(users.clone().forgetter(generator(seed, 302)));
     tasks.spawn(Movers::new(world, seed).run());
     tasks.spawn(users.clone().scenes(seed));
+    faults.await;
+    sleep(LOAD.saturating_sub(world.history.now() - begin)).await;
+    tasks.shutdown().await;
+}
+
+async fn random_faults(world: &World, seed: u64) {
+    let begin = world.history.now();
     let mut faults = JoinSet::new();
     for part in 0..2 {
         let nemesis = Nemesis { world: world.clone(), random: generator(seed, 400 + part) };
         faults.spawn(nemesis.run(begin + FAULTS));
     }
     while faults.join_next().await.is_some() {}
-    sleep(LOAD.saturating_sub(world.history.now() - begin)).await;
-    tasks.shutdown().await;
 }
 
 /// Heals all faults and waits for the cluster to recover.

@@ -26,6 +26,19 @@ impl Backup {
         Ok(u8::MAX - last)
     }
 
+    /// Whether a running cluster, even an idle one, still backs up to this backup's location. The
+    /// check writes to the location, and takes several seconds if no cluster does.
+    ///
+    /// # Errors
+    /// If the location cannot be read or written.
+    #[doc(hidden)]
+    pub async fn has_writer(&self) -> Result<bool, BackupError> {
+        match &self.source {
+            Some(store) => objects::has_writer(&**store, self).await,
+            None => Ok(false),
+        }
+    }
+
     /// The highest epoch that the records or an earlier restore have used.
     pub(super) fn last_epoch(&self) -> u8 {
         let epochs = self.manifest.shards.values().map(|shard| shard.state.position.epoch);

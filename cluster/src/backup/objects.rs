@@ -33,7 +33,7 @@ use futures_util::future::BoxFuture;
 
 pub use self::continuous::run_continuously;
 pub use self::download::download;
-pub(super) use self::download::note_restore;
+pub(super) use self::download::{has_writer, note_restore};
 #[cfg(feature = "testing")]
 pub(crate) use self::index::LegacyIndex;
 #[cfg(feature = "testing")]

@@ -1,11 +1,19 @@
 //! Client operations on the [`Hold`].
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
 
 use super::Client;
 use crate::error::SubmitError;
 use crate::meta::{ChangeOutcome, Hold, HoldChange, MetaCommand, Refusal};
 use crate::router::shard_commands::persist;
+use crate::transport::Request;
+use crate::transport::rpc::{NO_SHARD, Opcode};
+use crate::types::NodeId;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Lets a new cluster grant claims although its backup location is unreadable, or holds the
@@ -26,7 +34,32 @@ impl Client {
     /// Why this cluster grants no claim: it awaits a restore, or it is a drill. Usually `None`.
     pub fn hold_reason(&self) -> Option<String> {
         let drill = "this cluster was restored with --drill, so it replays keys but executes none";
-        Some(self.hold()?.obstacle().unwrap_or_else(|| drill.to_owned()))
+        match self.hold()? {
+            Hold::Drill => Some(drill.to_owned()),
+            _ => self.control().status.hold_obstacle(),
+        }
+    }
+
+    /// While this cluster awaits a restore: a running node of the cluster that one of its nodes
+    /// belonged to. A node that does not respond, or runs an earlier release, reports none.
+    #[doc(hidden)]
+    pub async fn former_peer(&self) -> Option<NodeId> {
+        let transport = self.router().transport();
+        let queries = transport.connected().into_iter().map(|node| {
+            let request =
+                Request { kind: Opcode::FormerPeer.into(), shard: NO_SHARD, body: Bytes::new() };
+            transport.call(node, request, QUERY_TIMEOUT)
+        });
+        let mut responses = join_all(queries).await.into_iter().flatten();
+        let reported = responses.find_map(|body| body.first_chunk().copied());
+        let reported = reported.map(|id| NodeId(u64::from_le_bytes(id)));
+        reported.or_else(|| self.control().status.former_peer())
+    }
+
+    /// The response to [`Opcode::FormerPeer`]: a node's ID, or nothing.
+    pub(crate) fn report_former_peer(&self) -> Bytes {
+        let peer = self.control().status.former_peer();
+        peer.map(|peer| Bytes::copy_from_slice(&peer.0.to_le_bytes())).unwrap_or_default()
     }
 
     pub(crate) fn hold(&self) -> Option<Hold> {

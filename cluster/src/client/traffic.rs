@@ -15,6 +15,10 @@ impl Client {
         if let Some(reason) = (self.inner.obstacle)().filter(|_| self.router().own().is_gateway()) {
             return Readiness::NotReady(reason);
         }
+        // The processes that serve better are in another cluster, so no comparison finds them.
+        if self.control().status.former_peer().is_some() {
+            return self.readiness();
+        }
         let level = self.level(fault.is_some());
         let cause = || match (fault, self.readiness()) {
             (Some(reason), _) | (None, Readiness::NotReady(reason)) => Some(reason),

@@ -58,15 +58,38 @@ impl StatusReporter {
         }
     }
 
+    /// A running node of another cluster that has this node as a member. It knows the cluster
+    /// secret and keeps dialing this node, but their handshake fails.
+    ///
+    /// Only a cluster that awaits a restore takes notice. Otherwise, a survivor that starts again
+    /// after a restore could take the restored cluster out of service.
+    pub(crate) fn former_peer(&self) -> Option<NodeId> {
+        if matches!(self.router.meta_state().summary.hold, None | Some(Hold::Drill)) {
+            return None;
+        }
+        let mut refused = self.router.transport().recently_refused().into_iter();
+        refused.find(|peer| self.router.is_member(*peer) == Some(false))
+    }
+
+    /// Why a new cluster executes no key, and what its operator should do.
+    pub(crate) fn hold_obstacle(&self) -> Option<String> {
+        match self.former_peer() {
+            Some(peer) => Some(format!(
+                "this node has lost its data, and its cluster still runs on node {peer}. Do not \
+                 restore a backup: empty the data directory, and start with --join and a new \
+                 --node-id (with --config, a new [node] id)"
+            )),
+            None => self.router.meta_state().summary.hold.as_ref()?.obstacle(),
+        }
+    }
+
     /// The first reason why this process cannot serve claims, if any.
     pub(crate) fn obstacle(&self) -> Option<String> {
         let (version, has_policy) = {
             let metadata = self.router.metadata();
             (metadata.version, metadata.policy.is_some())
         };
-        if let Some(reason) =
-            self.router.meta_state().summary.hold.as_ref().and_then(Hold::obstacle)
-        {
+        if let Some(reason) = self.hold_obstacle() {
             return Some(reason);
         }
         if !has_policy && version > 0 {

@@ -73,8 +73,8 @@ pub(super) async fn is_due(inner: &Inner, id: ShardId, begin: Instant) -> bool {
 async fn is_outvoted(inner: &Inner, id: ShardId) -> bool {
     // In a simulation, only a bug makes records differ, and its checks must see them.
     #[cfg(feature = "testing")]
-    if crate::testing::simulation::Machine::current().is_some() {
-        return false;
+    if let Some(machine) = crate::testing::simulation::Machine::current() {
+        return machine.take_rebuild(id);
     }
     for peer in inner.starter.integrity.accusers(id) {
         let Some((report, _)) = fetch_confirmation(&*inner.transport, peer).await else { continue };

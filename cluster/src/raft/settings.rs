@@ -11,7 +11,7 @@ use crate::runtime::failpoint;
 /// openraft uses this as both heartbeat interval and heartbeat timeout. An idle leader has no other
 /// quorum contact, so it must exceed any round trip.
 const HEARTBEAT_MS: u64 = 400;
-/// The election timeout range: at least one missed heartbeat plus one tick.
+/// The election timeout range: at least one missed heartbeat.
 const ELECTION_MS: (u64, u64) = (500, 900);
 /// How long a leader stays silent after losing quorum contact. This lets the followers' leases and
 /// election timeouts expire if the leader can send but not receive.
@@ -32,11 +32,12 @@ fn restores_leader() -> bool {
 }
 
 /// Whether to resend entries that a follower acknowledged and lost; otherwise it would never catch
-/// up. Simulated disks honour fsync, so there such a loss is a bug and panics.
+/// up. Simulated disks honour fsync, so there such a loss is a bug and panics, unless the run
+/// rebuilds replicas.
 fn forgives_followers() -> bool {
     #[cfg(feature = "testing")]
-    if crate::testing::simulation::Machine::current().is_some() {
-        return false;
+    if let Some(machine) = crate::testing::simulation::Machine::current() {
+        return machine.allows_log_reversion();
     }
     true
 }

@@ -173,7 +173,7 @@ async fn rejoined_replica_is_elected_only_with_its_former_entries() {
         leader_commit: None,
         entries: entries[1..].to_vec(),
     };
-    replica.raft.append_entries(rest).await.unwrap();
+    replica.raft.append_entries(rest).await.unwrap().unwrap();
     assert_eq!(timeout(Duration::from_secs(20), leads()).await, Ok(true));
     replica.stop().await;
     replica.ended().await;

@@ -1,7 +1,6 @@
 //! Reports handshake rejections and authentication failures to operators.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
@@ -21,6 +20,9 @@ const ACTIVE_MAX: usize = 64;
 /// trigger them.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// A running peer repeats a rejected handshake several times within this period.
+const RECENT: Duration = Duration::from_secs(5);
+
 /// A handshake rejection between authenticated peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
@@ -32,8 +34,8 @@ pub(crate) struct Refusal {
     pub(crate) reason: String,
 }
 
-/// Reasons, keyed by `(peer, by_us)`.
-type ActiveRefusals = BTreeMap<(NodeId, bool), String>;
+/// The reason and the time of the last rejection, keyed by `(peer, by_us)`.
+type ActiveRefusals = BTreeMap<(NodeId, bool), (String, Instant)>;
 
 /// The active rejections and the log rate limiters.
 #[derive(Default)]
@@ -61,11 +63,11 @@ impl Refusals {
             return;
         }
         let mut active = self.lock();
-        let place = active.len();
-        match active.entry((peer, by_us)) {
-            Entry::Occupied(old) if *old.get() == reason => return,
-            Entry::Vacant(_) if place >= ACTIVE_MAX => {}
-            entry => drop(entry.insert_entry(reason.clone())),
+        if active.len() < ACTIVE_MAX || active.contains_key(&(peer, by_us)) {
+            let previous = active.insert((peer, by_us), (reason.clone(), Instant::now()));
+            if previous.is_some_and(|(logged, _)| logged == reason) {
+                return;
+            }
         }
         drop(active);
         if by_us {
@@ -89,12 +91,19 @@ impl Refusals {
     pub(super) fn active(&self) -> Vec<Refusal> {
         let active = self.lock();
         let all = active.iter();
-        all.map(|((peer, by_us), reason)| Refusal {
+        all.map(|((peer, by_us), (reason, _))| Refusal {
             peer: *peer,
             by_us: *by_us,
             reason: reason.clone(),
         })
         .collect()
+    }
+
+    /// The peers with a rejection within [`RECENT`].
+    pub(super) fn recent(&self) -> Vec<NodeId> {
+        let active = self.lock();
+        let recent = active.iter().filter(|(_, (_, at))| at.elapsed() < RECENT);
+        recent.map(|((peer, _), _)| *peer).collect()
     }
 
     /// Reports a failed authentication. `what` is a metric label.

@@ -82,6 +82,8 @@ opcodes! {
     Introduce = 101,
     /// Returns whether a node checks a backup location before a new cluster may grant claims.
     ChecksBackup = 105,
+    /// Returns a running node of the cluster that a node belonged to before it lost its disk.
+    FormerPeer = 106,
     /// Returns tenants' usage in the shards that a node leads.
     Usage = 29,
     /// Replays a completed record from a replica's applied state.
@@ -139,6 +141,7 @@ impl Opcode {
                 | Self::ListOperations
                 | Self::RenameHeartbeat
                 | Self::ClusterId
+                | Self::FormerPeer
                 | Self::LookUpName
                 | Self::Census
                 | Self::Query

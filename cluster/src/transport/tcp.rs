@@ -181,6 +181,10 @@ impl Transport for TcpTransport {
         self.refusals.active()
     }
 
+    fn recently_refused(&self) -> Vec<NodeId> {
+        self.refusals.recent()
+    }
+
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.flush_and_stop())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use ring::digest::{SHA256, digest};
@@ -13,6 +14,7 @@ use super::journal::Tails;
 use super::{ObjectStore, probe, store_unusable};
 use crate::backup::manifest::{Manifest, ShardEntry};
 use crate::backup::{Backup, BackupError};
+use crate::clock;
 use crate::raft::Entries;
 use crate::types::ShardId;
 
@@ -20,6 +22,11 @@ const CONCURRENT_PARTS: usize = 4;
 
 /// How often in a row a running cluster may replace what is being read or written.
 const CONFLICTS_MAX: usize = 20;
+
+/// How long a running cluster may take to notice another's index and to write its own: an
+/// election, and two rounds of the continuous backup.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(7);
+const WRITER_POLL: Duration = Duration::from_millis(500);
 
 /// Verifies the backup in `store` and writes it to the empty directory `dir`. A restore of the
 /// result records its epoch in the store. Blocks while it writes files.
@@ -63,7 +70,15 @@ pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup,
     let mut annex = metadata.annex;
     annex.audit = files.remove(&ShardId::META.0).filter(|file| file.records > 0);
     let (at, restored, constants) = (index.at, index.restored, metadata.constants);
-    backup.keep(Manifest { at, restored, shards: files, constants, annex, ..first })?;
+    backup.keep(Manifest {
+        at,
+        restored,
+        shards: files,
+        constants,
+        annex,
+        databases: metadata.databases,
+        ..first
+    })?;
     backup.source = Some(store);
     Ok(backup)
 }
@@ -106,17 +121,48 @@ pub(in crate::backup) async fn note_restore(
     backup: &Backup,
     least: u8,
 ) -> Result<(u8, bool), BackupError> {
+    let next_epoch = |last: u8| Some(least.max(last.checked_add(1)?));
+    let index = commit_copy(store, next_epoch).await?;
+    Ok((index.restored, index.at != backup.at()))
+}
+
+/// Whether a cluster still backs up to the store that `backup` was downloaded from.
+///
+/// An idle cluster writes only once a minute, but it answers another's index with its own in its
+/// next round. This therefore commits a copy of the index, and watches for that answer.
+pub(in crate::backup) async fn has_writer(
+    store: &dyn ObjectStore,
+    backup: &Backup,
+) -> Result<bool, BackupError> {
+    let mut index = newest(store).await?.1;
+    if index.at == backup.at() {
+        index = commit_copy(store, Some).await?;
+    }
+
+    let deadline = clock::now() + WRITER_TIMEOUT;
+    while index.at == backup.at() && clock::now() < deadline {
+        tokio::time::sleep(WRITER_POLL).await;
+        index = newest(store).await?.1;
+    }
+    Ok(index.at != backup.at())
+}
+
+/// Commits the newest index again, after passing the last restore's epoch through `epoch`.
+async fn commit_copy(
+    store: &dyn ObjectStore,
+    epoch: impl Fn(u8) -> Option<u8>,
+) -> Result<Index, BackupError> {
     probe(store).await?;
     for _ in 0..CONFLICTS_MAX {
         let (number, mut index, metadata) = newest(store).await?;
         // The cluster that writes the backup may run an earlier release.
         let encoding = index.encoding();
-        index.restored = least.max(index.restored.checked_add(1).ok_or(BackupError::Epochs)?);
+        index.restored = epoch(index.restored).ok_or(BackupError::Epochs)?;
         // The copy has a random name, which tells this index from that of a simultaneous restore.
         index.garbage.insert(index.metadata.name());
         index.metadata = Part::put(store, number, metadata.encode()).await?;
         if index.commit(store, number + 1, encoding).await?.is_some() {
-            return Ok((index.restored, index.at != backup.at()));
+            return Ok(index);
         }
     }
     Err(store_unusable(store, "in use by another process"))

@@ -57,6 +57,8 @@ pub(super) async fn check_for_predecessor(
         }
         newest => newest?.is_some() || is_backup_directory(store).await?,
     };
+    // The location may be empty because it was lost together with this node's disk.
+    let has_backup = has_backup || client.control().status.former_peer().is_some();
     let change = HoldChange::Checked { node, has_backup };
     let changed = client.change_hold(change, clock::now() + METADATA_TIMEOUT).await;
     changed.map(drop).map_err(of(ShardId::META))

@@ -59,6 +59,7 @@ pub struct Host {
     records: MemoryEngine,
     slowness: Arc<AtomicU32>,
     promises: Promises,
+    allows_log_reversion: bool,
     running: Option<Running>,
 }
 
@@ -86,6 +87,7 @@ impl Host {
             records: MemoryEngine::default(),
             slowness: Arc::new(AtomicU32::new(1)),
             promises: Promises::default(),
+            allows_log_reversion: false,
             running: None,
         }
     }
@@ -111,12 +113,19 @@ impl Host {
         self.promises.lock().expect("nothing panics while it holds them").clone()
     }
 
+    /// Lets later processes resend entries that a follower has acknowledged and lost, as real ones
+    /// do. By default, such a loss is a bug and panics.
+    pub fn allow_log_reversion(&mut self) {
+        self.allows_log_reversion = true;
+    }
+
     /// Starts a node process on the existing disk.
     ///
     /// # Errors
     /// See [`StartError`]. Also fails if the power is cut during startup.
     pub async fn start(&mut self) -> Result<(), StartError> {
         let machine = Machine::new(self.random.random(), self.clock.clone(), self.promises.clone());
+        machine.set_allows_log_reversion(self.allows_log_reversion);
         let site = Site {
             machine: machine.clone(),
             config: self.config.clone(),
@@ -306,6 +315,7 @@ async fn write(
         driver.wanted().await;
         let took = Duration::from_micros(random::rng().random_range(sync_us.clone()));
         tokio::time::sleep(took * slowness.load(Ordering::Relaxed)).await;
+        machine.disk_responds().await;
         let goes_on = driver.step();
         if disk.is_halted() {
             return machine.end();

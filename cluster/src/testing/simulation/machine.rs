@@ -1,7 +1,7 @@
 //! A simulated machine: a seeded random generator and tasks that pause and stop together.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,6 +11,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng, TryRng};
 use tokio::task::{AbortHandle, JoinHandle};
+use tokio::time::Instant;
 
 use crate::clock::{Clock, SimulatedClock};
 use crate::types::ShardId;
@@ -61,6 +62,10 @@ struct State {
     is_paused: bool,
     /// The tasks to wake on resume.
     waiting: Vec<Waker>,
+    disk_stalled_until: Option<Instant>,
+    allows_log_reversion: bool,
+    /// The replicas that the node is yet to empty.
+    rebuilds: BTreeSet<ShardId>,
 }
 
 /// A task of a machine.
@@ -155,6 +160,41 @@ impl Machine {
         waiting.into_iter().for_each(Waker::wake);
     }
 
+    /// Makes every write and sync of the log hang for the next `duration`.
+    pub fn stall_disk(&self, duration: Duration) {
+        self.lock().disk_stalled_until = Some(Instant::now() + duration);
+    }
+
+    /// Waits for the end of a disk stall, if there is one.
+    pub(super) async fn disk_responds(&self) {
+        let until = self.lock().disk_stalled_until.take();
+        if let Some(until) = until {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+
+    pub(super) fn set_allows_log_reversion(&self, allows: bool) {
+        self.lock().allows_log_reversion = allows;
+    }
+
+    pub(crate) fn allows_log_reversion(&self) -> bool {
+        self.lock().allows_log_reversion
+    }
+
+    /// Has the node empty a replica in place, as if a majority had outvoted its records.
+    pub fn request_rebuild(&self, shard: ShardId) {
+        self.lock().rebuilds.insert(shard);
+    }
+
+    /// Whether the node has yet to begin a requested rebuild.
+    pub fn awaits_rebuild(&self) -> bool {
+        !self.lock().rebuilds.is_empty()
+    }
+
+    pub(crate) fn take_rebuild(&self, shard: ShardId) -> bool {
+        self.lock().rebuilds.remove(&shard)
+    }
+
     /// Whether tasks may be polled. While paused, registers `waker` to be woken on resume.
     fn may_run(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
@@ -220,7 +260,7 @@ impl TryRng for MachineRng {
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
