@@ -17,9 +17,12 @@ mod execution_slots;
 pub(crate) mod grant_proof;
 mod headers;
 mod live_stream;
+mod loops;
 pub mod metrics;
+mod open_requests;
 mod passthrough;
 mod pipeline;
+mod prefix;
 mod prepare;
 mod refresh;
 mod request;
@@ -48,6 +51,7 @@ use http::HeaderMap;
 use tokio::sync::Semaphore;
 
 use execution_slots::{EXECUTIONS_MAX, ExecutionSlots};
+use open_requests::OpenRequests;
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
@@ -76,6 +80,7 @@ const EXECUTIONS: LatencyLimit = LatencyLimit {
 struct Resources {
     upstreams: Arc<Upstreams>,
     executions: Arc<ExecutionSlots>,
+    open_requests: Arc<OpenRequests>,
     memory: BodyMemory,
     shadow: Arc<shadow::Shadow>,
     waiters: waiting::Waiters,
@@ -130,6 +135,7 @@ impl<B> Gateway<B> {
             upstreams,
             executions: Arc::new(ExecutionSlots::new()),
             memory,
+            open_requests: Arc::default(),
             shadow: Arc::default(),
             waiters: waiting::Waiters::default(),
             running_calls: cancellation::RunningCalls::default(),
@@ -195,6 +201,10 @@ impl<B> Gateway<B> {
         Router::new().fallback_service(
             any_service(without_policy(&self.shared.backend)).on_service(reads, self.router()),
         )
+    }
+
+    pub(crate) fn open_requests(&self) -> &OpenRequests {
+        &self.shared.resources.open_requests
     }
 
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this

@@ -117,6 +117,9 @@ impl Problem {
                 "the request may or may not have been executed; it will not run again until an \
                  operator resolves the key",
             ),
+            Outcome::JournalRequired => Self::journal_required(
+                "the claim declares no journal; give the worker or the middleware its journal option",
+            ),
             Outcome::OtherNaming { .. } => SubmitError::ConfigMismatch.into(),
             Outcome::Restoring => SubmitError::Restoring.into(),
             Outcome::Superseded => Self::unavailable("the key is under contention; retry later"),
@@ -152,6 +155,15 @@ impl Problem {
     /// Creates a retryable `shard-unavailable` problem.
     pub fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(Code::ShardUnavailable, detail).retry_after(UNAVAILABLE_RETRY)
+    }
+
+    /// A request cannot run, because the journal that it requires is missing. [`Code`] is frozen, so
+    /// the member `cause` tells this problem from others.
+    pub(crate) fn journal_required(why: &str) -> Self {
+        Self::new(Code::OutcomeUnknown, format!("this request requires a journal, but {why}"))
+            .with_status(StatusCode::SERVICE_UNAVAILABLE)
+            .member("cause", "journal-required")
+            .retry_after(MISMATCH_RETRY)
     }
 
     /// A claim failed after the key's record showed an earlier attempt of the same request.

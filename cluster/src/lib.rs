@@ -60,6 +60,7 @@ pub use crate::compat::root::*;
 pub mod internal {
     pub use crate::client::RecordClient;
     pub use crate::client::scan::ScanPage;
+    pub use crate::meta::databases::Acceptance;
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
 }
 

@@ -8,6 +8,7 @@
 mod annex;
 mod change;
 pub(crate) mod chunks;
+pub(crate) mod databases;
 mod extension;
 mod healing;
 mod history;

@@ -34,6 +34,12 @@ pub enum Cause {
     /// The request crashed its handler repeatedly, and is no longer resumed.
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<9, _>")]
     Crashing,
+    /// The handler has another database than the one to which the request is pinned.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    WrongDatabase,
+    /// The request requires a journal, and the API seems to have none for its route.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    JournalMissing,
 }
 
 impl Cause {
@@ -50,6 +56,8 @@ impl Cause {
         "incomplete",
         "blocked",
         "crashing",
+        "wrong_database",
+        "journal_missing",
         "unrecorded",
     ];
 
@@ -68,6 +76,8 @@ impl Cause {
             Self::Incomplete => "incomplete",
             Self::Blocked => "blocked",
             Self::Crashing => "crashing",
+            Self::WrongDatabase => "wrong_database",
+            Self::JournalMissing => "journal_missing",
         }
     }
 

@@ -112,6 +112,7 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
 fn assumptions(file: &Path) -> Option<Vec<String>> {
     let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
     let mut notes = policy.assumed_provider_periods();
+    notes.extend(policy.assumed_journals());
     notes.extend(refreshed_token(&policy, Rotation::Stable, "stable"));
     Some(notes)
 }

@@ -14,6 +14,7 @@ use http::request::Parts;
 
 use self::body::FieldKey;
 pub(super) use self::body::{BodyFacts, Buffered};
+use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::net::listener::validate;
@@ -108,6 +109,7 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
     policy.disabled.check_request(&head.method, head.uri.path())?;
     if entry != EntryPoint::Middleware {
         validate::method(&head.method)?;
+        prefix::refuse_reserved(head.uri.path())?;
         refuse_hidden(&head.headers, route.settings)?;
     }
 
@@ -138,6 +140,9 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
 
     // Only a protected request is authenticated, and only once its credential is unambiguous.
     validate::check_protected(head)?;
+    if entry != EntryPoint::Middleware && route.settings.requires_journal() {
+        prefix::check_prefixable(head)?;
+    }
     let Some(caller) = facts.caller.clone().transpose()? else { return Ok(Decision::NeedCaller) };
     reject_duplicate_content_type(&head.headers)?;
     // A former naming may accept a key that the active one rejects.

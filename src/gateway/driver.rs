@@ -97,6 +97,8 @@ struct Driver {
     is_retry: bool,
     /// The report in the latest marker.
     steps: Option<Box<Report>>,
+    /// Whether the latest response came from a replica that cannot run the request.
+    is_declined: bool,
     exchange: Exchange,
     /// The current upstream attempt.
     attempt: Option<Attempt>,
@@ -140,6 +142,7 @@ impl Job {
             refusal: None,
             is_retry: false,
             steps: None,
+            is_declined: false,
             exchange: Exchange::Idle,
             attempt: None,
             upstream_reply: None,
@@ -195,6 +198,8 @@ impl Driver {
                 self.attempt = Some(Attempt { fence, generation, attempt_no });
                 self.job.upstream.admit(attempt_no == 1 && !fresh);
                 let upstream = self.job.upstream.clone();
+                // Behind a TCP proxy, only a new connection can reach another replica.
+                let fresh = fresh || self.is_declined;
                 self.exchange = Exchange::Step(match (&self.operation, attempt_no) {
                     (Some(_), 1) => Box::pin(resend::connect_across_restart(upstream, fresh)),
                     (Some(_), 3..) => Box::pin(resend::connect_across_outage(upstream, fresh)),
@@ -316,6 +321,11 @@ impl Driver {
             self.measure(upstream_reply);
         }
         let response = match (reply, self.refusal.take()) {
+            (ClientResponse::OutcomeUnknown(_), _)
+                if let Some(problem) = self.missing_journal() =>
+            {
+                self.job.terms.render_problem(problem)
+            }
             (reply, _) if let Some(it) = self.promise(&reply) => self.job.terms.style.render(it),
             (ClientResponse::ShardUnavailable, _) if self.is_retry => {
                 self.job.terms.render_problem(Problem::retry_unavailable())

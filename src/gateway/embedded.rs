@@ -13,7 +13,7 @@ use http::{HeaderMap, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
 use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
-use protocol::internal::journal::{Marker, Progress};
+use protocol::internal::journal::{Expectation, Marker, Progress};
 use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
 use protocol::policy::{Effect, ResponseSource};
@@ -42,7 +42,7 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
-use crate::service::journal;
+use crate::service::journal::{self, Proof, ResumingOperation};
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
 use crate::service::traffic::{OperationTraffic, Traffic};
 
@@ -67,6 +67,8 @@ pub(crate) struct Incoming {
     /// The user that the application authenticated.
     pub(crate) caller: Option<String>,
     pub(crate) attempt: String,
+    /// The database of the application's journal, if it declares one.
+    pub(crate) journal_database: Option<String>,
     pub(crate) memory: BodyMemory,
     /// Whether the call is being served again after a policy change.
     pub(crate) is_retry: bool,
@@ -192,6 +194,7 @@ impl Incoming {
         let (route, origin) = (self.route(policy), Origin::of(&self.head.headers));
         let claim = ClaimBuilder::new(policy, &route, &record)
             .attempt(&self.attempt)
+            .proof(Proof::declared(self.journal_database.as_deref()))
             .origin(Some(&origin))
             .build(&store, subject.into_content())?;
         let key = record.upstream_key.take().expect("a request has an upstream key");
@@ -251,6 +254,12 @@ pub(crate) fn replay(
     response
 }
 
+/// Whether the operation stores the rejections of a request with this shape.
+pub(crate) fn stores_rejections(route: &RouteMatch<'_>, shape: RequestShape) -> bool {
+    let rules = route.effect_rules(CallerKind::Named, ResponseSource::Application);
+    rules.for_request(shape).stores_rejections()
+}
+
 /// An execution that has ended.
 pub(crate) struct Finished<'a> {
     pub(crate) route: RouteMatch<'a>,
@@ -260,8 +269,8 @@ pub(crate) struct Finished<'a> {
     pub(crate) shape: RequestShape,
     /// `None` if the application did not respond. The body is `None` if it was too large to buffer.
     pub(crate) response: Option<(response::Parts, Option<Bytes>)>,
-    /// See [`StorePolicy::continues_journal`].
-    pub(crate) continues_journal: Option<bool>,
+    /// See [`StorePolicy::journal`].
+    pub(crate) journal: Option<Expectation>,
     /// What the attempt showed about its journal.
     pub(crate) progress: Option<Progress>,
     pub(crate) steps: Option<Box<Report>>,
@@ -279,20 +288,32 @@ impl Finished<'_> {
     pub(crate) fn read_marker(
         &mut self,
         store: &Store,
-        reported: Option<Marker>,
+        reported: Option<&str>,
         memory: BodyMemory,
     ) {
+        let Some(expected) = &self.journal else { return };
         self.progress = match &self.response {
             Some((head, body)) => {
                 let policy = self.store_policy(memory);
-                self.steps =
-                    self.continues_journal.and_then(|_| policy.steps(head, body.as_deref()));
+                self.steps = policy.steps(head, body.as_deref());
                 policy.progress(head, body.as_deref())
             }
-            None => self.continues_journal.and(reported).map(Progress::Marked),
+            None => reported.map(|marker| expected.read(503, Some(marker))),
         };
-        if let (Some(_), Some(progress)) = (self.route.settings.resume, &self.progress) {
-            journal::observe(store, &self.route.settings.name, progress);
+        if let (Some(_), Some(progress)) = (self.route.settings.resume, &mut self.progress) {
+            ResumingOperation::named(&self.route.settings.name)
+                .observe(store, &self.name, expected, progress);
+        }
+    }
+
+    /// Whether the attempt has left its request to an operator.
+    pub(crate) fn is_blocked(&self, outcome: &Outcome) -> bool {
+        match &self.progress {
+            Some(Progress::Marked(Marker::Blocked(_))) => {
+                matches!(outcome, Outcome::Unknown { .. })
+            }
+            Some(Progress::Missed(_)) => *outcome == Outcome::Unknown { takeover: false },
+            _ => false,
         }
     }
 
@@ -326,7 +347,7 @@ impl Finished<'_> {
         let rules = self.route.effect_rules(CallerKind::Named, ResponseSource::Application);
         let mut policy =
             StorePolicy::new(self.route.settings, rules.for_request(self.shape), memory);
-        policy.continues_journal = self.continues_journal;
+        policy.journal.clone_from(&self.journal);
         policy
     }
 
@@ -351,9 +372,7 @@ impl Finished<'_> {
         if let Some(stored) = self.other_outcome(&decided) {
             return Delivery::Replaced(replay(operation, stored, now, traffic));
         }
-        if let (Some(Progress::Marked(Marker::Blocked(_))), Outcome::Unknown { .. }) =
-            (&self.progress, &decided.outcome)
-        {
+        if self.is_blocked(&decided.outcome) {
             let problem = options.traffic.failed(journal::blocked(options.indeterminate_status));
             return Delivery::Replaced(options.render_problem(problem));
         }

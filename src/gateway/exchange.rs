@@ -18,7 +18,7 @@ use super::live_stream::StreamWriter;
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
-use super::upstream::{Connection, Reply, SendError, Upstream};
+use super::upstream::{Connection, Prefixed, Reply, SendError, Upstream};
 use crate::net::body::budget::Reservation;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
@@ -159,6 +159,9 @@ pub(crate) fn send(
     waiting: ClientPresence,
 ) -> impl Future<Output = ExchangeEvent> + Send + 'static {
     let mut request = outgoing.under(attempt);
+    if store_policy.requires_journal() {
+        request.extensions_mut().insert(Prefixed);
+    }
     let call = store_policy.shape().finishes_in_body().then(|| Box::new(outgoing.clone()));
     let span = trace::upstream(&mut request);
     async move {
@@ -184,7 +187,10 @@ pub(crate) fn send(
             timer.forget();
         }
         match &progress {
-            ExchangeEvent::Answered(it) => report.responded(store_policy.status(it), it.effect),
+            ExchangeEvent::Answered(reply) => match replica_result(&store_policy, reply) {
+                Some((status, effect)) => report.responded(status, effect),
+                None => report.unsent(),
+            },
             ExchangeEvent::Unsent { .. } => report.unsent(),
             ExchangeEvent::Ready(_) | ExchangeEvent::Broken => drop(report),
         }
@@ -196,6 +202,18 @@ pub(crate) fn send(
         progress
     }
     .instrument(span)
+}
+
+/// How a response counts towards the ejection of its replica, if it does.
+fn replica_result(policy: &StorePolicy, reply: &UpstreamResponse) -> Option<(u16, Effect)> {
+    let status = policy.status(reply);
+    let progress =
+        policy.requires_journal().then(|| policy.progress(&reply.head, reply.body.whole()));
+    match progress.flatten() {
+        Some(progress) if progress.has_wrong_database() => None,
+        Some(progress) if progress.lacks_required_journal() => Some((500, Effect::Release)),
+        _ => Some((status, reply.effect)),
+    }
 }
 
 fn failed_send(error: SendError) -> ExchangeEvent {

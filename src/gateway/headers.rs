@@ -13,7 +13,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, response};
 use protocol::Fence;
 use protocol::derived::{derived_key, scoped_key};
-use protocol::internal::journal::Journal;
+use protocol::internal::journal::{Journal, is_marker};
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
@@ -178,13 +178,10 @@ fn replace_key(headers: &mut HeaderMap, brought_in: &[HeaderName], key: &str) {
     headers.insert(KEY, key);
 }
 
-/// Tells the handler which journal the attempt belongs to, if it has one.
-pub(super) fn set_journal(headers: &mut HeaderMap, journal: Option<&Journal>) {
-    let value = |it: &Journal| HeaderValue::try_from(wire::header(it)).expect("the value is ASCII");
-    match journal {
-        Some(journal) => headers.insert(JOURNAL, value(journal)),
-        None => headers.remove(JOURNAL),
-    };
+/// Tells the handler which journal the attempt belongs to. See [`wire::header`] for `stores`.
+pub(super) fn set_journal(headers: &mut HeaderMap, journal: &Journal, stores: bool) {
+    let value = HeaderValue::try_from(wire::header(journal, stores)).expect("the value is ASCII");
+    headers.insert(JOURNAL, value);
 }
 
 /// Removes `Idempotency-Journal` if any of its lines, in lower case, `is_ours`. Applications that
@@ -205,7 +202,7 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
     drop_connection_fields(&mut headers);
     remove_all(&mut headers, &NOT_FOR_CLIENTS);
     remove_journal_if(&mut headers, |value| {
-        value.contains("complete") || value.contains("blocked")
+        value.contains("complete") || value.contains("blocked") || is_marker(value)
     });
     drop_unclear_length(&mut headers);
     headers

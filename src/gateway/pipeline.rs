@@ -28,6 +28,7 @@ use futures_util::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
 use protocol::Millis;
+use protocol::internal::journal::Sender;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
@@ -41,7 +42,7 @@ use super::metrics::InFlight;
 use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
-use super::{Gateway, cors, grant_proof, live_stream, passthrough, request, shadow};
+use super::{Gateway, cors, grant_proof, live_stream, loops, passthrough, prefix, request, shadow};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
 use crate::net::body::budget::BodyMemory;
@@ -102,6 +103,9 @@ impl Gateway {
         let terms = &self.shared.terms;
         if let Some(terms) = terms.answer(policy, &head.method, head.uri.path(), &head.headers) {
             return Next::Respond(terms);
+        }
+        if let Err(problem) = loops::check(&head) {
+            return Next::Respond(problem.into_response());
         }
         let matched = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         request_log::note_route(&matched, &head.headers);
@@ -204,6 +208,7 @@ impl Gateway {
         admitted: Result<Identity, Problem>,
     ) -> Next {
         let operation = route.matched.settings;
+        let open = self.open_requests().begin();
         let receipt = request::key_receipt(&head.headers, operation);
         let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
         let recipient = route.recipient().connected(&head, headers::response_headers);
@@ -230,6 +235,7 @@ impl Gateway {
         if let Some((name, value)) = receipt {
             response.headers_mut().insert(name, value);
         }
+        open.end_with(response);
         next
     }
 
@@ -293,7 +299,7 @@ impl Gateway {
         (head, body): (&Parts, Bytes),
         Context { matched, client, .. }: Context<'_>,
         identity: &Identity,
-        (PreparedClaim { claim, input }, backend, key): Prepared,
+        (PreparedClaim { mut claim, input }, backend, key): Prepared,
         memory: BodyMemory,
     ) -> Job {
         let operation = matched.settings;
@@ -302,12 +308,19 @@ impl Gateway {
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let mut headers = headers::request_headers(&head.headers, &caller);
+        loops::mark(&mut headers, head);
         headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
         grpc::adapt_headers(&mut headers, operation.max_execution);
+        // The record may require a journal although the policy no longer does.
+        if let Some(sender) = claim.journal.as_mut().and_then(|journal| journal.sender.as_mut())
+            && prefix::check_prefixable(head).is_err()
+        {
+            *sender = Sender::Undeclared;
+        }
         let (method, target) = (head.method.clone(), request::target(head));
         Job {
             backend,
-            upstream: self.upstream_for(matched, identity, &headers),
+            upstream: self.upstream_for(matched, head, identity, &headers),
             claim,
             input,
             answer_within: operation.max_execution.plus(operation.lease),

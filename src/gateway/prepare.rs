@@ -27,6 +27,7 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
+use crate::service::journal::Proof;
 use crate::service::naming::{
     Caller, FormerInput, ForwardedKey, Located, Search, Subject, former_input, has_former_key,
 };
@@ -102,7 +103,7 @@ impl Gateway {
         offload::run(subject.bytes(), move || {
             let route = subject.settings(&policy)?;
             let builder = ClaimBuilder::new(&policy, &route, &record).origin(Some(&origin));
-            let claim = builder.build(&store, subject.into_content())?;
+            let claim = builder.proof(Proof::Prefix).build(&store, subject.into_content())?;
             Ok((claim, store, record.upstream_key.take().expect("a request has an upstream key")))
         })
         .await

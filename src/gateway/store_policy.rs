@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderName, response};
 use protocol::Millis;
 use protocol::internal::execution::Disposition;
-use protocol::internal::journal::Progress;
+use protocol::internal::journal::{Expectation, Progress};
 use protocol::internal::steps::Report;
 use protocol::policy::Effect;
 use protocol::response::{BodySummary, StoredBody, StoredHeader, StoredResponse};
@@ -44,8 +44,8 @@ pub(crate) struct StorePolicy {
     pub(crate) stream: Option<StreamWriter>,
     /// The budget for unstored responses larger than `max_snapshot`.
     pub(crate) memory: BodyMemory,
-    /// Whether another attempt may have begun the journal; `None` if the grant has no journal.
-    pub(crate) continues_journal: Option<bool>,
+    /// How to read the marker; `None` if the grant has no journal.
+    pub(crate) journal: Option<Expectation>,
 }
 
 impl StorePolicy {
@@ -63,7 +63,7 @@ impl StorePolicy {
             latency: None,
             stream: None,
             memory,
-            continues_journal: None,
+            journal: None,
         }
     }
 
@@ -79,7 +79,7 @@ impl StorePolicy {
             max_execution: Millis::new(0),
             latency: None,
             stream: None,
-            continues_journal: None,
+            journal: None,
             ..self.clone()
         }
     }
@@ -100,8 +100,8 @@ impl StorePolicy {
     ) -> Effect {
         let (status, headers) = (head.status.as_u16(), &head.headers);
         let response = ResponseParts { status, headers, body, attempt_no };
-        match self.continues_journal {
-            Some(is_continued) => self.rules.journaled(&response, is_continued).1,
+        match &self.journal {
+            Some(expected) => self.rules.journaled(&response, expected).1,
             None => self.rules.effect(&response),
         }
     }
@@ -116,7 +116,17 @@ impl StorePolicy {
     pub(crate) fn progress(&self, head: &response::Parts, body: Option<&[u8]>) -> Option<Progress> {
         let (status, headers) = (head.status.as_u16(), &head.headers);
         let response = ResponseParts { status, headers, body, attempt_no: 1 };
-        Some(self.rules.journaled(&response, self.continues_journal?).0)
+        Some(self.rules.journaled(&response, self.journal.as_ref()?).0)
+    }
+
+    /// Whether the grant's journal is required.
+    pub(super) fn requires_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|expected| expected.database.is_some())
+    }
+
+    /// See [`EffectRules::stores_rejections`].
+    pub(super) fn stores_rejections(&self) -> bool {
+        self.rules.stores_rejections()
     }
 
     /// What the response's marker reports about the steps.

@@ -17,13 +17,14 @@ mod reply;
 mod rewrite;
 mod send_guard;
 mod sender;
+mod source;
 mod streak;
 mod version;
 
 pub(crate) use balancer::Upstream;
 pub(crate) use dial::ConnectError;
-pub(crate) use failures::Protection;
 pub(crate) use pool::{Connection, SendError};
 pub(crate) use registry::Upstreams;
 pub(crate) use reply::Reply;
-pub(crate) use streak::Source;
+pub(crate) use rewrite::Prefixed;
+pub(crate) use source::{Protection, Source};

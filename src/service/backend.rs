@@ -19,6 +19,7 @@ use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
 use cluster::{Client, ShardDigest, SubmitError};
 use protocol::RecordName;
 use protocol::internal::Record;
+use protocol::internal::journal::Database;
 use protocol::internal::lineage::Handover;
 use protocol::naming::Qualifier;
 
@@ -147,6 +148,14 @@ impl Store {
         let client = self.client().filter(|_| self.supports(cluster::features::RELEASE_0_5));
         let Some(client) = client.map(RecordClient) else { return false };
         matches!(client.note_journal(operation, has, deadline).await, Ok(Ok(_)))
+    }
+
+    /// The database `id`, with the requests of a tenant's operation that may move to it.
+    pub(crate) fn database(&self, id: &str, operation: &str, tenant: &str) -> Database {
+        match self.client() {
+            Some(client) => RecordClient(client).database(id, operation, tenant),
+            None => Database { id: id.to_owned(), ..Database::default() },
+        }
     }
 
     /// The monotonic clock, for code that needs nothing else of the backend.

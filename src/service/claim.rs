@@ -11,6 +11,7 @@ use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};
 use super::details::{Details, NewDetails, Origin, UpstreamKey};
+use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, requires_match, shares_with_unverified};
 use crate::config::{Policy, RouteMatch};
@@ -33,6 +34,7 @@ pub(crate) struct ClaimBuilder<'a> {
     terms: RecordPolicy,
     origin: Option<&'a Origin>,
     may_resume: bool,
+    proof: Proof<'a>,
 }
 
 impl<'a> ClaimBuilder<'a> {
@@ -43,7 +45,17 @@ impl<'a> ClaimBuilder<'a> {
         record: &'a NamedRecord,
     ) -> Self {
         let (lease, terms) = (route.settings.lease, route.settings.record_policy());
-        Self { policy, route, record, attempt: None, lease, terms, origin: None, may_resume: true }
+        Self {
+            policy,
+            route,
+            record,
+            attempt: None,
+            lease,
+            terms,
+            origin: None,
+            may_resume: true,
+            proof: Proof::None,
+        }
     }
 
     /// Uses the caller's attempt id, so that a retried claim gets the same grant. The default is a
@@ -67,6 +79,11 @@ impl<'a> ClaimBuilder<'a> {
         Self { may_resume, ..self }
     }
 
+    /// Lets the claim's holder run a request that requires a journal.
+    pub(crate) fn proof(self, proof: Proof<'a>) -> Self {
+        Self { proof, ..self }
+    }
+
     /// Sets the identifiers of the call. A request ID in the claim's content takes precedence.
     pub(crate) fn origin(self, origin: Option<&'a Origin>) -> Self {
         Self { origin, ..self }
@@ -87,7 +104,7 @@ impl<'a> ClaimBuilder<'a> {
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
         let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
         let (policy, route, tenant) = (self.policy, self.route, &self.record.identity.tenant);
-        let journal = super::journal::claim(store, self.policy, self.route, &name)?;
+        let journal = super::journal::claim(store, self.policy, self.route, &name, self.proof)?;
         let journal = journal.filter(|_| self.may_resume);
         let input =
             input.routed_as(self.record.upstream_key.as_ref().map(|_| route.settings.clone()));
@@ -118,12 +135,20 @@ impl<'a> ClaimBuilder<'a> {
         // The first attempt may have had any spelling that the backup shows in use.
         let was_respelled =
             |route| self.policy.former.policies().iter().any(|it| it.was_respelled(route));
-        self.policy.precedents.of(settings).is_some()
-            && (*is_respelled
+        if self.policy.precedents.of(settings).is_none() {
+            return false;
+        }
+
+        let restored_in = store.with_quarantine(|quarantine, _| quarantine.epoch);
+        let is_since_restore = |boundary: Option<Fence>| boundary.map(Fence::epoch) >= restored_in;
+        if is_since_restore(self.policy.former.merged_at) {
+            return *is_respelled
                 || (!listed && path.is_some() && settings.is_key_scoped)
-                || settings.routes().any(was_respelled))
-            && self.policy.former.merged_at.map(|it| it.epoch())
-                >= store.with_quarantine(|it, _| it.epoch)
+                || settings.routes().any(was_respelled);
+        }
+        *is_respelled
+            && is_since_restore(self.policy.former.ranked_at)
+            && self.policy.routes.has_route_within_catch_all()
     }
 
     fn details(&self, content: &ClaimContent, name: &RecordName, store: &Store) -> Vec<u8> {

@@ -197,7 +197,8 @@ impl Encryption {
             | Command::Resolve { name, verdict: Verdict::Completed(response), .. } => {
                 (name, Some(response))
             }
-            Command::Report { name, steps: Some(report), .. } => {
+            Command::Report { name, steps: Some(report), .. }
+            | Command::Miss { name, steps: Some(report), .. } => {
                 return self.encrypt_values(name, report.opaque_values_mut());
             }
             Command::Steer { name, action: Steering::Decide(decision), .. } => {
@@ -208,6 +209,7 @@ impl Encryption {
             | Command::Renew { name, .. }
             | Command::Release { name, .. }
             | Command::Report { name, .. }
+            | Command::Miss { name, .. }
             | Command::Unknown { name, .. }
             | Command::Withdraw { name, .. }
             | Command::Forget { name, .. }

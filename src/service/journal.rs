@@ -1,12 +1,13 @@
 //! What every entry point does for an operation with `on_unknown = "resume"`.
 
+mod databases;
 mod operation;
 pub(crate) mod wire;
 
-use cluster::features::{ENVELOPES, RELEASE_0_5};
+use cluster::features::{ENVELOPES, RELEASE_0_5, RELEASE_0_6};
 use metrics::{counter, gauge};
 use protocol::internal::Command;
-use protocol::internal::journal::{JournalClaim, Marker, Progress};
+use protocol::internal::journal::{Journal, JournalClaim, Marker, Miss, Progress, Sender};
 use protocol::internal::steps::Report;
 use protocol::{Millis, RecordName, Timestamp};
 
@@ -14,7 +15,7 @@ pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
-use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, RESENDS};
+use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, KEPT_REJECTIONS, RESENDS};
 use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED_REQUESTS};
 
 /// `Retry-After` while a request waits for an operator. Only a retry can finish it afterwards.
@@ -22,6 +23,26 @@ const BLOCKED_RETRY: Millis = Millis::from_secs(60);
 
 /// The `marker` label of a success without one.
 const MISSING: &str = "missing";
+
+/// The label of a rejection by a replica that seems to lack a required journal.
+const REFUSED: &str = "refused";
+
+/// What shows that the holder of a claim would keep a required journal.
+#[derive(Clone, Copy)]
+pub(crate) enum Proof<'a> {
+    None,
+    /// A gateway puts the prefix before the request's path.
+    Prefix,
+    /// A worker or middleware names its journal's database.
+    Declaration(&'a str),
+}
+
+impl<'a> Proof<'a> {
+    /// The proof of a claim with this `journal_database`.
+    pub(crate) fn declared(database: Option<&'a str>) -> Self {
+        database.map_or(Self::None, Self::Declaration)
+    }
+}
 
 /// What a claim of `name` says about its journal; `None` unless the operation resumes.
 ///
@@ -33,11 +54,12 @@ pub(super) fn claim(
     policy: &Policy,
     route: &RouteMatch<'_>,
     name: &RecordName,
+    proof: Proof<'_>,
 ) -> Result<Option<Box<JournalClaim>>, Problem> {
     let (Some(resume), operation) = (route.settings.resume, route.settings) else {
         return Ok(None);
     };
-    if !store.supports(ENVELOPES) {
+    if !store.supports(if operation.requires_journal() { RELEASE_0_6 } else { ENVELOPES }) {
         return Err(Problem::unavailable(
             "the cluster cannot resume requests until every member is upgraded; nothing was \
              executed",
@@ -45,9 +67,21 @@ pub(super) fn claim(
     }
     // The hash of a plain name would let whoever reads a record guess a hidden key.
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
-    let has_journal =
-        ResumingOperation::named(&operation.name).with_state(store, |it| it.has_journal);
+    let shared = ResumingOperation::named(&operation.name);
+    let has_journal = shared.with_state(store, |state| state.has_journal);
     claim.is_suspended = has_journal == Some(false);
+    if store.supports(RELEASE_0_6) {
+        let tenant = name.tenant().unwrap_or_default();
+        let database = |id: &str| store.database(id, &operation.name, tenant);
+        // A request keeps its mode, so the record may need this even if the policy does not.
+        claim.sender = Some(match proof {
+            Proof::None => Sender::Undeclared,
+            Proof::Prefix => Sender::Gateway(database(&shared.databases.hint(tenant))),
+            Proof::Declaration(id) => Sender::Declared(database(id)),
+        });
+        claim.is_required = operation.requires_journal();
+        claim.has_shown_marker = has_journal == Some(true);
+    }
     claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
     if let Some(restored_at) = store.with_quarantine(|it, _| it.since) {
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
@@ -64,9 +98,18 @@ pub(crate) fn may_be_lost(store: &Store, operation: &OperationSettings) -> bool 
     operation.resume.is_some() && store.with_quarantine(|it, _| it.since).is_some_and(is_retained)
 }
 
-/// See [`ResumingOperation::observe`].
-pub(crate) fn observe(store: &Store, operation: &str, progress: &Progress) {
-    ResumingOperation::named(operation).observe(store, progress);
+/// Counts and logs the first attempt of a retry that continues a rejected request's journal.
+pub(crate) fn note_grant(store: &Store, operation: &str, name: &RecordName, journal: &Journal) {
+    if journal.is_revived && !journal.is_continued {
+        kept_rejections(operation).increment(1);
+        tracing::warn!(
+            operation,
+            log_id = store.log_id(name),
+            "a retry continues the journal of a rejected request, and finds its recorded steps; if \
+             nothing remains of them, call start_over() in the handler, or free the key with \
+             `oncegate records resolve --released --abandon`"
+        );
+    }
 }
 
 /// Adds the marker and its `steps` to a command that ends an attempt without storing a response.
@@ -76,14 +119,37 @@ pub(crate) fn reported(
     progress: Option<&Progress>,
     steps: Option<&Report>,
 ) -> Command {
-    let Some(marker) = progress.and_then(Progress::marker) else { return command };
+    let Some(progress) = progress else { return command };
+    let is_current = store.supports(RELEASE_0_6);
+    let steps = || {
+        let report = steps.filter(|_| store.supports(RELEASE_0_5))?;
+        Some(Box::new(Report { began: report.began.filter(|_| is_current), ..report.clone() }))
+    };
+    if let Progress::Missed(miss) = progress
+        && is_current
+    {
+        return match (command, *miss == Miss::Answered) {
+            (Command::Release { name, grant, .. }, true)
+            | (Command::Unknown { name, grant, .. }, false) => {
+                Command::Miss { name, grant, miss: miss.clone(), steps: steps() }
+            }
+            (command, _) => command,
+        };
+    }
+
+    let Some(marker) = progress.marker() else { return command };
     match (command, marker) {
         (Command::Release { name, grant, .. }, _)
         | (Command::Unknown { name, grant, .. }, Marker::Incomplete | Marker::Blocked(_)) => {
-            let keeps_journal =
-                progress == Some(&Progress::RejectedAfterEffects) && store.supports(RELEASE_0_5);
-            let steps = steps.filter(|_| store.supports(RELEASE_0_5)).cloned().map(Box::new);
-            Command::Report { name, grant, marker: marker.clone(), keeps_journal, steps }
+            Command::Report {
+                name,
+                grant,
+                marker: marker.clone(),
+                keeps_journal: *progress == Progress::RejectedAfterEffects
+                    && store.supports(RELEASE_0_5),
+                steps: steps(),
+                starts_over: *progress == Progress::StartsOver && is_current,
+            }
         }
         (command, _) => command,
     }
@@ -108,13 +174,16 @@ pub(crate) fn will_finish(span: Millis) -> Problem {
 /// Exports an operation's metrics at zero, so that an alert detects the first event.
 pub(super) fn register(operation: &str) {
     resends(operation).increment(0);
+    kept_rejections(operation).increment(0);
     for name in [STORED_REQUESTS, STORED_AGE] {
         gauge!(name, "operation" => operation.to_owned()).increment(0);
     }
     for result in ["finished", "failed"] {
         background_attempts(operation, result).increment(0);
     }
-    for marker in ["complete", "incomplete", "blocked", MISSING] {
+    for marker in
+        ["complete", "incomplete", "blocked", "not-begun", "wrong-database", REFUSED, MISSING]
+    {
         responses(operation, marker).increment(0);
     }
 }
@@ -125,6 +194,10 @@ pub(crate) fn background_attempts(operation: &str, result: &'static str) -> metr
 
 pub(crate) fn resends(operation: &str) -> metrics::Counter {
     counter!(RESENDS, "operation" => operation.to_owned())
+}
+
+fn kept_rejections(operation: &str) -> metrics::Counter {
+    counter!(KEPT_REJECTIONS, "operation" => operation.to_owned())
 }
 
 fn responses(operation: &str, marker: &'static str) -> metrics::Counter {

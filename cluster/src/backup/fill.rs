@@ -55,6 +55,7 @@ impl<'a> Fill<'a> {
         target.check_source(source, assume_same)?;
         merged.adopt_newer_policy(other.policy.as_ref(), &other.namings, &other.sets);
         merged.add_constants(&other.constants, &other.annex.sealed);
+        merged.databases.extend(other.databases.clone());
         merged.annex.audit = merged.annex.audit.or(other.annex.audit.clone());
         // A restore from the source may already have issued fences of that epoch.
         merged.restored = merged.restored.max(other.restored);

@@ -16,6 +16,7 @@ use super::origin::Origin;
 use super::{BackupError, failed, unusable};
 use crate::codec;
 use crate::codec::sealed::{SealedError, seal, unseal};
+use crate::meta::databases::SeenDatabases;
 use crate::meta::{Constants, MetaState, PolicyDocument, SealedConstants, ShardSet};
 use crate::raft::ShardState;
 use crate::types::ShardId;
@@ -53,6 +54,8 @@ pub(crate) struct Manifest {
     /// ones that the cluster was created with.
     pub(super) sets: Vec<ShardSet>,
     pub(super) annex: ManifestAnnex,
+    /// The databases in which requests with a required journal have run.
+    pub(super) databases: SeenDatabases,
 }
 
 /// What a backup holds of the [metadata's annex](crate::features::METADATA_ANNEX).
@@ -84,6 +87,7 @@ protocol::envelope! { struct Manifest {
     3 @ 8 => namings,
     4 @ 8 => sets,
     5 @ 8 => annex,
+    6 @ 10 => databases,
 }}
 
 protocol::envelope! { struct ManifestAnnex { sealed, audit } }
@@ -146,10 +150,11 @@ impl Manifest {
         self.policy.as_ref().map_or(0, |policy| policy.naming)
     }
 
-    /// Replaces the constants with the cluster's.
+    /// Replaces the constants and the databases with the cluster's.
     pub(super) fn set_constants(&mut self, state: &MetaState) {
         self.constants = state.summary.extension.constants.clone();
         self.annex.sealed = state.summary.annex.sealed.clone();
+        self.databases = state.summary.databases.seen.clone();
     }
 
     /// Adds the constants that are missing. A sealed one replaces its plain form.

@@ -107,6 +107,7 @@ fn copy(
     manifest.origin = manifest.origin.filter(|it| it.restored_from.is_some()).or(Some(origin));
     manifest.adopt_newer_policy(metadata.policy.as_ref(), &metadata.namings, &sets);
     manifest.constants.extend(metadata.summary.extension.constants.clone());
+    manifest.databases.extend(metadata.summary.databases.seen.clone());
     manifest.add_constants(&Default::default(), &metadata.summary.annex.sealed);
     copy_audit_log(wal, records, backup, &mut manifest.annex.audit)?;
     let mut progress = Progress::default();

@@ -18,6 +18,7 @@ use crate::codec::version_for;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
 use crate::features::{ENVELOPES, METADATA_ANNEX};
+use crate::meta::databases::DatabaseChange;
 use crate::meta::{Change, Hold, HoldChange, MetaCommand, StoredConstant};
 use crate::raft::ShardState;
 use crate::router::shard_commands::persist;
@@ -172,6 +173,7 @@ impl<'a> Restoration<'a> {
     ) -> Result<Progress, E> {
         self.restore_constants().await?;
         self.restore_annex().await?;
+        self.restore_databases().await?;
         self.await_confinement().await?;
         let all = self.backup.manifest.shards.values().filter(|_| !self.is_filled);
         let shards = all.map(|shard| self.fill(shard));
@@ -208,6 +210,23 @@ impl<'a> Restoration<'a> {
                 Err(error) => return Err(of(ShardId::META)(error)),
             }
         }
+    }
+
+    /// Restores the databases that have the journals of the requests which the backup lacks.
+    async fn restore_databases(&self) -> Result<(), BackupError> {
+        // One that appeared later may have replaced the database in which such a request ran.
+        let known_until = self.backup.coverage().known_until();
+        let mut databases = self.backup.manifest.databases.clone();
+        databases.retain(|_, seen_at| Some(*seen_at) <= known_until);
+        if databases.is_empty() {
+            return Ok(());
+        }
+
+        self.require_feature(crate::features::RELEASE_0_6).await?;
+        let command = MetaCommand::Databases(DatabaseChange::Restored(databases));
+        let stored = persist(soon(), |until| self.client.extend(0, command.clone(), until)).await;
+        let stored = stored.and_then(|outcome| outcome.map_err(|_| SubmitError::Lost));
+        stored.map(drop).map_err(of(ShardId::META))
     }
 
     /// Restores the sealed constants and the audit log. The commands are idempotent.

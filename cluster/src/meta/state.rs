@@ -9,6 +9,7 @@ use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::chunks::{self, ChunkId, Chunks, chunk_id};
+use super::databases::{DatabaseChange, Databases};
 use super::{
     Annex, AnnexChange, Change, Constants, Entry, Extension, History, Hold, HoldChange, Layout,
     LayoutChange, LayoutProposal, MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal,
@@ -53,6 +54,10 @@ pub(crate) enum MetaCommand {
         String,
         #[serde(serialize_with = "protocol::internal::envelope::since::<9, _, _>")] bool,
     ),
+    /// Changes what is known about the databases of required journals.
+    Databases(
+        #[serde(serialize_with = "protocol::internal::envelope::since::<10, _, _>")] DatabaseChange,
+    ),
 }
 
 /// A log entry of the meta group.
@@ -83,6 +88,7 @@ pub(crate) struct Summary {
     pub(crate) hold: Option<Hold>,
     /// Whether the handler of each operation was last seen to keep a journal.
     pub(crate) journals: BTreeMap<String, bool>,
+    pub(crate) databases: Databases,
 }
 
 protocol::envelope! { struct Summary {
@@ -95,6 +101,7 @@ protocol::envelope! { struct Summary {
     6 @ 8 => annex,
     7 @ 8 => hold,
     8 @ 9 => journals,
+    9 @ 10 => databases,
 }}
 
 impl From<Meta> for Summary {
@@ -110,6 +117,7 @@ impl From<Meta> for Summary {
             annex: Annex::default(),
             hold: None,
             journals: BTreeMap::new(),
+            databases: Databases::default(),
         }
     }
 }
@@ -245,12 +253,20 @@ impl MetaState {
             MetaCommand::Journal(operation, has_journal) => {
                 self.with_journal(operation, has_journal)
             }
+            MetaCommand::Databases(change) => self.with_databases(at, change),
             MetaCommand::Annex(change) => {
                 let mut summary = Summary::clone(&self.summary);
                 summary.apply_annex(base, change)?;
                 self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
             }
         }
+    }
+
+    fn with_databases(&self, at: Timestamp, change: DatabaseChange) -> Result<Self, Refusal> {
+        let mut summary = Summary::clone(&self.summary);
+        summary.databases.apply(at, change);
+        summary.meta.version += u64::from(summary.databases != self.summary.databases);
+        self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
     }
 
     fn with_journal(&self, operation: String, has_journal: bool) -> Result<Self, Refusal> {

@@ -6,7 +6,7 @@ use crate::cause::Cause;
 use crate::internal::RequestDigest;
 use crate::internal::annex::QuarantineRule;
 pub use crate::internal::evidence::ReleaseEvidence;
-use crate::internal::journal::{Journal, JournalClaim, Marker};
+use crate::internal::journal::{Journal, JournalClaim, Marker, Miss};
 use crate::internal::lineage::Handover;
 use crate::internal::record::{Record, RecordPolicy};
 pub use crate::internal::replay::Replay;
@@ -215,6 +215,19 @@ pub enum Command {
         keeps_journal: bool,
         /// What the marker says about the steps.
         steps: Option<Box<Report>>,
+        /// Whether nothing remains of the complete journal, even if it was revived.
+        starts_over: bool,
+    },
+    /// Ends an attempt whose response did not come from its journal, and gives up the grant.
+    Miss {
+        /// The record.
+        name: RecordName,
+        /// The holder's proof.
+        grant: Grant,
+        /// What the response showed.
+        miss: Miss,
+        /// The marker's report, which may say why the journal could not begin.
+        steps: Option<Box<Report>>,
     },
     /// Resumes, pauses or repairs a request with a journal. The outcome is `Resolved`.
     Steer {
@@ -253,6 +266,7 @@ impl Command {
             | Self::Postpone { name, .. }
             | Self::Unknown { name, .. }
             | Self::Report { name, .. }
+            | Self::Miss { name, .. }
             | Self::Steer { name, .. }
             | Self::Resolve { name, .. }
             | Self::Forget { name, .. }
@@ -289,7 +303,9 @@ impl Command {
             }
             Self::Restore { record, .. } => record.content_bytes(),
             Self::NoteAnswer { answer, .. } => answer.len(),
-            Self::Report { steps: Some(report), .. } => report.bytes(),
+            Self::Report { steps: Some(report), .. } | Self::Miss { steps: Some(report), .. } => {
+                report.bytes()
+            }
             Self::Steer { action: Steering::Decide(decision), .. } => decision.result.len(),
             _ => 0,
         }
@@ -492,4 +508,6 @@ pub enum Outcome {
     Nothing,
     /// A time-based transition was applied.
     Expired,
+    /// The request requires a journal, and the claim declares none.
+    JournalRequired,
 }

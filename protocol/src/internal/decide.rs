@@ -61,6 +61,7 @@
 //! A generation with a [journal](crate::internal::journal) is *over* at first and *indeterminate*
 //! later, and an admitted claim resumes it in either row. A [report](Command::Report) frees its
 //! key, leaves it to be resumed, or blocks it. An operator can [steer](Command::Steer) it.
+//! A [miss](Command::Miss) ends an attempt that did not reach its journal.
 //!
 //! # Operator commands
 //!
@@ -90,6 +91,7 @@ mod applied;
 mod claim;
 mod expire;
 mod hold;
+mod miss;
 mod operator;
 mod quarantine;
 mod restore;
@@ -162,8 +164,12 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
-        Command::Report { grant, marker, keeps_journal, steps, .. } => {
-            resume::report(context, row, grant, marker, *keeps_journal, steps.as_deref())
+        Command::Report { grant, marker, keeps_journal, steps, starts_over, .. } => {
+            let remains = resume::Remains::of(*keeps_journal, *starts_over);
+            resume::report(context, row, grant, marker, remains, steps.as_deref())
+        }
+        Command::Miss { grant, miss, steps, .. } => {
+            miss::end_attempt(context, row, grant, miss, steps.as_deref())
         }
         Command::Steer { fence, action, .. } => steer::steer(context, record, *fence, action),
         Command::Resolve { fence, verdict, by, reason, force, handover, .. } => {

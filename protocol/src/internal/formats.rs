@@ -44,6 +44,12 @@ envelope! { struct Journal {
     7 @ 9 => is_revived,
     8 @ 9 => crashes,
     13 @ 9 => steps,
+    14 @ 10 => pin,
+    15 @ 10 => began,
+    16 @ 10 => is_lost,
+    17 @ 10 => expects_marker,
+    18 @ 10 => unmarked_errors,
+    19 @ 10 => unmarked_at,
 }}
 
 envelope! { struct JournalClaim {
@@ -55,6 +61,9 @@ envelope! { struct JournalClaim {
     5 @ 9 => limits_crashes,
     6 @ 9 => request,
     7 @ 9 => is_background,
+    8 @ 10 => sender,
+    9 @ 10 => is_required,
+    10 @ 10 => has_shown_marker,
 }}
 
 envelope! { struct Claim {
@@ -89,10 +98,13 @@ envelope! { enum Command {
     11 @ 8 => Erase { name, generation },
     12 @ 8 => Withdraw { name, token },
     13 @ 8 => NoteAnswer { name, fence, answer },
-    14 @ 8 => Report { name, grant, marker; 1 @ 9 => keeps_journal, 2 @ 9 => steps },
+    14 @ 8 => Report {
+        name, grant, marker; 1 @ 9 => keeps_journal, 2 @ 9 => steps, 3 @ 10 => starts_over
+    },
     15 @ 9 => Correct { name, fence, response, by, reason },
     16 @ 9 => Postpone { name, fence, obstacle, retry_at },
     20 @ 9 => Steer { name, fence, action },
+    21 @ 10 => Miss { name, grant, miss; 1 @ 10 => steps },
 }}
 
 envelope! { enum Outcome {
@@ -119,4 +131,5 @@ envelope! { enum Outcome {
     20 @ 8 => Kept {},
     21 @ 8 => Nothing {},
     22 @ 8 => Expired {},
+    23 @ 10 => JournalRequired {},
 }}

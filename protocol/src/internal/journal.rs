@@ -4,11 +4,18 @@
 //! unknown outcome can be sent again. The cluster tells each attempt which journal it belongs to,
 //! and the handler's [`Marker`] tells the cluster whether that journal is finished.
 
+mod inferred;
+mod progress;
+mod required;
+
 use std::fmt;
 
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+pub use self::inferred::JournalEvidence;
+pub use self::progress::{Expectation, Miss, Progress};
+pub use self::required::{Database, PREFIX, Pin, Replacement, Sender, is_database_id};
 use crate::internal::record::{Retention, Watermark};
 use crate::internal::steps::Steps;
 use crate::internal::stored::StoredRequest;
@@ -22,6 +29,9 @@ pub const QUEUED_AFTER: Millis = Millis::from_secs(120);
 
 /// The number of crashes after which a request that is at fault waits for an operator.
 pub const CRASHES_MAX: u32 = 5;
+
+/// The number of [unmarked errors](Miss::UnmarkedError) after which a request is no longer resent.
+pub const UNMARKED_ERRORS_MAX: u32 = 3;
 
 /// The longest pause before the next attempt of a request with this many crashes, if it slows down.
 pub(crate) fn crash_pause(crashes: u32) -> Option<Millis> {
@@ -55,6 +65,12 @@ pub struct JournalClaim {
     pub request: Option<StoredRequest>,
     /// Whether this resend comes from the stored request, which must still be scheduled.
     pub is_background: bool,
+    /// Who would make the attempt. A shard applies the rules of feature version 10 only if it is set.
+    pub sender: Option<Sender>,
+    /// Whether a new request gets a required journal.
+    pub is_required: bool,
+    /// Whether the operation's latest response had a marker.
+    pub has_shown_marker: bool,
 }
 
 impl JournalClaim {
@@ -75,6 +91,9 @@ impl JournalClaim {
             limits_crashes: false,
             request: None,
             is_background: false,
+            sender: None,
+            is_required: false,
+            has_shown_marker: false,
         }
     }
 }
@@ -110,6 +129,18 @@ pub struct Journal {
     pub is_revived: bool,
     /// The handler's reports and the operators' decisions.
     pub steps: Steps,
+    /// The database of a required journal; `None` if the journal is not required.
+    pub pin: Option<Pin>,
+    /// The journal's own start time, once a report has shown that it has a step.
+    pub began: Option<Timestamp>,
+    /// Whether an operator has accepted a database that may lack steps.
+    pub is_lost: bool,
+    /// Whether the handler was known to keep a journal when an attempt was granted.
+    pub(crate) expects_marker: bool,
+    /// How many attempts have ended in an [unmarked error](Miss::UnmarkedError).
+    pub(crate) unmarked_errors: u32,
+    /// When the latest of them did, unless this request has had a marker since.
+    pub(crate) unmarked_at: Option<Timestamp>,
 }
 
 /// Why a request with a journal waits for an operator.
@@ -119,12 +150,34 @@ pub enum Stop {
     Blocked(Option<String>),
     /// An attempt may have run without this journal.
     Unjournaled,
+    /// Code that sent no marker may have run the request, while its journal may be open.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    Unmarked,
+    /// The handler succeeded before it began its journal, which may be open.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    NotBegun,
+    /// An attempt may have run in a database that no replica has any more.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    WrongDatabase,
 }
 
 impl Journal {
     /// Whether this cluster or a lost one may have made an attempt before the current one.
     pub const fn may_have_begun(&self) -> bool {
-        self.is_continued || self.is_restored
+        match &self.pin {
+            Some(pin) => pin.was_used_earlier() || self.is_restored,
+            None => self.is_continued || self.is_restored,
+        }
+    }
+
+    /// Whether the request is blocked because its database lacks steps that were reported.
+    pub fn is_behind(&self) -> bool {
+        self.is_blocked_because("behind")
+    }
+
+    pub(crate) fn is_blocked_because(&self, reason: &str) -> bool {
+        let reported = self.steps.report.as_ref().and_then(|report| report.reason.as_deref());
+        matches!(self.stop, Some(Stop::Blocked(_))) && reported == Some(reason)
     }
 
     /// The step on which the request is blocked.
@@ -134,6 +187,20 @@ impl Journal {
             _ => None,
         }
     }
+}
+
+/// The journal key of a record once operators have ended `ended` of its journals. It depends on
+/// nothing else, so that a restored cluster derives the same one.
+pub(crate) fn key_after(first: [u8; 16], ended: u32) -> [u8; 16] {
+    let mut key = first;
+    if ended > 0 {
+        let mut digest = Context::new(&SHA256);
+        digest.update(b"oncegate next journal key 1\0");
+        digest.update(&first);
+        digest.update(&ended.to_be_bytes());
+        key.copy_from_slice(&digest.finish().as_ref()[..16]);
+    }
+    key
 }
 
 impl fmt::Display for Journal {
@@ -171,18 +238,15 @@ pub enum Marker {
 impl Marker {
     /// Parses the header's value. Unknown parameters and an invalid step name are ignored.
     pub fn parse(value: &str) -> Option<Self> {
-        let (word, parameters) = value.split_once(';').unwrap_or((value, ""));
-        match word.trim() {
+        match word(value) {
             "complete" => Some(Self::Complete),
             "incomplete" => Some(Self::Incomplete),
-            "blocked" => Some(Self::Blocked(step(parameters).map(str::to_owned))),
+            "blocked" => {
+                let step = parameter(value, "step").filter(|name| is_step_name(name));
+                Some(Self::Blocked(step.map(str::to_owned)))
+            }
             _ => None,
         }
-    }
-
-    /// Whether the header's value reports that steps took effect before a rejection.
-    pub fn reports_effects(value: &str) -> bool {
-        value.split(';').skip(1).any(|parameter| parameter.trim() == "effects")
     }
 
     /// The value without its parameters.
@@ -204,77 +268,44 @@ impl fmt::Display for Marker {
     }
 }
 
-/// A step's name may contain `;`, but no quote.
-fn step(parameters: &str) -> Option<&str> {
-    let starts_parameter = |at: usize| at == 0 || parameters[..at].ends_with([';', ' ']);
-    let (at, prefix) = parameters.match_indices("step=\"").find(|it| starts_parameter(it.0))?;
-    let (name, _) = parameters[at + prefix.len()..].split_once('"')?;
-    is_step_name(name).then_some(name)
+/// A marker without its parameters.
+pub fn word(value: &str) -> &str {
+    value.split(';').next().unwrap_or_default().trim()
+}
+
+/// Whether a response header's value is a marker, including those of a required journal.
+pub fn is_marker(value: &str) -> bool {
+    matches!(
+        word(value),
+        "complete" | "incomplete" | "blocked" | "not-begun" | "wrong-database" | "refused"
+    )
+}
+
+/// The string that a request's or a response's header has as the parameter `name`.
+pub fn parameter<'a>(value: &'a str, name: &str) -> Option<&'a str> {
+    parameters(value)
+        .find_map(|text| text.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"'))
+}
+
+/// Whether a request's or a response's header has the flag `name`.
+pub fn has_flag(value: &str, name: &str) -> bool {
+    parameters(value).any(|text| text == name)
+}
+
+/// A string, such as a step's name, may contain `;`, but no quote.
+fn parameters(value: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let separates = move |character| {
+        is_quoted ^= character == '"';
+        character == ';' && !is_quoted
+    };
+    value.split(separates).skip(1).map(str::trim)
 }
 
 /// Whether `name` can name a step, and stand in a header's string as it is.
 pub fn is_step_name(name: &str) -> bool {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));
     is_plain && (1..=STEP_BYTES_MAX).contains(&name.len())
-}
-
-/// What a response shows about a request that has a journal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress {
-    /// The handler reported on its journal.
-    Marked(Marker),
-    /// The journal is complete and the response frees the key, but steps have taken effect. An
-    /// identical retry must find them.
-    RejectedAfterEffects,
-    /// The request succeeded without a marker, so its handler keeps no journal.
-    Unjournaled,
-    /// The only attempt was rejected before its journal began.
-    Rejected,
-    /// This attempt was rejected before its journal began, which says nothing about earlier ones.
-    Inconclusive,
-    /// The attempt failed in a way that may not last.
-    Failed,
-}
-
-impl Progress {
-    /// Whether a later attempt would make this response again from the journal, without an effect.
-    /// Only such a response may reach the client before it is stored.
-    pub const fn can_be_rebuilt(&self) -> bool {
-        matches!(self, Self::Marked(Marker::Complete))
-    }
-
-    /// Classifies a response. See [`Journal::may_have_begun`] for `is_continued`.
-    pub fn of(status: u16, marker: Option<Marker>, is_continued: bool) -> Self {
-        match (marker, status) {
-            (Some(Marker::Complete), 408 | 425 | 429 | 500..) => Self::Marked(Marker::Incomplete),
-            (Some(marker), _) => Self::Marked(marker),
-            (None, 200..300) => Self::Unjournaled,
-            (None, 408 | 500..) => Self::Failed,
-            (None, _) if !is_continued => Self::Rejected,
-            (None, 409 | 425 | 429) => Self::Failed,
-            (None, _) => Self::Inconclusive,
-        }
-    }
-
-    /// Whether the operation's ordinary rules store or release the response.
-    pub const fn is_outcome(&self) -> bool {
-        matches!(self.marker(), Some(Marker::Complete))
-            || matches!(self, Self::Unjournaled | Self::Rejected)
-    }
-
-    /// The handler's marker, if it sent one.
-    pub const fn marker(&self) -> Option<&Marker> {
-        match self {
-            Self::Marked(marker) => Some(marker),
-            Self::RejectedAfterEffects => Some(&Marker::Complete),
-            _ => None,
-        }
-    }
-
-    /// Whether sending the same bytes again may finish the request.
-    pub const fn invites_resend(&self) -> bool {
-        matches!(self, Self::Marked(Marker::Incomplete) | Self::Failed)
-    }
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@
 //! - A restored record under a former name grants nothing if another name of the request has a
 //!   later generation. If it is released, it gives up its name. *Prevents:* the backup also holds
 //!   the completed retry, and the request runs again.
+//! - A record counts the journals that operators have ended, and keeps that number for good.
+//!   *Prevents:* a later request continues an abandoned journal, which is never pruned.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +52,8 @@ pub struct Lineage {
     released: Vec<Identity>,
     /// The reconciler's summary of the API's latest answer. Opaque to the shard.
     answer: Vec<u8>,
+    /// How many open journals operators have ended under this name.
+    ended_journals: u32,
 }
 
 /// How other systems know a released request.
@@ -112,6 +116,24 @@ pub enum Handover {
     /// key, and stays in the indeterminate queue until a retry has finished it.
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<9, _>")]
     Queued,
+    /// An operator ends the request's journal, with either verdict, so that no request continues
+    /// it. A release is otherwise like `SameKey` or `NewKey`.
+    EndJournal {
+        /// Whether the derived key changes.
+        #[serde(serialize_with = "crate::internal::envelope::since::<10, _, _>")]
+        new_key: bool,
+    },
+}
+
+impl Handover {
+    /// Whether the request's retry gets another derived key.
+    pub const fn changes_key(self) -> bool {
+        matches!(self, Self::NewKey | Self::EndJournal { new_key: true })
+    }
+
+    pub(crate) const fn ends_journal(self) -> bool {
+        matches!(self, Self::EndJournal { .. })
+    }
 }
 
 envelope! { struct Lineage {
@@ -120,6 +142,7 @@ envelope! { struct Lineage {
     2 @ 8 => key_fence,
     3 @ 8 => released,
     4 @ 8 => answer,
+    5 @ 10 => ended_journals,
 }}
 
 envelope! { struct Identity { digest, operation, key_fence; 1 @ 8 => journal } }
@@ -166,6 +189,16 @@ impl Lineage {
         })
     }
 
+    /// Another request than that of `claim`, which was rejected after steps of its required journal
+    /// had taken effect.
+    pub(crate) fn rejection_against(&self, claim: &Claim) -> Option<&RequestDigest> {
+        let kept = self
+            .released
+            .iter()
+            .find(|identity| identity.rejection().is_some_and(Journal::is_required))?;
+        (!kept.is_of(&claim.print, claim.operation.as_deref())).then_some(&kept.digest)
+    }
+
     /// The first attempts show how an incident began, and the last ones how it ended.
     fn push(&mut self, attempt: Attempt) {
         if self.attempts.len() >= ATTEMPTS_MAX {
@@ -178,6 +211,11 @@ impl Lineage {
 }
 
 impl Identity {
+    /// The request's journal, if it was kept after a rejection.
+    fn rejection(&self) -> Option<&Journal> {
+        self.journal.as_deref().filter(|journal| journal.rejected_at.is_some())
+    }
+
     fn is_of(&self, digest: &RequestDigest, operation: Option<&str>) -> bool {
         self.digest.fingerprint == digest.fingerprint && self.operation.as_deref() == operation
     }
@@ -332,11 +370,15 @@ impl Generation {
         let identity = Identity {
             digest: self.print.erased(),
             operation: self.operation.clone(),
-            key_fence: (handover != Handover::NewKey).then(|| self.key_fence()),
-            journal: self
-                .journal
-                .clone()
-                .map(|it| Box::new(Journal { steps: Steps::default(), ..*it })),
+            key_fence: (!handover.changes_key()).then(|| self.key_fence()),
+            journal: self.journal.clone().filter(|_| !handover.ends_journal()).map(
+                |mut journal| {
+                    // Replicas of release 0.5.0, which has no `began`, keep nothing of the steps.
+                    journal.steps =
+                        journal.began.map_or_else(Steps::default, |_| journal.steps.outline());
+                    journal
+                },
+            ),
         };
         let root = self.named_at();
         let lineage = self.start_lineage();
@@ -368,16 +410,60 @@ impl Generation {
         ends.max().unwrap_or(Timestamp::ZERO)
     }
 
+    /// Whether the key is free, but a rejected request's retry would continue its journal.
+    pub fn keeps_rejection(&self) -> bool {
+        let mut released = self.lineage.iter().flat_map(|lineage| &lineage.released);
+        self.release.is_some() && released.any(|identity| identity.rejection().is_some())
+    }
+
+    /// Lets the retries of rejected requests start over.
+    pub(crate) fn without_rejections(mut self) -> Self {
+        let released = &mut self.start_lineage().released;
+        released.retain(|identity| identity.rejection().is_none());
+        if released.is_empty() { self.vacated() } else { self }
+    }
+
+    /// See [`key_after`](super::journal::key_after).
+    pub(crate) fn ended_journals(&self) -> u32 {
+        self.lineage.as_ref().map_or(0, |lineage| lineage.ended_journals)
+    }
+
+    /// Gives later requests another journal key, because nobody will finish this one's journal.
+    pub(crate) fn with_ended_journal(mut self) -> Self {
+        let Some(journal) = &self.journal else { return self };
+        // Such a journal belongs to a request of the lost cluster, whose retry must still find it.
+        let is_foreign = journal.is_restored && journal.is_blocked_because("reused");
+        if !is_foreign && !journal.has_run_nothing() {
+            let lineage = self.start_lineage();
+            lineage.ended_journals = lineage.ended_journals.saturating_add(1);
+        }
+        self
+    }
+
+    /// Reduces the lineage to its count of ended journals. With `keeps_name`, the key's next
+    /// request still starts under this name.
+    pub(crate) fn with_count_only(mut self, keeps_name: bool) -> Self {
+        let root = keeps_name.then(|| self.named_at());
+        let ended_journals = self.ended_journals();
+        self.lineage = Some(Box::new(Lineage { root, ended_journals, ..Lineage::default() }));
+        self
+    }
+
     /// Drops this request's identity, because the outcome of all its attempts is known.
     pub(crate) fn without_identity(mut self) -> Self {
         let Some(lineage) = &mut self.lineage else { return self };
         lineage.released.retain(|it| !it.is_of(&self.print, self.operation.as_deref()));
-        if lineage.released.is_empty() { self.vacated() } else { self }
+        if lineage.released.is_empty() && lineage.ended_journals == 0 {
+            self.vacated()
+        } else {
+            self
+        }
     }
 
     /// Makes this new generation the successor of `previous`, if that has anything to pass on.
     pub(crate) fn succeeding(mut self, previous: Option<&Generation>) -> Self {
-        let previous = previous.filter(|it| it.has_released_request());
+        let previous = previous
+            .filter(|previous| previous.has_released_request() || previous.ended_journals() > 0);
         let Some(mut lineage) = previous.and_then(|it| it.lineage.clone()) else { return self };
         let operation = self.operation.as_deref();
         let identity = lineage.released.iter().find(|it| it.is_of(&self.print, operation));

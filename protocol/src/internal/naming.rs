@@ -193,7 +193,7 @@ impl Qualifier {
                 let is_holder = record?.generation()?.holder == Some(claim.holder);
                 let is_claimable = standing(now, record) == RecordStatus::Claimable
                     || (standing(now, record) == RecordStatus::Indeterminate
-                        && record?.generation()?.is_resumable());
+                        && record?.generation()?.is_resumable_by(claim));
                 (is_claimable && !is_holder).then_some(Outcome::Indeterminate)
             }
             _ => None,

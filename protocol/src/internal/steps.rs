@@ -44,6 +44,8 @@ pub struct Report {
     pub reason: Option<String>,
     /// What became of the decision that the attempt carried.
     pub decision: Option<DecisionStatus>,
+    /// The journal's start time, if it has a step.
+    pub began: Option<Timestamp>,
 }
 
 /// One step of a report. Its words are those of `docs/reference/journal.md`, or newer ones.
@@ -123,6 +125,9 @@ pub enum Steering {
     Pause(String),
     /// Allows attempts again, which carry this decision.
     Decide(Box<StepDecision>),
+    /// Allows attempts in the database that the latest one met, although it may lack steps.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    Accept,
 }
 
 /// Why a record does not allow a [`Steering`].
@@ -144,6 +149,8 @@ pub enum Obstacle {
     OtherDecision,
     /// The call may be in flight until this time.
     Draining(Timestamp),
+    /// The request has met no database that lacks its steps.
+    NothingToAccept,
 }
 
 envelope! { struct Steps { report; 1 @ 9 => listed_by, 2 @ 9 => decision, 3 @ 9 => paused_by } }
@@ -156,6 +163,7 @@ envelope! { struct Report {
     4 @ 9 => message,
     5 @ 9 => reason,
     6 @ 9 => decision,
+    7 @ 10 => began,
 }}
 
 envelope! { struct Step {
@@ -179,6 +187,24 @@ impl Steps {
     /// The highest number of finished steps in any report.
     pub fn finished(&self) -> u32 {
         self.report.as_ref().map_or(0, |it| it.finished)
+    }
+
+    /// The steps that the journal must have although they have no result. A decision to run a step
+    /// again removes its row for a moment.
+    pub fn open(&self) -> impl Iterator<Item = &str> {
+        let repeated =
+            self.pending_decision().filter(|decision| decision.verdict == StepVerdict::Again);
+        let open = self.list().iter().filter(|step| step.state == "open");
+        open.map(|step| &*step.name)
+            .filter(move |name| repeated.is_none_or(|decision| decision.step != *name))
+    }
+
+    /// Only what shows that a journal is behind, without any value of the application.
+    pub(crate) fn outline(&self) -> Self {
+        let step = |name: &str| Step { name: name.into(), state: "open".into(), ..Step::default() };
+        let steps = Some(self.open().map(step).collect());
+        let report = Report { steps, finished: self.finished(), ..Report::default() };
+        Self { report: Some(Box::new(report)), ..Self::default() }
     }
 
     /// The decision that the next attempt carries.
@@ -270,6 +296,8 @@ impl Generation {
             return true;
         }
         match journal.stop {
+            _ if journal.is_lost => true,
+            _ if journal.has_run_nothing() => false,
             Some(Stop::Unjournaled) => false,
             // The journal is closed, or another request's.
             Some(Stop::Blocked(None)) if self.cause() == Cause::Blocked => false,

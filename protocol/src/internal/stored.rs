@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::cause::Cause;
 use crate::envelope;
 use crate::internal::command::Claim;
+pub use crate::internal::journal::JournalEvidence;
 use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::{Generation, Record, State};
 use crate::lease::HolderId;
@@ -123,17 +124,6 @@ impl Obstacle {
     }
 }
 
-/// Whether a background attempt would find the earlier ones in a journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JournalEvidence {
-    /// It would.
-    Shown,
-    /// The operation's next marker will show that.
-    Awaited,
-    /// An attempt may have run without one. A later marker may come from a newer handler.
-    Lacking,
-}
-
 impl StoredRequest {
     /// When background attempts end.
     pub const fn until(&self) -> Timestamp {
@@ -197,22 +187,6 @@ impl Generation {
         let is_rejected = matches!(self.cause(), Cause::UpstreamStatus(401 | 403));
         let passed = (now >= stored.until() && !stored.is_parked()).then_some(Obstacle::TimePassed);
         passed.or(stored.obstacle).or(is_rejected.then_some(Obstacle::CredentialRejected))
-    }
-
-    /// `has_journal` is what the operation's latest response has shown.
-    pub fn journal_evidence(&self, has_journal: Option<bool>) -> JournalEvidence {
-        let cause = self.cause();
-        let is_marked = matches!(cause, Cause::Incomplete | Cause::Blocked);
-        let is_woken = self.stored.as_ref().is_some_and(|it| it.is_woken);
-        let is_explained =
-            cause.is_crash() || matches!(cause, Cause::LeaseExpired | Cause::Timeout);
-        match has_journal {
-            Some(true) => JournalEvidence::Shown,
-            None if is_marked || is_woken => JournalEvidence::Shown,
-            None if is_explained => JournalEvidence::Awaited,
-            Some(false) if is_marked => JournalEvidence::Awaited,
-            None | Some(false) => JournalEvidence::Lacking,
-        }
     }
 
     /// Makes the stored request due at once, and starts its time again.

@@ -300,7 +300,7 @@ impl TryFrom<new::Command> for old::Command {
             new::Command::Steer { .. } | new::Command::Postpone { .. } => return Err(NoLegacyForm),
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
-            new::Command::NoteAnswer { .. } => return Err(NoLegacyForm),
+            new::Command::NoteAnswer { .. } | new::Command::Miss { .. } => return Err(NoLegacyForm),
             new::Command::Import(it) => Self::Import(boxed(*it)),
             new::Command::Restore { name, record } => {
                 Self::Restore { name, record: boxed(*record) }
@@ -346,6 +346,7 @@ impl From<new::Outcome> for old::Outcome {
             Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },
             Revised { revision }, Conflict, Kept, Nothing, Expired
         ] {
+            new::Outcome::JournalRequired => Self::Indeterminate,
             new::Outcome::Reused { stored } => Self::Reused { stored: boxed(*stored) },
             new::Outcome::Stale { record } => Self::Stale { record: record.map(|it| boxed(*it)) },
         })

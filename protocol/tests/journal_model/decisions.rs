@@ -216,7 +216,14 @@ impl World {
         };
         let report = Report { steps: Some(vec![step]), decision: it.status, ..Report::default() };
         let (name, grant, steps) = (name(0), it.grant, (!it.is_old).then(|| Box::new(report)));
-        self.cluster.apply(&Command::Report { name, grant, marker, keeps_journal: false, steps });
+        self.cluster.apply(&Command::Report {
+            name,
+            grant,
+            marker,
+            keeps_journal: false,
+            steps,
+            starts_over: false,
+        });
         Some(())
     }
 

@@ -218,7 +218,7 @@ impl World {
 
     fn schedule(&mut self, run: &Run) -> Option<()> {
         let listed = self.record.as_ref().filter(|it| it.awaits_attempt())?.generation()?.clone();
-        match listed.journal_evidence(self.has_journal(run)) {
+        match listed.journal_evidence(self.has_journal(run), protocol::Timestamp::MAX) {
             JournalEvidence::Lacking if run.has(Rule::UnjournaledStays) => {
                 return self.park(Obstacle::NoJournal);
             }
@@ -294,7 +294,14 @@ impl World {
             Some(false) if has_journal => {
                 let report = Report { steps: Some(vec![]), finished: 1, ..Report::default() };
                 let (marker, steps) = (Marker::Incomplete, Some(Box::new(report)));
-                self.apply(&Command::Report { name, grant, marker, keeps_journal: false, steps });
+                self.apply(&Command::Report {
+                    name,
+                    grant,
+                    marker,
+                    keeps_journal: false,
+                    steps,
+                    starts_over: false,
+                });
             }
             _ => {}
         }

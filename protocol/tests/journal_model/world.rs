@@ -204,9 +204,14 @@ impl World {
             progress if progress.is_outcome() && stores => {
                 Command::Complete { name, grant, response: response(status) }
             }
-            Progress::Marked(marker) => {
-                Command::Report { name, grant, marker, keeps_journal, steps: None }
-            }
+            Progress::Marked(marker) => Command::Report {
+                name,
+                grant,
+                marker,
+                keeps_journal,
+                steps: None,
+                starts_over: false,
+            },
             progress if progress.is_outcome() => {
                 Command::Release { name, grant, evidence: ReleaseEvidence::NotSent }
             }

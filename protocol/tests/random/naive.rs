@@ -63,6 +63,7 @@ impl Naive {
             | Command::Postpone { .. }
             | Command::NoteAnswer { .. }
             | Command::Steer { .. }
+            | Command::Miss { .. }
             | Command::Report { .. } => {
                 unreachable!("never generated")
             }

@@ -18,6 +18,7 @@ pub(crate) fn outcome(outcome: &Outcome) -> String {
         Outcome::Spent { grant } => format!("spent: {}", proof(grant)),
         Outcome::Superseded => "superseded: make a new copy".to_owned(),
         Outcome::OtherNaming { naming } => format!("named otherwise (naming {naming})"),
+        Outcome::JournalRequired => "journal required".to_owned(),
         Outcome::Restoring => "being restored".to_owned(),
         Outcome::Indeterminate => "indeterminate".to_owned(),
         Outcome::Forgetting { until } => format!("being forgotten until {}", time(*until)),

@@ -164,6 +164,7 @@ async fn build_import(
         lease: None,
         retention: None,
         on_unknown: None,
+        journal_database: None,
         request: body.request,
         payload: body.payload,
         fingerprint: body.fingerprint,

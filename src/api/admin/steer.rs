@@ -235,7 +235,7 @@ impl<'a> Found<'a> {
         let stored = self.record.generation().and_then(|it| it.stored.as_ref());
         let is_stored = stored.is_some_and(|it| it.is_kept());
         let (state, needs_retry) = match action {
-            Steering::Resume => ("resumed", !is_stored),
+            Steering::Resume | Steering::Accept => ("resumed", !is_stored),
             Steering::Pause(_) => ("paused", false),
             Steering::Decide(_) => ("decided", !is_stored),
         };
@@ -266,6 +266,7 @@ fn refusal(obstacle: Obstacle) -> Problem {
         Obstacle::Running => "attempts are still being made; pause the request first",
         Obstacle::Restored => "the steps are those of a backup; resume the request to update them",
         Obstacle::NotOpen => "the record has no open step with this name and start; read it again",
+        Obstacle::NothingToAccept => "the request has met no database that lacks its steps",
         Obstacle::NoKey => "this step has no provider key; decide \"again\" instead",
         Obstacle::OtherDecision => "the decision about another step awaits the next attempt",
         Obstacle::Draining(until) => &format!(

@@ -41,6 +41,9 @@ pub(in crate::api) struct ClaimBody<'a> {
     /// `fail_closed` opts out of takeover and of resuming.
     #[serde(borrow)]
     pub(in crate::api) on_unknown: Option<Cow<'a, str>>,
+    /// The identity of the journal's database, or `""` if it cannot be read. A request that
+    /// requires a journal is granted only with this field.
+    pub(in crate::api) journal_database: Option<String>,
     #[serde(borrow)]
     pub(in crate::api) request: Option<RequestBody<'a>>,
     /// Describes the work. Set exactly one of `payload`, `request` and `fingerprint`.

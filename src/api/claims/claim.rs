@@ -15,7 +15,7 @@ use protocol::{Millis, Timestamp};
 use super::body::{ClaimBody, duration};
 use super::outcome::{GrantResponse, ReplayBody};
 use super::pending::{ClaimOptions, PendingClaim, Recipient};
-use super::{Call, input, locate, outcome};
+use super::{Call, input, journal, locate, outcome};
 use crate::api::extract;
 use crate::api::{Api, json, metrics};
 use crate::config::{OperationSettings, ReplayMode, duration_text};
@@ -24,6 +24,7 @@ use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
+use crate::service::journal::{Proof, note_grant, wire};
 use crate::service::naming::{self, Located};
 use crate::service::policy::retry::Next;
 
@@ -105,7 +106,11 @@ pub(super) async fn decide(
             traffic.executed.increment(1);
             api.lease_stats.granted(grant.token, &operation, lease);
             let rest = remaining_lease(lease_until, now, started);
-            let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref());
+            let journal =
+                journal.inspect(|journal| note_grant(&store, &operation, pending.name(), journal));
+            // Only the worker itself releases its rejections.
+            let header = journal.map(|journal| wire::header(&journal, true));
+            let granted = outcome::granted(&grant, attempt_no, lease, rest, header);
             Ok(Claimed::Granted(granted, pending))
         }
         Outcome::Replay(retry) => {
@@ -131,6 +136,7 @@ struct ClaimTerms {
     lease: Option<String>,
     retention: Option<String>,
     on_unknown: Option<String>,
+    journal_database: Option<String>,
 }
 
 /// Applies the rate limit, validates a claim and finds its record.
@@ -154,6 +160,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
             .lease(requested.unwrap_or(operation.lease))
             .terms(terms(operation, &wanted)?)
             .may_resume(wanted.on_unknown.is_none())
+            .proof(Proof::declared(wanted.journal_database.as_deref()))
             .build(&store, subject.into_content())?;
         let (replay, indeterminate) = (operation.replay, operation.indeterminate_status);
         Ok(ClaimRequest {
@@ -176,6 +183,7 @@ fn parse(body: &[u8], reservation: Reservation) -> Result<(naming::Call, ClaimTe
         lease: body.lease.map(Cow::into_owned),
         retention: body.retention.map(Cow::into_owned),
         on_unknown: body.on_unknown.map(Cow::into_owned),
+        journal_database: journal::database(body.journal_database)?,
     };
     Ok((call, terms))
 }

@@ -9,7 +9,8 @@ use http::header::CONTENT_LOCATION;
 use protocol::RecordName;
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::journal::{Marker, Progress};
+use protocol::internal::journal::Progress;
+use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::naming::Qualifier;
 use protocol::record::REVISIONS_MAX;
@@ -25,7 +26,7 @@ use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
-use crate::service::journal::{observe, reported, wire};
+use crate::service::journal::{ResumingOperation, reported, wire};
 use crate::service::naming::{self, Located};
 use crate::service::submit;
 
@@ -79,19 +80,11 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
     let Some(response) = response else {
         return end_attempt(api, &call, target, grant, field.as_deref()).await;
     };
-    if target.matched.settings.resume.is_some() {
-        let status = journal::status(&response);
-        let progress = match journal::marker(field.as_deref())? {
-            Some(marker) => Some(Progress::of(status, Some(marker), true)),
-            None => {
-                journal::unmarked(&target.store, &target.name, grant, status, call.deadline).await?
-            }
-        };
-        progress.iter().for_each(|it| observe(&target.store, &target.matched.settings.name, it));
-        if progress.is_some_and(|it| !it.is_outcome()) {
-            end_attempt(api, &call, target, grant, None).await?;
-            return Err(journal::not_stored());
-        }
+    let progress =
+        target.progress(&call, grant, journal::status(&response), field.as_deref()).await?;
+    if progress.as_ref().is_some_and(|progress| !progress.is_outcome()) {
+        leave_unknown(api, &call, target, grant, progress, None).await?;
+        return Err(journal::not_stored());
     }
     let status = response.status;
     let command = Command::Complete { name: target.name, grant, response };
@@ -122,7 +115,7 @@ fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
     let named = naming::Call::reference(&body.operation, &body.key, body.sub_account);
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
-    if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
+    if journal::is_unfinished(marker) {
         return Ok(Completion { named, grant, response: None, journal: body.journal });
     }
     let response = match (body.response, body.json) {
@@ -154,12 +147,15 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
-    if marker.as_ref().is_some_and(|it| *it != Marker::Complete) {
+    if journal::is_unfinished(marker) {
         let ended = end_attempt(&api, &call, target, grant, body.journal.as_deref()).await?;
         return Ok(outcome::rendered(&ended));
     }
     api.lease_stats.forget(&grant.token);
-    let progress = target.observed(marker);
+    let progress = match marker {
+        Some(_) => target.progress(&call, grant, 400, marker).await?,
+        None => None,
+    };
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
     let command = reported(&target.store, command, progress.as_ref(), None);
     let decided = submit(&api, &target.store, command, call.deadline).await?;
@@ -192,9 +188,22 @@ async fn end_attempt(
     grant: Grant,
     marker: Option<&str>,
 ) -> Result<StateResponse<'static>, Problem> {
-    let (marker, steps) = (journal::marker(marker)?, marker.and_then(wire::report));
+    let progress = match journal::marker(marker)? {
+        Some(_) => target.progress(call, grant, 503, marker).await?,
+        None => None,
+    };
+    leave_unknown(api, call, target, grant, progress, marker.and_then(wire::report)).await
+}
+
+async fn leave_unknown(
+    api: &Api,
+    call: &Call,
+    target: Target<'_>,
+    grant: Grant,
+    progress: Option<Progress>,
+    steps: Option<Box<Report>>,
+) -> Result<StateResponse<'static>, Problem> {
     api.lease_stats.forget(&grant.token);
-    let progress = target.observed(marker);
     let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
     let command = reported(&target.store, command, progress.as_ref(), steps.as_deref());
     let decided = submit(api, &target.store, command, call.deadline).await?;
@@ -254,10 +263,35 @@ struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Counts a marker, which has no effect unless the operation resumes.
-    fn observed(&self, marker: Option<Marker>) -> Option<Progress> {
-        let progress = self.matched.settings.resume.and(marker).map(Progress::Marked);
-        progress.inspect(|it| observe(&self.store, &self.matched.settings.name, it))
+    /// What the end of an attempt shows, if it has a journal and its operation resumes. `status` is
+    /// that of its response, or of one that would have the same effect.
+    async fn progress(
+        &self,
+        call: &Call,
+        grant: Grant,
+        status: u16,
+        marker: Option<&str>,
+    ) -> Result<Option<Progress>, Problem> {
+        let operation = self.matched.settings;
+        if operation.resume.is_none() {
+            return Ok(None);
+        }
+        let expected = match marker
+            .and_then(|marker| journal::implied_by(marker, operation.requires_journal()))
+        {
+            None => journal::expectation(&self.store, &self.name, grant, call.deadline).await?,
+            implied => implied,
+        };
+        Ok(expected.map(|expected| {
+            let mut progress = expected.read(status, marker);
+            ResumingOperation::named(&operation.name).observe(
+                &self.store,
+                &self.name,
+                &expected,
+                &mut progress,
+            );
+            progress
+        }))
     }
 
     async fn find(

@@ -5,8 +5,11 @@ use std::time::Instant;
 use http::HeaderMap;
 use protocol::command::Grant;
 use protocol::internal::Record;
-use protocol::internal::journal::{Marker, Progress};
+use protocol::internal::journal::{
+    Expectation, Marker, has_flag, is_database_id, is_marker, parameter, word,
+};
 use protocol::{RecordName, StoredResponse};
+use serde::{Deserialize, Serialize};
 
 use crate::gateway::grant_proof::GRANT;
 use crate::problem::{Code, Problem};
@@ -22,38 +25,109 @@ pub(super) fn status(response: &StoredResponse) -> u16 {
     if types.any(|it| it.value.starts_with(FINAL_ERROR)) { 400 } else { response.status }
 }
 
-/// Whether a gateway in front of the middleware expects a marker. This needs no proof, because the
-/// marker only describes the sender's own request, and is relayed without its report.
-pub(super) fn is_expected(request: &HeaderMap) -> bool {
-    request.contains_key(JOURNAL) && request.contains_key(GRANT)
+/// What a gateway in front of the middleware expects, if it holds another record. This needs no
+/// proof, because a marker only describes the sender's own request, and is relayed without its
+/// report.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Relay {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    relays_marker: bool,
+    /// The gateway's pin, if its record requires a journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    relayed_pin: Option<String>,
 }
 
-/// Adds `marker`, if any, to response headers.
-pub(super) fn relayed(mut headers: HeaderMap, marker: Option<Marker>) -> HeaderMap {
-    headers.extend(marker.and_then(|it| it.to_string().parse().ok()).map(|it| (JOURNAL, it)));
+impl Relay {
+    pub(super) fn of(request: &HeaderMap) -> Self {
+        let header = request.get(JOURNAL).filter(|_| request.contains_key(GRANT));
+        let required = header
+            .and_then(|value| value.to_str().ok())
+            .filter(|value| has_flag(value, "required"));
+        let pin = required.map(|value| parameter(value, "database").unwrap_or_default());
+        Self { relays_marker: header.is_some(), relayed_pin: pin.map(str::to_owned) }
+    }
+
+    /// Adds `marker`, if any, to response headers.
+    pub(super) fn marked(&self, headers: HeaderMap, marker: Option<&Marker>) -> HeaderMap {
+        match (marker.filter(|_| self.relays_marker), &self.relayed_pin) {
+            (Some(marker), Some(pin)) => {
+                with_marker(headers, &format!("{marker}; database=\"{pin}\""))
+            }
+            (Some(marker), None) => with_marker(headers, &marker.to_string()),
+            (None, _) => headers,
+        }
+    }
+
+    /// Whether the gateway stores no response without a marker.
+    pub(super) fn is_required(&self) -> bool {
+        self.relayed_pin.is_some()
+    }
+
+    /// The marker with which to turn the gateway's attempt away, unless it is pinned to the
+    /// `declared` database. The handler checks only the pin of the middleware's own record.
+    pub(super) fn mismatch(&self, declared: Option<&str>) -> Option<String> {
+        let pin = self.relayed_pin.as_deref()?;
+        match declared {
+            None => Some("refused; reason=\"route\"".to_owned()),
+            Some("") => Some("incomplete; unstarted".to_owned()),
+            Some(id) => (id != pin).then(|| format!("wrong-database; database=\"{id}\"")),
+        }
+    }
+}
+
+pub(super) fn with_marker(mut headers: HeaderMap, marker: &str) -> HeaderMap {
+    headers.extend(marker.parse().ok().map(|value| (JOURNAL, value)));
     headers
 }
 
-/// Parses the field `journal`.
-pub(super) fn marker(field: Option<&str>) -> Result<Option<Marker>, Problem> {
-    let invalid =
-        || Problem::invalid("\"journal\" must be complete, incomplete or blocked; step=\"NAME\"");
-    field.map(|text| Marker::parse(text).ok_or_else(invalid)).transpose()
+/// Validates the field `journal`.
+pub(super) fn marker(field: Option<&str>) -> Result<Option<&str>, Problem> {
+    if field.is_some_and(|text| !is_marker(text)) {
+        return Err(Problem::invalid(
+            "\"journal\" must be complete, incomplete, not-begun, wrong-database or blocked; \
+             step=\"NAME\"",
+        ));
+    }
+    Ok(field)
 }
 
-/// What a completion without a marker shows; `None` if its grant has no journal.
-pub(super) async fn unmarked(
+/// Whether a marker says that the attempt has no outcome, whatever its response.
+pub(super) fn is_unfinished(marker: Option<&str>) -> bool {
+    marker.is_some_and(|value| !matches!(word(value), "complete" | "not-begun"))
+}
+
+/// Validates the field `journal_database`.
+pub(super) fn database(field: Option<String>) -> Result<Option<String>, Problem> {
+    if field.as_ref().is_some_and(|id| !id.is_empty() && !is_database_id(id)) {
+        let detail = "\"journal_database\" must be at most 128 letters, digits and hyphens";
+        return Err(Problem::invalid(detail));
+    }
+    Ok(field)
+}
+
+/// How to read a marker that needs nothing from its record, which saves most completions a read.
+pub(super) fn implied_by(marker: &str, requires_journal: bool) -> Option<Expectation> {
+    let database = parameter(marker, "database").filter(|id| is_database_id(id)).map(str::to_owned);
+    let has_begun = Marker::parse(marker).is_some() && !has_flag(marker, "unstarted");
+    (has_begun && (database.is_some() || !requires_journal)).then_some(Expectation {
+        is_continued: true,
+        needs_complete: true,
+        database,
+    })
+}
+
+/// How to read the response to `grant`; `None` if it has no journal.
+pub(super) async fn expectation(
     store: &Store,
     name: &RecordName,
     grant: Grant,
-    status: u16,
     deadline: Instant,
-) -> Result<Option<Progress>, Problem> {
+) -> Result<Option<Expectation>, Problem> {
     let found = Box::pin(store.read(name, deadline)).await;
     let record = found.map_err(|error| Problem::from(error).may_have_executed())?.record;
-    let held = record.as_ref().and_then(Record::generation).filter(|it| it.fence == grant.fence);
-    let journal = held.and_then(|it| it.journal.as_ref());
-    Ok(journal.map(|it| Progress::of(status, None, it.may_have_begun())))
+    let held =
+        record.as_ref().and_then(Record::generation).filter(|held| held.fence == grant.fence);
+    Ok(held.and_then(|held| Some(held.journal.as_ref()?.expectation())))
 }
 
 /// The error for a completion whose response is not the request's outcome.

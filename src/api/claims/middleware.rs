@@ -11,10 +11,11 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 use protocol::Millis;
-use protocol::internal::journal::{Journal, Marker, Progress};
+use protocol::internal::journal::{Marker, Miss, Progress};
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 
 use super::claim::{check_attempt, lease, remaining_lease};
+use super::journal::Relay;
 use super::outcome::{self, RenewResponse, StateResponse, rendered};
 use super::pending::{ClaimOptions, PendingClaim};
 use super::{Call, grant, journal};
@@ -27,12 +28,12 @@ use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
-use crate::service::journal::{blocked, wire};
+use crate::service::journal::{blocked, note_grant, wire};
 use crate::service::policy::retry::Next;
 use host::Interpretation;
 use messages::{
-    Handle, HandleJournal, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant,
-    HttpReleaseBody, HttpRenewBody, HttpResponse, decode_body,
+    Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
+    HttpRenewBody, HttpResponse, decode_body,
 };
 use routing::Routing;
 
@@ -80,6 +81,7 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         service: call.identity.clone(),
         caller: body.caller.filter(|caller| !caller.is_empty()),
         attempt: body.attempt,
+        journal_database: journal::database(body.journal_database)?,
         memory: api.memory.for_tenant(&call.identity.tenant),
         is_retry: call.is_retry,
     });
@@ -101,9 +103,9 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         let response = HttpResponse::of(response, added).await?;
         return Err(problem.member("response", serde_json::json!(response)));
     }
-    let is_blocked = problem.code() == Code::OutcomeIndeterminate
-        && journal::is_expected(&incoming.head.headers);
-    let added = journal::relayed(added, is_blocked.then_some(Marker::Blocked(None)));
+    let is_blocked = problem.code() == Code::OutcomeIndeterminate;
+    let added = Relay::of(&incoming.head.headers)
+        .marked(added, is_blocked.then_some(&Marker::Blocked(None)));
     respond(&api, response, added).await
 }
 
@@ -131,8 +133,21 @@ async fn decide(
     let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
     let (now, sent) = (decided.basis.time, &incoming.head.headers);
-    let relays_marker = journal::is_expected(sent);
+    let relay = Relay::of(sent);
+    let header = |journal: &_| wire::header(journal, embedded::stores_rejections(route, shape));
     let (grant, attempt_no, rest, headers, journal) = match decided.outcome {
+        // Dropping the pending claim gives its grant back.
+        Outcome::Granted { .. }
+            if let Some(marker) = relay.mismatch(incoming.journal_database.as_deref()) =>
+        {
+            let problem = Problem::journal_required("the gateway has pinned another database");
+            return respond(
+                api,
+                problem.into_response(),
+                journal::with_marker(added.clone(), &marker),
+            )
+            .await;
+        }
         Outcome::Granted { grant, generation, attempt_no, lease_until, journal } => {
             host::yield_to(rival.filter(|_| attempt_no == 1), call).await?;
             api.lease_stats.granted(grant.token, &operation.name, lease);
@@ -146,13 +161,13 @@ async fn decide(
             let response = Recipient::new(operation.protocol, rpc_call).deliver(response).await;
             let mut response = Audience::of(sent).adapt(response);
             operation.echo.set_defaults(response.headers_mut());
-            let added = journal::relayed(added.clone(), relays_marker.then_some(Marker::Complete));
+            let added = relay.marked(added.clone(), Some(&Marker::Complete));
             return respond(api, response, added).await;
         }
         Outcome::InProgress { lease_until } => {
             let held = grant_proof::held_by_sender(&store, pending.name(), sent, call.deadline);
             if let Some(held) = held.await? {
-                return Ok(pass(added, held.journal.as_deref()));
+                return Ok(pass(added, held.journal.as_deref().map(header)));
             }
             return Err(api.lease_stats.in_progress(&operation.name, lease_until.since(now)));
         }
@@ -163,9 +178,12 @@ async fn decide(
     if rest > Millis::ZERO {
         pending.deliver();
     }
-    let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref());
-    let journal = HandleJournal::new(journal.as_deref(), relays_marker);
-    let handle = Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal };
+    let granted = outcome::granted(&grant, attempt_no, lease, rest, journal.as_deref().map(header));
+    let journal =
+        journal.inspect(|journal| note_grant(&store, &route.settings.name, &name, journal));
+    let journal = journal.map(|journal| journal.expectation());
+    let handle =
+        Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal, relay };
     Ok(json(StatusCode::CREATED, outcome::serialize(&HttpGrant::new(granted, &handle, &headers))))
 }
 
@@ -195,7 +213,7 @@ async fn refused(
 )]
 pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpCompleteBody { handle, response, journal: marker } = extract::body(&call.body)?;
-    let Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal } =
+    let Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal, relay } =
         Handle::decode(&handle, &api.policy, &call.identity)?;
     api.policy.disabled.check_operation(&operation)?;
     let route = api.policy.of_stored(&operation);
@@ -203,7 +221,6 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     // Like the gateway, treat a malformed response as none.
     let response = response.and_then(|it| it.head()).map(|head| (head, body));
     let length = response.as_ref().and_then(|(head, _)| head.headers.get(CONTENT_LENGTH).cloned());
-    let HandleJournal { is_continued: continues_journal, relays_marker } = journal;
     let mut finished = Finished {
         route,
         name,
@@ -211,7 +228,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         attempt_no,
         shape,
         response,
-        continues_journal,
+        journal,
         progress: None,
         steps: marker.as_deref().and_then(wire::report),
     };
@@ -219,13 +236,10 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
-    let marker = match (&finished.progress, &decided.outcome) {
-        // The response becomes a replay, or a server error that no marker can finish.
-        (_, Outcome::Stale { .. }) => Some(Marker::Complete),
-        (progress, _) => progress.as_ref().and_then(Progress::marker).cloned(),
-    };
-    let added =
-        journal::relayed(added.parse().unwrap_or_default(), marker.filter(|_| relays_marker));
+    let added = relay.marked(
+        added.parse().unwrap_or_default(),
+        relayed_marker(&finished, &decided.outcome, &relay),
+    );
     let recipient = Recipient::new(finished.route.settings.protocol, rpc_call.as_ref());
     let echo = &finished.route.settings.echo;
     match finished.delivery(decided, &api.traffic) {
@@ -239,6 +253,23 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
             echo.set_defaults(response.headers_mut());
             respond(&api, recipient.deliver(response).await, added).await
         }
+    }
+}
+
+/// The marker for a gateway in front that holds another record.
+fn relayed_marker<'a>(
+    finished: &'a Finished<'_>,
+    outcome: &Outcome,
+    relay: &Relay,
+) -> Option<&'a Marker> {
+    match (&finished.progress, outcome) {
+        // The response becomes a replay, or a server error that no marker can finish.
+        (_, Outcome::Stale { .. }) => Some(&Marker::Complete),
+        (Some(progress), _) if progress.marker().is_some() => progress.marker(),
+        _ if finished.is_blocked(outcome) => Some(&Marker::Blocked(None)),
+        // This record has seen every attempt that reached the handler.
+        (Some(Progress::Missed(Miss::Answered)), _) => Some(&Marker::Complete),
+        _ => relay.is_required().then_some(&Marker::Incomplete),
     }
 }
 
@@ -291,8 +322,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
 }
 
 /// Tells the middleware to use the application's own response.
-fn pass(headers: &HeaderMap, journal: Option<&Journal>) -> Response {
-    let journal = journal.map(wire::header);
+fn pass(headers: &HeaderMap, journal: Option<String>) -> Response {
     rendered(&HttpDecision::Pass { headers: HeaderLines::of(headers), journal })
 }
 

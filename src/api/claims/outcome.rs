@@ -3,7 +3,6 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use protocol::command::{Grant, Replay};
-use protocol::internal::journal::Journal;
 use protocol::internal::{CommandOutput, Outcome};
 use protocol::{Fence, Millis, Timestamp, Token};
 use serde::{Deserialize, Serialize};
@@ -13,7 +12,6 @@ use super::response::ResponseView;
 use crate::api::json;
 use crate::config::ReplayMode;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::journal::wire;
 use crate::service::replay::{self, EXPIRES, ReplayResponse};
 
 /// The right to execute.
@@ -77,7 +75,7 @@ pub(super) fn granted(
     attempt_no: u32,
     lease: Millis,
     rest: Millis,
-    journal: Option<&Journal>,
+    journal: Option<String>,
 ) -> GrantResponse {
     GrantResponse {
         state: "claimed",
@@ -86,7 +84,7 @@ pub(super) fn granted(
         attempt_no,
         lease_expires_in_ms: rest.get(),
         lease_ms: lease.get(),
-        journal: journal.map(wire::header),
+        journal,
     }
 }
 

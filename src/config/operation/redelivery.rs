@@ -15,6 +15,7 @@ pub(crate) struct Redelivery {
     /// The problems that the gateway and middleware send as 503. Workers read codes instead.
     unavailable: &'static [Code],
     stores_requests: bool,
+    resumes: bool,
 }
 
 impl Redelivery {
@@ -25,7 +26,11 @@ impl Redelivery {
             (true, true) => &[Code::BodyTimeout, Code::KeyInProgress],
             (true, false) => &[Code::BodyTimeout, Code::KeyInProgress, Code::OutcomeIndeterminate],
         };
-        Self { unavailable, stores_requests: section.has("resume_for") }
+        Self {
+            unavailable,
+            stores_requests: section.has("resume_for"),
+            resumes: section.is_text("on_unknown", "resume"),
+        }
     }
 
     /// The status that replaces the usual one of `code`, if any.
@@ -35,7 +40,10 @@ impl Redelivery {
 
     pub(crate) fn adapt(self, problem: Problem) -> Problem {
         let status = self.status(problem.code()).unwrap_or(problem.status());
-        let problem = if self.stores_requests { problem.may_be_stored() } else { problem };
+        // A process that is cut off may have missed the policy that added `resume_for`.
+        let is_cut_off = self.resumes && problem.code() == Code::ShardUnavailable;
+        let problem =
+            if self.stores_requests || is_cut_off { problem.may_be_stored() } else { problem };
         problem.with_status(status)
     }
 }

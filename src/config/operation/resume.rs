@@ -9,6 +9,7 @@ use super::{DOWNSTREAM_RETENTION, RETENTION_MAX, downstream};
 use crate::config::syntax::duration::duration_text;
 use crate::config::syntax::section::Section;
 use crate::config::{OperationSettings, Policy};
+use crate::protocols::Protocol;
 
 /// The largest body of a request that is stored. Each renewal of its lease rewrites its record.
 pub(crate) const STORED_BODY_MAX: usize = 256 << 10;
@@ -21,9 +22,37 @@ pub(crate) struct Resume {
     resume_for: Option<Millis>,
     /// Whether a stored request may finish after its token has expired.
     pub(crate) keeps_identity: bool,
+    /// Set by `journal = "required"`.
+    requires_journal: bool,
+}
+
+/// The settings that only `on_unknown = "resume"` allows.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    resume_for: Option<Millis>,
+    keeps_identity: bool,
+    requires_journal: bool,
 }
 
 impl OperationSettings {
+    /// Whether its new requests run only through a journal, in one database.
+    pub(crate) fn requires_journal(&self) -> bool {
+        self.resume.is_some_and(|resume| resume.requires_journal)
+    }
+
+    /// Whether the settings describe gRPC calls, whose paths are `/package.Service/Method`.
+    fn is_grpc(&self) -> bool {
+        let is_name = |name: &str| name.starts_with(|first: char| first.is_ascii_uppercase());
+        let names_method = |route: &str| match Vec::from_iter(route.split('/'))[..] {
+            [_, service, method] => {
+                let has_package = service.rsplit_once('.').is_some_and(|(_, name)| is_name(name));
+                has_package && (is_name(method) || method.starts_with('{'))
+            }
+            _ => false,
+        };
+        self.reads_protobuf() || self.routes().any(|route| names_method(&route.to_string()))
+    }
+
     /// For how long the cluster resends a request by itself, if it stores them.
     pub(crate) fn resume_for(&self) -> Option<Millis> {
         self.resume?.resume_for.filter(|_| self.is_enforced())
@@ -53,6 +82,21 @@ impl Policy {
         self.listed().filter_map(note).collect()
     }
 
+    /// Recommends `journal = "required"` for each operation that resumes and could have it.
+    pub(crate) fn assumed_journals(&self) -> impl Iterator<Item = String> {
+        let infers = |operation: &&OperationSettings| {
+            operation.resume.is_some() && !operation.requires_journal() && !operation.is_grpc()
+        };
+        self.listed().filter(infers).map(|operation| {
+            format!(
+                "{:?} assumes that every replica keeps its journal, in one database that loses \
+                 nothing; a rollback or a failover can repeat its effects. List its route in the \
+                 application's journal wrapper, and then set journal = \"required\"",
+                operation.name
+            )
+        })
+    }
+
     /// The names of the enforced operations that resume.
     pub(crate) fn resuming(&self) -> BTreeSet<String> {
         let resuming = self.listed().filter(|it| it.resume.is_some() && it.is_enforced());
@@ -60,25 +104,32 @@ impl Policy {
     }
 }
 
-/// Reads `resume_for` and `resume_auth`.
-pub(super) fn read_storage(section: &Section<'_>) -> (Option<Millis>, bool) {
+/// Reads `resume_for`, `resume_auth` and `journal`.
+pub(super) fn read_options(section: &Section<'_>) -> Options {
     let span = section.duration("resume_for", Millis::from_secs(1)..=RETENTION_MAX);
     let auth = section.choice("resume_auth", &[("each_attempt", false), ("first_attempt", true)]);
-    if span.is_some() && !section.is_text("on_unknown", "resume") {
-        let message = "belongs in an [[operation]] with on_unknown = \"resume\"";
-        section.wrong_value("resume_for", message);
+    let journal = section.choice("journal", &[("required", true)]);
+    for (setting, is_set) in [("resume_for", span.is_some()), ("journal", journal.is_some())] {
+        if is_set && !section.is_text("on_unknown", "resume") {
+            section
+                .wrong_value(setting, "belongs in an [[operation]] with on_unknown = \"resume\"");
+        }
     }
     if auth.is_some() && !section.has("resume_for") {
         section.wrong_value("resume_auth", "has no effect without \"resume_for\"");
     }
-    (span.map(|it| it.value), auth.is_some_and(|it| it.value))
+    Options {
+        resume_for: span.map(|span| span.value),
+        keeps_identity: auth.is_some_and(|auth| auth.value),
+        requires_journal: journal.is_some_and(|journal| journal.value),
+    }
 }
 
 /// Returns `None` unless the operation resumes. `operation` has all its other settings.
 pub(super) fn read(
     section: &Section<'_>,
     operation: &OperationSettings,
-    (resume_for, keeps_identity): (Option<Millis>, bool),
+    Options { resume_for, keeps_identity, requires_journal }: Options,
 ) -> Option<Resume> {
     if !section.is_text("on_unknown", "resume") {
         return None;
@@ -108,6 +159,31 @@ pub(super) fn read(
              false",
         );
     }
+    check_protocol(section, operation, requires_journal);
     let shortest = downstream(section)?.iter().map(|it| it.retention).min();
-    Some(Resume { provider: shortest.unwrap_or(DOWNSTREAM_RETENTION), resume_for, keeps_identity })
+    Some(Resume {
+        provider: shortest.unwrap_or(DOWNSTREAM_RETENTION),
+        resume_for,
+        keeps_identity,
+        requires_journal,
+    })
+}
+
+fn check_protocol(section: &Section<'_>, operation: &OperationSettings, requires_journal: bool) {
+    let label = &section.label;
+    if requires_journal && operation.is_grpc() {
+        let message = format!(
+            "{label}: \"journal\" = \"required\" puts a prefix before the path, which no gRPC \
+             server accepts; remove the setting"
+        );
+        section.findings.error(&section.place("journal"), "journal-grpc", message);
+    }
+    if operation.protocol != Protocol::Http {
+        let message = format!(
+            "{label}: this route serves many actions, and \"resume\" sends each of them again \
+             after a crash, so one without a journal can run twice; give the action that keeps a \
+             journal a route of its own"
+        );
+        section.findings.warn(&section.place("on_unknown"), "resume-shared-route", message);
+    }
 }

@@ -90,7 +90,7 @@ impl OperationSettings {
         let references = references::read(section);
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
         let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
-        let storage = resume::read_storage(section);
+        let resume_options = resume::read_options(section);
         let settings = Self {
             body_rules,
             echo,
@@ -114,7 +114,7 @@ impl OperationSettings {
             webhook: section.is_text("profile", WEBHOOK),
             protocol: profile::protocol(section),
         };
-        Some(Self { resume: resume::read(section, &settings, storage), ..settings })
+        Some(Self { resume: resume::read(section, &settings, resume_options), ..settings })
     }
 
     /// The value of `profile`.

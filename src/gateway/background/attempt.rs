@@ -167,7 +167,9 @@ impl Gateway {
             });
         }
         let operation = ResumingOperation::named(&route.settings.name);
-        match generation.journal_evidence(operation.with_state(store, |it| it.has_journal)) {
+        match operation.with_state(store, |state| {
+            generation.journal_evidence(state.has_journal, state.marked_at)
+        }) {
             JournalEvidence::Shown if self.shared.resources.upstreams.has(route.service) => Ok(()),
             JournalEvidence::Shown => Err(Refusal::Unavailable),
             JournalEvidence::Awaited => Err(Refusal::ForNow(Obstacle::NoJournal)),

@@ -9,7 +9,7 @@ use http::header::{DATE, RETRY_AFTER};
 use protocol::internal::Command;
 use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
 use protocol::internal::execution::{ClientResponse, Disposition, Event, UnknownCause, Upstream};
-use protocol::internal::journal::Progress;
+use protocol::internal::journal::{Miss, Progress};
 use protocol::{HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
 
@@ -83,10 +83,12 @@ impl Driver {
             ClientResponse::Unreachable { .. } => journal.is_continued,
             other => *other == ClientResponse::OutcomePending,
         };
-        let was_sent = journal.is_continued || self.job.store_policy.continues_journal.is_some();
-        let resumes =
-            self.operation.as_ref()?.with_state(&self.job.backend, |it| it.has_journal)?
-                && self.resender.progress().is_none_or(Progress::invites_resend);
+        let was_sent = journal.is_continued || self.job.store_policy.journal.is_some();
+        let has_journal =
+            self.operation.as_ref()?.with_state(&self.job.backend, |state| state.has_journal);
+        let resumes = (journal.is_required() || has_journal?)
+            && !self.resender.awaits_marker()
+            && self.resender.progress().is_none_or(Progress::invites_resend);
         (is_unfinished && was_sent && resumes).then(|| journal::will_finish(span))
     }
 
@@ -115,7 +117,9 @@ impl Driver {
         job.claim.holder = HolderId::of(b"resend", &rand::random::<[u8; 16]>());
         job.claim.token = Token::new(rand::random());
         job.outgoing.headers.insert(grant_proof::GRANT, grant_proof::of(&job.claim.token));
-        journal::resends(operation).increment(1);
+        if !self.resender.progress().is_some_and(Progress::has_wrong_database) {
+            journal::resends(operation).increment(1);
+        }
         self.is_retry = true;
         Input::Prepared(Some((seen, job.claim.holder, job.claim.token)))
     }
@@ -123,29 +127,85 @@ impl Driver {
     /// Adds the grant's journal, if it has one, to the request.
     pub(super) fn attach_journal(&mut self) {
         let Some(journal) = self.resender.journal() else { return };
-        self.job.store_policy.continues_journal = Some(journal.may_have_begun());
-        headers::set_journal(&mut self.job.outgoing.headers, Some(journal));
+        let job = &mut self.job;
+        if let Some(operation) = &job.resumes {
+            journal::note_grant(&job.backend, operation, &job.claim.name, journal);
+        }
+        job.store_policy.journal = Some(journal.expectation());
+        headers::set_journal(
+            &mut job.outgoing.headers,
+            journal,
+            job.store_policy.stores_rejections(),
+        );
+    }
+
+    /// The error for a request that has found no replica with its required journal.
+    pub(super) fn missing_journal(&self) -> Option<Problem> {
+        let why = match self.resender.progress()? {
+            Progress::Missed(Miss::Refused) => "the API's journal library refused it".to_owned(),
+            Progress::Missed(Miss::UnmarkedRejection(status)) => {
+                format!("the API responded with {status} and no sign of one")
+            }
+            _ => return None,
+        };
+        Some(Problem::journal_required(&format!("{why}; retry later with the same key")))
     }
 
     /// Converts a response to an event, with what it shows about the journal.
     pub(super) fn read_response(&mut self, reply: &UpstreamResponse) -> Input {
-        let (policy, store) = (&self.job.store_policy, &self.job.backend);
-        let (status, disposition) = (policy.status(reply), policy.disposition(reply));
+        let Job { store_policy: policy, backend: store, claim, .. } = &self.job;
+        let status = policy.status(reply);
+        let mut disposition = policy.disposition(reply);
         if let Disposition::Store(stored) = &disposition {
             self.job.terms.traffic.count_stored(stored.status);
         }
-        let response = Upstream::Answered { status, disposition };
         let progress = policy.progress(&reply.head, reply.body.whole());
-        let (Some(operation), Some(progress)) = (&self.operation, progress) else {
-            return Input::Attempt(Event::Upstream(response));
+        let (Some(operation), Some(expected), Some(mut progress)) =
+            (&self.operation, &policy.journal, progress)
+        else {
+            return Input::Attempt(Event::Upstream(Upstream::Answered { status, disposition }));
         };
-        operation.observe(store, &progress);
-        if !progress.is_outcome() {
-            self.steps = policy.steps(&reply.head, reply.body.whole());
+
+        // A release would drop a request that the cluster has promised to finish, and tell nobody.
+        let is_dropped =
+            progress == Progress::Missed(Miss::Answered) && disposition == Disposition::Retryable;
+        if is_dropped && claim.is_background() {
+            progress = Progress::Missed(Miss::NotBegun(status));
+            disposition = Disposition::Unknown;
         }
+        operation.observe(store, &claim.name, expected, &mut progress);
+        self.steps = match disposition {
+            Disposition::Store(_) => None,
+            _ => policy.steps(&reply.head, reply.body.whole()),
+        };
         let asked =
             progress.invites_resend().then(|| retry_after(&reply.head.headers, store.wall()));
-        Input::Response { response, progress, retry_after: asked.flatten().unwrap_or_default() }
+        let retry_after =
+            asked.flatten().filter(|_| !progress.has_wrong_database()).unwrap_or_default();
+        self.choose_replica(&mut progress);
+        Input::Response {
+            response: Upstream::Answered { status, disposition },
+            progress,
+            retry_after,
+        }
+    }
+
+    /// Directs the next attempt to a replica that may have the request's journal and database.
+    fn choose_replica(&mut self, progress: &mut Progress) {
+        let upstream = &mut self.job.upstream;
+        if let Progress::Missed(Miss::WrongDatabase { database, is_conclusive }) = progress {
+            self.is_declined =
+                !self.resender.journal().is_some_and(|journal| journal.may_move_to(database));
+            match self.is_declined {
+                true => *is_conclusive = upstream.note_declined(),
+                false => upstream.stay(),
+            }
+        } else {
+            self.is_declined = progress.lacks_required_journal();
+            if self.is_declined {
+                upstream.note_declined();
+            }
+        }
     }
 }
 

@@ -300,7 +300,7 @@ impl Kind {
             Command::Unknown { .. } => Self::Unknown,
             Command::Revise { .. } => Self::Revise,
             Command::Withdraw { .. } => Self::Withdraw,
-            Command::Report { .. } => Self::Report,
+            Command::Report { .. } | Command::Miss { .. } => Self::Report,
             other => panic!("a gateway never submits {other:?}"),
         }
     }

@@ -81,7 +81,7 @@ async fn effects(caller: &Caller, settings: &str, reply: Reply) -> [Effect; 3] {
     }
     let policy = super::policy(&text("enforce"));
     let finished = Finished {
-        continues_journal: None,
+        journal: None,
         progress: None,
         steps: None,
         shape: Default::default(),

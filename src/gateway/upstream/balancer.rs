@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
+use protocol::Millis;
+use protocol::lease::send_window;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::dial::{ConnectError, race};
-use super::failures::{Failures, Protection};
+use super::failures::Failures;
 use super::health_check;
 use super::pool::{Connection, Pool};
 use super::replica::Replica;
-use super::streak::Source;
+use super::source::{Protection, Source};
 use super::version::RequestKind;
 use crate::config::process::upstream::UpstreamSettings;
 
@@ -36,10 +38,16 @@ pub(crate) struct Upstream {
     pub(super) kind: RequestKind,
     pub(super) source: Source,
     pub(super) protection: Protection,
+    /// How long a request is kept out of the accept queue of a server that may only be busy.
+    accept_wait: Duration,
     /// Whether [`Self::admit`] has decided that this handle's request is not to be sent.
     pub(crate) is_refused: bool,
     /// The replica that had the previous attempt of this handle's request.
     avoided: Option<Arc<Replica>>,
+    /// Whether that replica should get the next attempt too.
+    stays: bool,
+    /// How often each replica has lacked the request's journal or database; empty until one has.
+    declined: Vec<u32>,
 }
 
 impl Upstream {
@@ -55,12 +63,15 @@ impl Upstream {
         Self {
             replicas: replicas.collect(),
             pool: Arc::clone(pool),
-            failures: Arc::new(Failures::new(service, settings.urls.len())),
+            failures: Arc::new(Failures::new(service)),
             kind: RequestKind::Plain,
             source: Source::default(),
             protection: Protection::Unprotected,
+            accept_wait: pool.timeouts.connect * 4 / 5,
             is_refused: false,
             avoided: None,
+            stays: false,
+            declined: Vec::new(),
         }
     }
 
@@ -72,6 +83,11 @@ impl Upstream {
     /// Sets whose failures this handle's request counts as, and is judged by.
     pub(crate) fn with_source(self, source: Source, protection: Protection) -> Self {
         Self { source, protection, ..self }
+    }
+
+    /// Makes this handle connect early enough for its request to be sent under this lease.
+    pub(crate) fn within_lease(self, lease: Millis) -> Self {
+        Self { accept_wait: self.accept_wait.min(send_window(lease).to_std() / 2), ..self }
     }
 
     /// Resolves once the replica of `connection` has stopped responding to health checks, and
@@ -94,6 +110,22 @@ impl Upstream {
     /// Makes this handle prefer every other healthy replica to that of `connection`.
     pub(crate) fn avoid(&mut self, connection: &Connection) {
         self.avoided = Some(Arc::clone(&connection.replica));
+        self.stays = false;
+    }
+
+    /// Sends the next attempt to the replica of the previous one, if that accepts a connection.
+    pub(crate) fn stay(&mut self) {
+        self.stays = true;
+    }
+
+    /// Notes that the replica of the previous attempt cannot run this request, so that all others
+    /// come first. Returns whether every replica has now declined.
+    pub(crate) fn note_declined(&mut self) -> bool {
+        self.declined.resize(self.replicas.len(), 0);
+        if let Some(replica) = &self.avoided {
+            self.declined[replica.index] += 1;
+        }
+        !self.declined.contains(&0)
     }
 
     /// A single replica with its own pool.
@@ -151,8 +183,15 @@ impl Upstream {
             let resend = avoided.map(|it| (!replica.health.is_healthy(), Arc::ptr_eq(it, replica)));
             (fails_checks, self.is_ejected(replica), resend, rank)
         });
+        if let Some(previous) = &self.avoided {
+            // The only replica with a request's database may be the one that has just failed.
+            ranked.sort_by_key(|replica| {
+                let is_chosen = self.stays && Arc::ptr_eq(previous, replica);
+                (!is_chosen, self.declined.get(replica.index))
+            });
+        }
         if let [first, _, ..] = &ranked[..] {
-            self.begin_trial(first);
+            first.health.begin_trial(self.source, self.protection);
         }
         ranked
     }
@@ -166,7 +205,9 @@ impl Upstream {
         }
         let ranked = self.ranked();
         let attempt = |index: usize| self.connect(&ranked[index], fresh, deadline);
-        let result = race(ranked.len(), FAILOVER_DELAY, deadline, attempt).await;
+        // Another replica gets its chance before a silent one is taken to be busy.
+        let delay = FAILOVER_DELAY.min(self.accept_wait / 2);
+        let result = race(ranked.len(), delay, deadline, attempt).await;
         let was_too_slow = |replica: &&Arc<Replica>| match &result {
             Ok(winner) => !Arc::ptr_eq(replica, &winner.replica),
             Err(error) => matches!(error, ConnectError::Timeout),
@@ -192,7 +233,10 @@ impl Upstream {
         let result = match idle {
             Some(connection) => Ok(connection),
             // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
-            None => Box::pin(self.pool.open_accepted(replica, self.kind, deadline)).await,
+            None => {
+                let send_by = deadline - (self.pool.timeouts.connect - self.accept_wait);
+                Box::pin(self.pool.open_accepted(replica, self.kind, send_by, deadline)).await
+            }
         };
         let mut connection = result.inspect_err(|error| match error {
             ConnectError::Exhausted => {}

@@ -2,10 +2,15 @@
 
 use http::header::{CONTENT_LOCATION, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Request, Uri};
+use protocol::internal::journal::PREFIX;
 
 use crate::config::normalize_path;
 use crate::config::policy::services::strip_path_prefix;
 use crate::config::process::upstream::{UpstreamHost, UpstreamSettings};
+
+/// The extension of a request that only a journal library may serve.
+#[derive(Clone, Copy)]
+pub(crate) struct Prefixed;
 
 pub(super) struct Rewrite {
     host: HeaderValue,
@@ -48,6 +53,10 @@ impl Rewrite {
         }
         if self.changes_path() && request.uri().path() != "*" {
             *request.uri_mut() = self.target(request.uri());
+        }
+        if request.extensions().get::<Prefixed>().is_some() {
+            let target = format!("{PREFIX}{}", request.uri());
+            *request.uri_mut() = target.parse().expect("the parts are valid, and short enough");
         }
     }
 
@@ -101,7 +110,7 @@ impl Rewrite {
 
 /// Whether a header names the client or a proxy, whichever hop added it.
 fn describes_route(name: &str) -> bool {
-    matches!(name, "forwarded" | "via" | "x-real-ip")
+    matches!(name, "forwarded" | "via" | "cdn-loop" | "x-real-ip")
         || ["x-forwarded-", "x-original-", "x-envoy-"].iter().any(|it| name.starts_with(it))
 }
 

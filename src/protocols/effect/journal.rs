@@ -1,21 +1,21 @@
 //! The effect of a response whose handler keeps a journal.
 
 use http::{HeaderMap, HeaderName};
-use protocol::internal::journal::{Marker, Progress};
-use protocol::policy::Effect;
+use protocol::internal::journal::{Expectation, Marker, Miss, Progress, has_flag, is_marker, word};
+use protocol::policy::{Effect, ResponseSource};
 
 use super::{EffectRules, ResponseParts, exact_rule};
+use crate::protocols::Protocol;
 
 /// Identifies the journal in a request, and carries the marker in a response.
 pub(crate) const JOURNAL: HeaderName = HeaderName::from_static("idempotency-journal");
 
 impl EffectRules {
-    /// What a response shows about the journal, and its effect on the key. `is_continued` tells
-    /// whether another attempt may have preceded this one.
+    /// What a response shows about the journal, and its effect on the key.
     pub(crate) fn journaled(
         &self,
         response: &ResponseParts<'_>,
-        is_continued: bool,
+        expected: &Expectation,
     ) -> (Progress, Effect) {
         // The marker, not the attempt's number, shows whether a 409 is the handler's own.
         let response = &ResponseParts { attempt_no: 1, ..*response };
@@ -23,7 +23,7 @@ impl EffectRules {
         let metadata = self.rpc_status(response).map(|it| it.metadata);
         let headers = metadata.as_ref().unwrap_or(response.headers);
         let marker = marker(headers);
-        let rules = match (&marker, self.verified.as_deref()) {
+        let rules = match (marker.and_then(Marker::parse), self.verified.as_deref()) {
             // The application has authenticated a caller whose journal it has finished.
             (Some(Marker::Complete), Some(verified)) => {
                 &Self { statuses: verified.clone(), ..self.clone() }
@@ -36,18 +36,53 @@ impl EffectRules {
             200..300 if effect != Effect::Store => 400,
             status => status,
         };
-        let progress = Progress::of(status, marker, is_continued);
-        // A journal takes a 2xx for a success, so its marker then says nothing about effects.
-        if (&progress, effect) == (&Progress::Marked(Marker::Complete), Effect::Release)
-            && (response.status < 300 || lines(headers).any(Marker::reports_effects))
-            && !rules.asks_for_release(response, status)
-        {
-            return (Progress::RejectedAfterEffects, effect);
-        }
+        let is_required = expected.database.is_some();
+        let is_from_proxy = self.source == ResponseSource::Proxy;
+        let progress = match expected.read(status, marker) {
+            Progress::Marked(Marker::Complete) if effect == Effect::Release => {
+                // A journal takes a 2xx for a success, and then says nothing about effects.
+                let has_effects =
+                    response.status < 300 || lines(headers).any(|line| has_flag(line, "effects"));
+                match rules.asks_for_release(response, status) {
+                    true => Progress::StartsOver,
+                    false if has_effects => Progress::RejectedAfterEffects,
+                    false => Progress::Marked(Marker::Complete),
+                }
+            }
+            // Whatever its body says, something has served the prefixed path.
+            Progress::Failed
+            | Progress::Missed(Miss::UnmarkedRejection(_) | Miss::UnmarkedError(_))
+                if is_required && response.status < 300 =>
+            {
+                Progress::Missed(Miss::UnmarkedSuccess(response.status))
+            }
+            Progress::Missed(Miss::UnmarkedError(_)) if is_required && is_from_proxy => {
+                Progress::Failed
+            }
+            // Where only a 2xx can be stored, a redirect may be a success that is not.
+            Progress::Rejected if effect == Effect::Unknown && status < 400 => {
+                Progress::Missed(Miss::UnmarkedError(status))
+            }
+            Progress::Missed(Miss::Answered) if effect == Effect::Unknown => {
+                Progress::Missed(Miss::NotBegun(status))
+            }
+            progress => progress,
+        };
         let may_be_rejection =
             progress == Progress::Unjournaled && self.depends_on_body(response.headers);
-        let is_outcome = progress.is_outcome() && !(is_continued && may_be_rejection);
+        let is_outcome = progress.is_outcome() && !(expected.is_continued && may_be_rejection);
         (progress, if is_outcome { effect } else { Effect::Unknown })
+    }
+
+    /// Whether no default releases a rejection whose journal is complete. The handler then need not
+    /// find out whether its steps had effects.
+    pub(crate) fn stores_rejections(&self) -> bool {
+        let headers = &HeaderMap::new();
+        let rejection = ResponseParts { status: 404, headers, body: None, attempt_no: 1 };
+        self.protocol == Protocol::Http
+            && self.request.rpc.is_none()
+            && !self.retry_headers
+            && self.by_status(&rejection, Some(Effect::Store)) == Effect::Store
     }
 
     /// The first line of the response's marker that `read` accepts.
@@ -74,8 +109,13 @@ fn lines(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     headers.get_all(JOURNAL).into_iter().filter_map(|line| line.to_str().ok())
 }
 
-/// Reads the marker. Lines that disagree finish nothing.
-fn marker(headers: &HeaderMap) -> Option<Marker> {
-    let markers = lines(headers).filter_map(Marker::parse);
-    markers.reduce(|one, other| if one == Marker::Complete { other } else { one })
+/// Reads the marker. Lines that disagree finish nothing, and do not show that nothing ran.
+fn marker(headers: &HeaderMap) -> Option<&str> {
+    let caution = |line: &&str| match word(line) {
+        "blocked" => 3,
+        "incomplete" if !has_flag(line, "unstarted") => 2,
+        "complete" => 1,
+        _ => 0,
+    };
+    lines(headers).filter(|line| is_marker(line)).max_by_key(caution)
 }

@@ -4,15 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use protocol::RecordName;
 use protocol::internal::execution::resend::OperationState;
-use protocol::internal::journal::{Marker, Progress};
+use protocol::internal::journal::{Expectation, Marker, Miss, Progress};
 
-use super::{MISSING, responses};
+use super::databases::Databases;
+use super::{MISSING, REFUSED, responses};
 use crate::service::backend::Store;
 
 /// The pause between writes, which would never end if only some replicas had a journal.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause between log lines about a missing journal, which every request may meet.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// The listed operations. They outlive policy changes, and the gateway shares them with the API.
 static OPERATIONS: RwLock<BTreeMap<String, Arc<ResumingOperation>>> = RwLock::new(BTreeMap::new());
@@ -20,6 +25,7 @@ static OPERATIONS: RwLock<BTreeMap<String, Arc<ResumingOperation>>> = RwLock::ne
 pub(crate) struct ResumingOperation {
     name: String,
     local: Mutex<Local>,
+    pub(super) databases: Databases,
 }
 
 #[derive(Default)]
@@ -28,13 +34,18 @@ struct Local {
     /// Whether the handler keeps a journal, until the metadata shows that too.
     unwritten: Option<bool>,
     is_writing: bool,
+    logged_at: Option<Instant>,
 }
 
 impl ResumingOperation {
     pub(crate) fn named(name: &str) -> Arc<Self> {
         let known = OPERATIONS.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         known.unwrap_or_else(|| {
-            let new = Arc::new(Self { name: name.to_owned(), local: Mutex::default() });
+            let new = Arc::new(Self {
+                name: name.to_owned(),
+                local: Mutex::default(),
+                databases: Databases::new(),
+            });
             let mut all = OPERATIONS.write().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(all.entry(name.to_owned()).or_insert(new))
         })
@@ -48,13 +59,62 @@ impl ResumingOperation {
         f(&mut self.lock(store).state)
     }
 
-    /// Counts a handler's response, and suspends or continues resuming.
-    pub(crate) fn observe(self: &Arc<Self>, store: &Store, progress: &Progress) {
-        let missing = (*progress == Progress::Unjournaled).then_some(MISSING);
-        let Some(marker) = progress.marker().map(Marker::name).or(missing) else { return };
-        let (operation, has_journal) = (&self.name, marker != MISSING);
-        responses(operation, marker).increment(1);
+    /// Counts the response to an attempt at the record `name`, and learns from it. A wrong database
+    /// in `progress` gets what the metadata says about it.
+    pub(crate) fn observe(
+        self: &Arc<Self>,
+        store: &Store,
+        name: &RecordName,
+        expected: &Expectation,
+        progress: &mut Progress,
+    ) {
+        if let Some(label) = label(progress) {
+            responses(&self.name, label).increment(1);
+        }
+        if let Progress::Missed(Miss::WrongDatabase { database, .. }) = progress {
+            let tenant = name.tenant().unwrap_or_default();
+            self.databases.set_hint(tenant, &database.id);
+            *database = store.database(&database.id, &self.name, tenant);
+        }
+        match (&expected.database, progress.shows_journal()) {
+            (Some(pin), Some(true)) => {
+                self.databases.note_use(store, pin);
+                self.note_journal(store, true);
+            }
+            (Some(_), _) => self.log_missing_journal(store, progress),
+            (None, Some(has_journal)) => self.note_journal(store, has_journal),
+            (None, None) => {}
+        }
+    }
+
+    fn log_missing_journal(&self, store: &Store, progress: &Progress) {
+        let cause = match progress {
+            Progress::Missed(Miss::Refused) => "the library refused it; see the application's log",
+            Progress::Missed(Miss::UnmarkedRejection(_)) => {
+                "the API rejected it without a marker; check for code without the library, and \
+                 for a proxy that blocks /.oncegate or drops Idempotency-Journal"
+            }
+            Progress::Missed(Miss::UnmarkedSuccess(_)) => {
+                "it succeeded without a marker, and waits for an operator; check for a catch-all \
+                 route, and for a proxy that drops Idempotency-Journal"
+            }
+            _ => return,
+        };
         let mut local = self.lock(store);
+        if local.logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE) {
+            local.logged_at = Some(Instant::now());
+            drop(local);
+            tracing::error!(operation = self.name, "a request requires a journal, but {cause}");
+        }
+    }
+
+    /// Suspends or continues the resuming of requests whose journal is not required.
+    fn note_journal(self: &Arc<Self>, store: &Store, has_journal: bool) {
+        let operation = &self.name;
+        let mut local = self.lock(store);
+        if has_journal {
+            local.state.marked_at = store.time();
+        }
         if local.state.has_journal == Some(has_journal) {
             return;
         }
@@ -93,5 +153,17 @@ impl ResumingOperation {
         let mut local = self.local.lock().unwrap_or_else(PoisonError::into_inner);
         local.state.has_journal = local.unwritten.or_else(|| store.has_journal(&self.name));
         local
+    }
+}
+
+/// The `marker` label under which a response is counted, if it is.
+fn label(progress: &Progress) -> Option<&'static str> {
+    match progress {
+        Progress::Unjournaled | Progress::Missed(Miss::UnmarkedSuccess(_)) => Some(MISSING),
+        Progress::Missed(Miss::Refused | Miss::UnmarkedRejection(_)) => Some(REFUSED),
+        Progress::Missed(Miss::Answered | Miss::NotBegun(_)) => Some("not-begun"),
+        Progress::Missed(Miss::WrongDatabase { .. }) => Some("wrong-database"),
+        Progress::Missed(Miss::Unstarted) => Some(Marker::Incomplete.name()),
+        _ => progress.marker().map(Marker::name),
     }
 }

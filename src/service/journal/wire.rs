@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::Millis;
-use protocol::internal::journal::{Journal, is_step_name};
+use protocol::internal::journal::{Journal, is_step_name, parameter};
 use protocol::internal::steps::{DecisionStatus, Report, Step, StepVerdict};
+use protocol::{Millis, Timestamp};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -15,8 +15,11 @@ const REPORT_BYTES_MAX: usize = 2000;
 const WORD_MAX: usize = 64;
 const TEXT_MAX: usize = 255;
 
-/// The request header of an attempt.
-pub(crate) fn header(journal: &Journal) -> String {
+/// The largest integer of a structured field.
+const INTEGER_MAX: u64 = 999_999_999_999_999;
+
+/// The request header of an attempt. `stores` tells whether its operation stores rejections.
+pub(crate) fn header(journal: &Journal, stores: bool) -> String {
     let decision = journal.steps.pending_decision();
     let mut value = if decision.is_some() {
         // A client that predates decisions then blocks on the step, and does not repeat its call.
@@ -27,7 +30,7 @@ pub(crate) fn header(journal: &Journal) -> String {
         journal.to_string()
     };
     // A handler that was written for 0.4.0 may look for `restored` at the end.
-    value.insert_str(value.find("; restored").unwrap_or(value.len()), "; report");
+    value.insert_str(value.find("; restored").unwrap_or(value.len()), &conditions(journal, stores));
     if let finished @ 1.. = journal.steps.finished() {
         value += &format!("; finished={finished}");
     }
@@ -41,6 +44,29 @@ pub(crate) fn header(journal: &Journal) -> String {
         value += &format!("; remembered={}", journal.provider.get() / 1000);
     }
     value
+}
+
+/// The parameters that say in which database the attempt may run, and what that must have.
+fn conditions(journal: &Journal, stores: bool) -> String {
+    let mut text = String::new();
+    if let Some(pin) = &journal.pin {
+        text += &format!("; required; database=\"{}\"", pin.database);
+    }
+    if let Some(began) = journal.began {
+        text += &format!("; began={}", began.as_millis());
+    }
+    let open = Vec::from_iter(journal.steps.open()).join(" ");
+    if !open.is_empty() {
+        text += &format!("; open=\"{open}\"");
+    }
+    let flags = [
+        (journal.is_continued && !journal.is_required(), "; continued"),
+        (journal.is_lost, "; lost"),
+        (stores, "; stores"),
+        (true, "; report"),
+    ];
+    text.extend(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
+    text
 }
 
 /// The provider key that the handler derives for the latest decision. It is unknown if the
@@ -60,11 +86,16 @@ pub(crate) fn new_key(journal: &Journal) -> Option<String> {
 
 /// The report in a marker. One that is unreadable or too long counts as empty.
 pub(crate) fn report(marker: &str) -> Option<Box<Report>> {
-    // No string has a quote, so these pieces alternate between syntax and strings.
-    let pieces = marker.split('"');
-    let mut pairs = pieces.clone().zip(pieces.skip(1)).step_by(2);
-    let (_, encoded) = pairs.find(|it| it.0.rsplit([';', ' ']).next() == Some("report="))?;
-    Some(Box::new(decode(encoded).unwrap_or_default()))
+    let mut report = decode(parameter(marker, "report")?).unwrap_or_default();
+    // A journal that is behind must not replace the list that has exposed it.
+    if report.reason.as_deref() == Some("behind") {
+        report.steps = None;
+    }
+    // The row of a journal without steps may be lost in a crash, which harms nothing.
+    if report.steps.iter().flatten().all(|step| step.state == "pending") {
+        report.began = None;
+    }
+    Some(Box::new(report))
 }
 
 fn decode(encoded: &str) -> Option<Report> {
@@ -93,6 +124,10 @@ fn decode(encoded: &str) -> Option<Report> {
         },
         finished: count(&json["finished"]),
         omitted: count(&json["omitted"]),
+        began: json["began"]
+            .as_u64()
+            .filter(|millis| *millis <= INTEGER_MAX)
+            .map(Timestamp::from_millis),
         step: name(&json["step"]),
         error: cut(&json["error"], WORD_MAX),
         message: text(&json["message"]),

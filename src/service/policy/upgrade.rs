@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
 use cluster::features::{
-    BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, REST_ROUTES,
+    BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, REST_ROUTES,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -38,6 +38,15 @@ pub(super) async fn keep_compatible(
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
     refuse_route_lists(backend, &next.text).await?;
+    if policy.listed().any(|operation| operation.requires_journal())
+        && !has_feature(backend, RELEASE_0_6).await
+    {
+        return Err(ApplyError::SettingPending("operation.journal".to_owned(), RELEASE_0_6));
+    }
+    if policy.routes.ranks_spellings && !has_feature(backend, RELEASE_0_6).await {
+        let setting = "for path spellings in a backup of 0.6.0".to_owned();
+        return Err(ApplyError::SettingPending(setting, RELEASE_0_6));
+    }
     if let Some(setting) = route_after_0_4(policy)
         && !has_feature(backend, RELEASE_0_5).await
     {

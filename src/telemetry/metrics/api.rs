@@ -17,6 +17,9 @@ pub(crate) const OPERATION_PROBLEMS: &str = "oncegate_operation_problems_total";
 /// Responses of handlers that keep a journal, by `operation` and `marker`.
 pub(crate) const JOURNAL_RESPONSES: &str = "oncegate_journal_responses_total";
 
+/// Retries that continued the journal of a rejected request, by `operation`.
+pub(crate) const KEPT_REJECTIONS: &str = "oncegate_kept_rejection_retries_total";
+
 /// Attempts that the gateway began by itself, by `operation`.
 pub(crate) const RESENDS: &str = "oncegate_resends_total";
 
@@ -60,6 +63,7 @@ pub fn describe() {
     describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");
+    describe_counter!(KEPT_REJECTIONS, "Retries that met a rejection with effects, by operation");
     describe_counter!(RESENDS, "Attempts that the gateway began by itself, by operation");
     describe_counter!(STORED_ERRORS, "5xx responses that retries will replay, by operation");
     describe_counter!(PANICS, "Handlers that panicked");

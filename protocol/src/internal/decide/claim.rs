@@ -15,7 +15,8 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
         Row::Absent => begin(context, FreeKey::default(), claim),
         Row::Tombstone(tombstone) => begin(context, FreeKey::of(tombstone), claim),
         Row::Released(Generation { lineage: Some(lineage), .. }, _)
-            if let Some(stored) = lineage.incomparable_with(claim) =>
+            if let Some(stored) =
+                lineage.incomparable_with(claim).or_else(|| lineage.rejection_against(claim)) =>
         {
             Decision::keep(Outcome::Reused { stored: Box::new(stored.clone()) })
         }
@@ -76,7 +77,13 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
             None => {
                 let is_restored = key.released.is_some_and(Generation::has_restored_journal);
                 let is_known = key.is_known && !is_restored;
-                let mut journal = resume::new_journal(context, claim, key.watermark, is_known);
+                let mut journal = resume::new_journal(
+                    context,
+                    claim,
+                    key.watermark,
+                    is_known,
+                    first.ended_journals(),
+                );
                 if let (Some(journal), Some(rejected)) = (&mut journal, released) {
                     journal.revive(rejected);
                 }
@@ -96,13 +103,17 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
     if first.journal.is_none() && first.released_journal().is_some() {
         return resume::refuse_without_journal(context, first);
     }
+    if first.refuses_sender(claim) {
+        return Decision::keep(Outcome::JournalRequired);
+    }
     let first = first.with_attempt(claim).storing(claim, context.now);
-    grant(match lost_since {
+    let first = match lost_since {
         Some(since) => Generation { first_granted_at: since, attempts: 2, tainted: true, ..first }
             .with_journal(Journal::restore),
         None if known_until.is_some() && key.released.is_some() => first.with_trail(|_| {}),
         None => first,
-    })
+    };
+    grant(first.with_journal(|journal| journal.grant_to(claim)))
 }
 
 impl Generation {
@@ -166,6 +177,9 @@ fn over(
     if needs_journal && !resume::resumes(context, generation, claim) {
         return Decision::keep(Outcome::Indeterminate);
     }
+    if generation.refuses_sender(claim) {
+        return Decision::keep(Outcome::JournalRequired);
+    }
     // The gateway that saw the crash times its own resend.
     if claim.journal.as_ref().is_some_and(|it| it.limits_crashes && it.resends.is_none())
         && let Some(lease_until) = generation.paused_until(context.now)
@@ -202,7 +216,7 @@ fn over(
         lease: claim.lease,
         attempts: generation.attempts.saturating_add(1),
         tainted: true,
-        journal: generation.journal.as_ref().and_then(|it| it.continued(claim)),
+        journal: generation.continued_journal(claim),
         ..generation
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)

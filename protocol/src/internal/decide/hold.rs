@@ -80,7 +80,10 @@ pub(super) fn release(context: &Context, row: Row<'_>, grant: &Grant) -> Option<
         _ => generation.state_after_lease(context),
     };
     let unheld = Generation { holder: None, ..generation.in_state(state) };
-    let unheld = unheld.with_journal(|journal| journal.watermark = None);
+    let unheld = unheld.with_journal(|journal| {
+        journal.watermark = None;
+        journal.note_unused();
+    });
     Some(Decision::put(unheld, Outcome::Released))
 }
 

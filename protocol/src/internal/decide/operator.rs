@@ -32,15 +32,20 @@ pub(super) fn resolve(
     decree: &OperatorDecision<'_>,
 ) -> Option<Decision> {
     let conflict = Decision::keep(Outcome::Conflict);
-    let Some(generation) = current(row) else { return Some(conflict) };
+    let released = matches!(decree.verdict, Verdict::Released(_));
+    let ends_journal = decree.handover.ends_journal();
+    let rejected = match row {
+        Row::Released(kept, _) if released && ends_journal && kept.keeps_rejection() => Some(kept),
+        _ => None,
+    };
+    let Some(generation) = current(row).or(rejected) else { return Some(conflict) };
     if generation.fence != fence {
         return None;
     }
-    let released = matches!(decree.verdict, Verdict::Released(_));
-    let early = released && context.now < generation.drained_at();
+    let early = released && rejected.is_none() && context.now < generation.drained_at();
     let is_unfinished = matches!(row, Row::Indeterminate(_))
         || matches!(row, Row::Over(..) if generation.journal.is_some());
-    if !is_unfinished || (early && !decree.force) {
+    if !(is_unfinished || rejected.is_some()) || (early && !decree.force) {
         return Some(conflict);
     }
     let fence = context.next_fence;
@@ -57,6 +62,13 @@ pub(super) fn resolve(
         },
     );
     let outcome = Outcome::Resolved { fence };
+    if rejected.is_some() {
+        // Its journal is finished, so the next request replaces it under the same key.
+        let freed = Generation { history, ..generation.clone().without_rejections() };
+        return Some(Decision::put(freed.freed(context), outcome).with_fence());
+    }
+    let generation =
+        if ends_journal { &generation.clone().with_ended_journal() } else { generation };
     let decision = match decree.verdict {
         Verdict::Released(_)
             if decree.handover == Handover::Queued && generation.may_have_steps() =>
@@ -65,7 +77,11 @@ pub(super) fn resolve(
             Decision::put(Generation { history, stored: None, ..queued }, outcome)
         }
         Verdict::Released(_) => match generation.to_tombstone_with(context, history) {
-            tombstone if generation.trail().is_none() && generation.journal.is_none() => {
+            tombstone
+                if generation.trail().is_none()
+                    && generation.journal.is_none()
+                    && generation.ended_journals() == 0 =>
+            {
                 Decision::put(tombstone, outcome)
             }
             tombstone => {

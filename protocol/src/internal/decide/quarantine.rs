@@ -66,7 +66,7 @@ pub(super) fn forbids_takeover(context: &Context, generation: &Generation, claim
 /// Whether the downstream would deduplicate `claim` against an execution since `known_until`.
 pub(super) fn is_recognised(context: &Context, claim: &Claim, known_until: Timestamp) -> bool {
     if let Some(journal) = &claim.journal {
-        return journal.spans_restore && !journal.is_suspended;
+        return journal.spans_restore && (journal.is_required || !journal.is_suspended);
     }
     let last = claim.terms.repeatable_until(known_until, claim.lease);
     last.is_some_and(|last| context.now <= last)

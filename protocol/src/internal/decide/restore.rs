@@ -16,7 +16,7 @@ use crate::internal::record::{
     Generation, OnUnknown, Record, Revision, State, Tombstone, Watermark,
 };
 use crate::internal::stored::Obstacle;
-use crate::time::Millis;
+use crate::time::{Millis, Timestamp};
 
 use super::operator::without_details;
 use super::row::Row;
@@ -95,6 +95,7 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
     };
     let previous = match row {
         Row::Released(previous, _) | Row::Indeterminate(previous) => Some(previous),
+        Row::Lapsed(previous) if previous.ended_journals() > 0 => Some(previous),
         _ => None,
     };
     Decision::put(generation.succeeding(previous), Outcome::Kept).with_fence()
@@ -115,8 +116,10 @@ impl Generation {
             _ => State::Indeterminate { since: context.now },
         };
         let restored = Self { granted_at: context.now, tainted: true, ..self.in_state(state) };
-        let mut restored =
-            restored.with_journal(Journal::restore).postponed(Some(Obstacle::Restored), None);
+        let mut restored = restored
+            .with_journal(Journal::restore)
+            .with_journal(Journal::note_used)
+            .postponed(Some(Obstacle::Restored), None);
         // The holder may take its attempt for the only one, and store a rejection without a marker.
         restored.holder = restored.holder.filter(|_| self.journal.is_none());
         match self.state {
@@ -132,10 +135,24 @@ impl Generation {
         if context.quarantine.is_some() && self.fence.epoch() < context.epoch {
             tombstone.watermark.index = 0;
         }
+        if self.ended_journals() > 0 {
+            return self.counting_ended_journals(tombstone);
+        }
         // An outcome that expires by itself has outlasted the requests of the lost cluster.
         if matches!(self.state, State::Forgotten { .. }) && self.has_restored_journal() {
             return without_details(self.clone().vacated()).released(tombstone);
         }
         tombstone.into()
+    }
+
+    /// What stays of a lapsed generation under whose name a journal may be open for ever.
+    fn counting_ended_journals(&self, tombstone: Tombstone) -> Record {
+        let is_forgotten = matches!(self.state, State::Forgotten { .. }) && self.release.is_none();
+        let rest = without_details(self.clone()).with_count_only(is_forgotten);
+        if is_forgotten {
+            return rest.released(tombstone);
+        }
+        let permanent = Tombstone { keep_until: Timestamp::MAX, history: Vec::new(), ..tombstone };
+        Self { journal: None, ..rest }.released(permanent)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::command::{Claim, Grant, Outcome};
-use crate::internal::journal::{Journal, Marker, Stop, crash_pause};
+use crate::internal::journal::{Journal, Marker, Pin, Stop, crash_pause, key_after};
 use crate::internal::lineage::{AttemptOutcome, Handover};
 use crate::internal::record::{Generation, State, Watermark};
 use crate::internal::steps::{Report, Steps};
@@ -20,12 +20,13 @@ pub(super) fn new_journal(
     claim: &Claim,
     watermark: Option<Watermark>,
     is_known: bool,
+    ended_journals: u32,
 ) -> Option<Box<Journal>> {
     let claimed = claim.journal.as_ref()?;
     // The previous request may have begun and ended in this millisecond.
     let after_previous = watermark.and_then(|it| it.time.following());
     Some(Box::new(Journal {
-        key: claimed.key,
+        key: key_after(claimed.key, ended_journals),
         since: context.now.max(after_previous.unwrap_or(Timestamp::ZERO)),
         digest: claim.print.fingerprint.digest,
         retention: claim.terms.retention,
@@ -33,12 +34,18 @@ pub(super) fn new_journal(
         is_restored: !is_known && context.now < claimed.restored_until,
         is_continued: false,
         crashes: 0,
-        stop: claimed.is_suspended.then_some(Stop::Unjournaled),
+        stop: None,
         restored_until: claimed.restored_until,
         watermark: None,
         rejected_at: None,
         is_revived: false,
         steps: Steps::default(),
+        pin: claimed.is_required.then(Pin::default),
+        began: None,
+        is_lost: false,
+        expects_marker: false,
+        unmarked_errors: 0,
+        unmarked_at: None,
     }))
 }
 
@@ -50,17 +57,41 @@ impl Journal {
             provider: self.provider.min(claimed.provider),
             is_continued: true,
             crashes: 0,
-            stop: claimed.is_suspended.then_some(Stop::Unjournaled),
+            stop: None,
             restored_until: claimed.restored_until,
             watermark: None,
+            pin: self.pin.as_ref().map(Pin::continued),
             ..self.clone()
         }))
+    }
+
+    /// Applies what a claim that is being granted knows about the handler.
+    pub(super) fn grant_to(&mut self, claim: &Claim) {
+        let Some(claimed) = &claim.journal else { return };
+        if self.is_required() {
+            self.pin_for(claimed);
+        } else {
+            self.stop = claimed.is_suspended.then_some(Stop::Unjournaled);
+            self.expects_marker |= claimed.has_shown_marker;
+        }
+    }
+
+    /// Takes in the marker that ended the attempt `fence`.
+    fn note_marker(&mut self, fence: Fence, report: Option<&Report>) {
+        self.steps.note(fence, report);
+        self.began = report.and_then(|report| report.began).or(self.began);
+        self.unmarked_at = None;
+        self.note_used();
     }
 
     /// Makes this new journal continue a `rejected` one. It keeps its own `since`, so the handler
     /// reopens the journal once for each retry, and never for an earlier retry's attempt.
     pub(super) fn revive(&mut self, rejected: &Self) {
         (self.key, self.digest, self.is_revived) = (rejected.key, rejected.digest, true);
+        self.pin = rejected.pin.as_ref().map(Pin::revived);
+        self.began = rejected.began;
+        self.is_lost = rejected.is_lost;
+        self.steps = rejected.steps.clone();
     }
 
     /// Notes that a lost cluster may have made further attempts.
@@ -102,6 +133,38 @@ impl Generation {
         self.journal.as_ref().is_some_and(|it| it.stop.is_none() && it.steps.paused_by.is_none())
     }
 
+    /// Like [`Self::is_resumable`], but `claim` may bring the database that the request waits for.
+    pub(crate) fn is_resumable_by(&self, claim: &Claim) -> bool {
+        let brings_database =
+            self.journal.as_ref().zip(claim.journal.as_ref()).is_some_and(|(journal, claimed)| {
+                journal.stop == Some(Stop::WrongDatabase)
+                    && journal.steps.paused_by.is_none()
+                    && journal.is_reached_by(claimed)
+            });
+        self.is_resumable() || brings_database
+    }
+
+    /// Whether the request requires a journal that the holder of `claim` might not keep.
+    pub(super) fn refuses_sender(&self, claim: &Claim) -> bool {
+        self.requires_journal()
+            && claim.journal.as_ref().and_then(|claimed| claimed.database()).is_none()
+    }
+
+    /// See [`Journal::is_required`].
+    pub fn requires_journal(&self) -> bool {
+        self.journal.as_deref().is_some_and(Journal::is_required)
+    }
+
+    /// The journal of the next attempt, which `claim` is being granted.
+    pub(super) fn continued_journal(&self, claim: &Claim) -> Option<Box<Journal>> {
+        let mut journal = self.journal.as_ref()?.continued(claim)?;
+        journal.grant_to(claim);
+        // A marker without a report shows only in the cause, which the next attempt replaces.
+        journal.expects_marker |=
+            claim.journal.as_ref()?.sender.is_some() && self.has_open_journal();
+        Some(journal)
+    }
+
     /// Whether the handler may have a journal that a lost cluster began under this key. A freed key
     /// passes that on to its next request, unless the journal is known to be finished.
     pub(super) fn has_restored_journal(&self) -> bool {
@@ -110,7 +173,7 @@ impl Generation {
 
     /// Whether the key's next request needs more of this generation than a tombstone holds.
     pub(super) fn outlives_release(&self) -> bool {
-        self.has_released_request() || self.has_restored_journal()
+        self.has_released_request() || self.has_restored_journal() || self.ended_journals() > 0
     }
 
     /// Changes the journal, if there is one.
@@ -126,9 +189,9 @@ impl Generation {
 pub(super) fn resumes(context: &Context, generation: &Generation, claim: &Claim) -> bool {
     let is_of_backup = generation.fence.epoch() < context.epoch
         && super::quarantine::known_until(context, claim).is_some();
-    generation.is_resumable()
+    generation.is_resumable_by(claim)
         && claim.journal.as_ref().is_some_and(|claimed| {
-            !claimed.is_suspended
+            (!claimed.is_suspended || generation.requires_journal())
                 && claimed.resends.is_none_or(|fence| fence == generation.fence)
                 && (!claimed.is_background || generation.is_scheduled(context.now))
                 && (claimed.spans_restore || !is_of_backup)
@@ -162,22 +225,51 @@ pub(super) fn refuse_without_journal(context: &Context, retry: Generation) -> De
     Decision::put(blocked.caused_by(Cause::Blocked), Outcome::Indeterminate).with_fence()
 }
 
+/// What a rejection has left behind, according to its marker.
+#[derive(Clone, Copy)]
+pub(super) enum Remains {
+    Nothing,
+    Effects,
+    Unstated,
+}
+
+impl Remains {
+    pub(super) const fn of(keeps_journal: bool, starts_over: bool) -> Self {
+        match (keeps_journal, starts_over) {
+            (true, _) => Self::Effects,
+            (false, true) => Self::Nothing,
+            (false, false) => Self::Unstated,
+        }
+    }
+}
+
 /// Ends an attempt that has a marker and no response to store. `None` means stale.
 pub(super) fn report(
     context: &Context,
     row: Row<'_>,
     grant: &Grant,
     marker: &Marker,
-    keeps_journal: bool,
+    remains: Remains,
     steps: Option<&Report>,
 ) -> Option<Decision> {
     let generation = hold::unfinished(row, grant)?;
     let (stop, cause) = match marker {
         // A finished journal accounts for every attempt, so even a tainted key is free.
         Marker::Complete if let Some(journal) = &generation.journal => {
-            let finished = generation.clone().with_journal(|it| it.is_restored = false);
-            // A client of 0.4.0 does not report the effects that a revived journal has.
-            let finished = if keeps_journal || journal.is_revived {
+            let finished = generation.clone().with_journal(|journal| {
+                journal.is_restored = false;
+                // Release 0.5.0 sends an earlier attempt's report here, which has no `began`.
+                if steps.is_some_and(|report| report.began.is_some()) {
+                    journal.note_marker(grant.fence, steps);
+                }
+            });
+            let keeps_journal = match remains {
+                Remains::Nothing => false,
+                Remains::Effects => true,
+                // A client of 0.4.0 does not report the effects that a revived journal has.
+                Remains::Unstated => journal.is_revived,
+            };
+            let finished = if keeps_journal {
                 finished
                     .with_journal(|it| it.rejected_at = Some(context.now))
                     .handed_over(Handover::SameKey)
@@ -193,7 +285,8 @@ pub(super) fn report(
     };
     let mut ended = generation.clone().provisional(false).caused_by(cause);
     ended = ended.with_journal(|journal| (journal.stop, journal.watermark) = (stop, None));
-    ended = ended.with_journal(|it| it.steps.note(grant.fence, steps)).with_failure(steps);
+    ended =
+        ended.with_journal(|journal| journal.note_marker(grant.fence, steps)).with_failure(steps);
     if !matches!(ended.state, State::Indeterminate { .. }) {
         ended.state = ended.state_after_lease(context);
     }

@@ -44,6 +44,9 @@ impl<'a> Row<'a> {
 
     fn of(now: Timestamp, generation: &'a Generation) -> Self {
         match generation.release {
+            Some(release) if now > release.keep_until && generation.ended_journals() > 0 => {
+                return Self::Lapsed(generation);
+            }
             Some(release) if now > release.keep_until => return Self::Absent,
             Some(release) => return Self::Released(generation, release),
             None => {}

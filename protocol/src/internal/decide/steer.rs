@@ -1,7 +1,7 @@
 //! An operator resumes or pauses a request that has a journal, or decides one of its steps.
 
 use crate::internal::command::Outcome;
-use crate::internal::journal::Stop;
+use crate::internal::journal::{Journal, Pin, Stop};
 use crate::internal::record::{Generation, Record, State};
 use crate::internal::steps::{Obstacle, Steering, StepVerdict};
 use crate::lease::Fence;
@@ -29,7 +29,15 @@ pub fn steerable<'a>(
     };
     let journal = generation.journal.as_ref();
     let journal = journal.filter(|it| it.stop != Some(Stop::Unjournaled) && !generation.is_held());
-    let steps = &journal.ok_or(Obstacle::NoJournal)?.steps;
+    let journal = journal.ok_or(Obstacle::NoJournal)?;
+    if *action == Steering::Accept {
+        return match row {
+            Row::Leased(..) => Err(Obstacle::Running),
+            _ if journal.is_behind() || journal.other_database().is_some() => Ok(generation),
+            _ => Err(Obstacle::NothingToAccept),
+        };
+    }
+    let steps = &journal.steps;
     let Steering::Decide(decision) = action else { return Ok(generation) };
     let step = steps.list().iter().find(|it| it.name == decision.step && it.state == "open");
     let step = step.filter(|it| it.start.as_ref() == Some(&decision.start));
@@ -71,13 +79,37 @@ pub(super) fn steer(
             }
             paused.with_journal(|it| it.steps.paused_by = Some(by.clone()))
         }
-        Steering::Decide(_) if seen != generation.fence => return None,
+        Steering::Decide(_) | Steering::Accept if seen != generation.fence => return None,
+        Steering::Accept => generation.clone().refenced(context).with_journal(Journal::accept),
         Steering::Decide(decision) => (generation.clone().refenced(context).woken(context))
             .with_journal(|it| it.steps.decision = Some(decision.clone())),
     };
     let fence = steered.fence;
     let decision = Decision::put(steered, Outcome::Resolved { fence });
     Some(if fence == generation.fence { decision } else { decision.with_fence() })
+}
+
+impl Journal {
+    /// The database that the request has met in place of its own, unless something else stops it.
+    pub fn other_database(&self) -> Option<&str> {
+        let is_only_obstacle = matches!(self.stop, None | Some(Stop::WrongDatabase));
+        self.pin.as_ref().and_then(Pin::other).filter(|_| is_only_obstacle)
+    }
+
+    /// A pause stays, and so does whatever keeps a stored request from being resent.
+    fn accept(&mut self) {
+        match self.other_database().map(str::to_owned) {
+            Some(other) => {
+                // An attempt may have used the pin since the other database was met.
+                self.pin = self.pin.as_ref().map(Pin::continued);
+                self.move_to(&other);
+                self.note_unused();
+            }
+            None => self.lose_steps(),
+        }
+        self.stop = None;
+        self.watermark = None;
+    }
 }
 
 impl Generation {
@@ -91,6 +123,8 @@ impl Generation {
     pub(super) fn unblocked(self) -> Self {
         self.with_journal(|it| {
             (it.stop, it.steps.paused_by, it.watermark, it.crashes) = (None, None, None, 0);
+            it.unmarked_errors = 0;
+            it.unmarked_at = None;
         })
     }
 

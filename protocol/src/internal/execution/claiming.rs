@@ -265,7 +265,7 @@ fn refusal(outcome: Outcome, position: ShardPosition) -> Option<ClientResponse> 
         }
         Outcome::Reused { stored } => ClientResponse::Reused { stored },
         Outcome::OtherOperation => ClientResponse::OtherOperation,
-        Outcome::Indeterminate => ClientResponse::Indeterminate,
+        Outcome::Indeterminate | Outcome::JournalRequired => ClientResponse::Indeterminate,
         Outcome::Forgetting { until } => {
             ClientResponse::Forgetting { free_in: until.since(position.time) }
         }

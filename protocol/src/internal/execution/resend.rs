@@ -9,10 +9,12 @@
 //! Attempting ── no outcome ──► Paused ── due, within the budget ──► Preparing ──► Attempting
 //! ```
 
+mod detours;
 mod operation;
 #[cfg(test)]
 mod tests;
 
+use self::detours::{Detour, Detours};
 pub use self::operation::OperationState;
 use self::operation::Trial;
 use super::{
@@ -21,7 +23,7 @@ use super::{
 };
 use crate::cause::Cause;
 use crate::internal::command::{Claim, Command, Outcome, ShardPosition};
-use crate::internal::journal::{CRASHES_MAX, Journal, Marker, Progress, crash_pause};
+use crate::internal::journal::{CRASHES_MAX, Journal, Marker, Miss, Progress, crash_pause};
 use crate::internal::stored::Sealed;
 use crate::lease::{Fence, HolderId, Token};
 use crate::time::Millis;
@@ -31,6 +33,9 @@ const NO_TIMEOUT: Millis = Millis::new(u64::MAX / 2);
 
 /// The longest pause before an empty budget is tried again.
 const BUDGET_POLL: Millis = Millis::new(500);
+
+/// How long a client waits for the marker that would allow its request's resend.
+const MARKER_WAIT: Millis = Millis::from_secs(2);
 
 /// The crashes after which a request's resends are no longer extended.
 const EXCUSED_MAX: u32 = 2 * CRASHES_MAX;
@@ -100,6 +105,9 @@ pub struct Resender {
     /// How the latest attempt that was sent has ended.
     cause: Option<Cause>,
     attempt: Attempt,
+    detours: Detours,
+    /// Whether the request is new, and each of its attempts has been a detour.
+    is_untried: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +130,11 @@ struct Attempt {
     is_excused: bool,
     /// Whether the shard refuses the claim for a lasting reason.
     is_refused: bool,
+    /// Whether the shard has left the request to an operator, because of this attempt's miss.
+    is_stopped: bool,
+    detour: Option<Detour>,
+    /// The operation's count of markers, if a resend has to wait for the next one.
+    markers: Option<u64>,
 }
 
 impl Resender {
@@ -149,6 +162,8 @@ impl Resender {
             crashes: 0,
             cause: None,
             attempt: Attempt::default(),
+            detours: Detours::default(),
+            is_untried: false,
         };
         (resender, actions.into_iter().map(Output::Attempt).collect())
     }
@@ -163,8 +178,8 @@ impl Resender {
     ) -> Vec<Output> {
         let actions = match (self.stage, input) {
             (Stage::Attempting, Input::Attempt(event)) => self.advance(now, event, operation),
-            (Stage::Attempting, Input::Response { response, progress, retry_after }) => {
-                operation.note_response(&progress);
+            (Stage::Attempting, Input::Response { response, mut progress, retry_after }) => {
+                self.note_response(&mut progress, operation);
                 if self.schedule.responds_early
                     && self.deadline.is_some()
                     && progress.can_be_rebuilt()
@@ -233,6 +248,22 @@ impl Resender {
         self.not_before.minus(now)
     }
 
+    /// Whether the request is resent only after the operation's next marker, if at all.
+    pub const fn awaits_marker(&self) -> bool {
+        self.attempt.markers.is_some()
+    }
+
+    fn note_response(&mut self, progress: &mut Progress, operation: &mut OperationState) {
+        operation.note_response(progress);
+        self.attempt.detour = self.detours.after(progress, operation);
+        if let (Progress::Missed(Miss::UnmarkedError(_)), Some(journal)) =
+            (&*progress, &mut self.journal)
+        {
+            journal.unmarked_errors = journal.unmarked_errors.saturating_add(1);
+            self.attempt.markers = (!journal.is_required()).then_some(operation.markers);
+        }
+    }
+
     /// Passes an event to the current attempt, and notes what it shows.
     fn advance(&mut self, now: Millis, event: Event, state: &mut OperationState) -> Vec<Action> {
         let mut cause = Some(Cause::Timeout);
@@ -244,6 +275,9 @@ impl Resender {
                     (self.fence, self.journal) = (Some(grant.fence), Some(journal.clone()));
                     self.crashes = self.crashes.max(journal.crashes);
                 }
+                self.attempt.is_stopped |= decided.outcome == Outcome::Unknown { takeover: false }
+                    && matches!(self.progress(), Some(Progress::Missed(_)))
+                    && !self.is_stopped();
             }
             Event::Reply { reply: Err(Failure::Lasting), .. } => self.attempt.is_refused = true,
             Event::Upstream(Upstream::Answered { status, .. }) => {
@@ -270,7 +304,9 @@ impl Resender {
         let is_at_fault = self.attempt.trial.take().map(|it| operation.end_trial(it, cause));
         self.cause = cause.or(self.cause);
         let (Some(cause), Some(journal)) = (cause, &self.journal) else { return };
-        self.is_paid = !journal.is_continued;
+        let is_first = !journal.is_continued || self.is_untried;
+        self.is_untried = is_first && self.attempt.detour.is_some();
+        self.is_paid = is_first || self.attempt.detour.is_some();
         if cause.is_crash() && self.progress().and_then(Progress::marker).is_none() {
             operation.note_crash(journal.key);
             (self.crashes, self.attempt.has_crashed) = (self.crashes.saturating_add(1), true);
@@ -307,15 +343,21 @@ impl Resender {
     ) {
         use ClientResponse::{Indeterminate, OutcomeUnknown, ShardUnavailable, Unreachable};
         let is_blocked = self.cause == Some(Cause::Crashing)
+            || self.attempt.is_stopped
             || matches!(self.progress(), Some(Progress::Marked(Marker::Blocked(_))));
         // A marker may yet be seen during the pause that follows a crash.
         let invites_resend = self.journal.is_some()
-            && self.progress().is_none_or(Progress::invites_resend)
+            && (self.attempt.detour.is_some()
+                || self.progress().is_none_or(Progress::invites_resend))
             && (self.attempt.has_crashed || self.may_resend(operation));
         self.attempt.withheld = Some(match reply {
             OutcomeUnknown(_) if is_blocked => return self.respond(Indeterminate, outputs),
             OutcomeUnknown(_) if invites_resend => reply,
-            Unreachable { .. } if self.journal().is_some_and(Journal::may_have_begun) => {
+            Unreachable { .. }
+                if self
+                    .journal()
+                    .is_some_and(|journal| journal.is_continued || journal.is_restored) =>
+            {
                 Unreachable { earlier_may_have_run: true }
             }
             ShardUnavailable if self.is_resend() && !self.attempt.is_refused => reply,
@@ -338,6 +380,10 @@ impl Resender {
             return self.finish(operation, outputs);
         }
         outputs.push(Output::Attempt(Action::CloseUpstream));
+        if self.attempt.detour == Some(Detour::Immediate) {
+            self.stage = Stage::PausedUntil(now);
+            return;
+        }
         // A wide range separates the requests of a crashed replica from the one that crashed it.
         let pause = match crash_pause(self.crashes).filter(|_| self.attempt.has_crashed) {
             Some(longest) => self.jitter(longest, 4),
@@ -367,8 +413,14 @@ impl Resender {
             if is_left {
                 self.respond(ClientResponse::OutcomePending, outputs);
             }
-            if is_left || Some(at) >= self.until || (at <= now && !self.may_resend(state)) {
+            let is_late = Some(at) >= self.until && self.attempt.detour.is_none();
+            if is_left || is_late || (at <= now && !self.may_resend(state)) {
                 self.finish(state, outputs);
+            } else if at <= now && self.attempt.markers == Some(state.markers) {
+                self.stage = Stage::PausedUntil(now.plus(self.jitter(BUDGET_POLL, 2)));
+                if now >= self.not_before.plus(MARKER_WAIT) {
+                    self.respond_withheld(outputs);
+                }
             } else if at <= now && (self.is_paid || state.withdraw(now)) {
                 (self.stage, self.is_paid) = (Stage::Preparing, true);
                 outputs.push(Output::Prepare);
@@ -396,18 +448,25 @@ impl Resender {
         actions
     }
 
-    /// Until an operation has shown a marker, any resend may be a second execution. Only a crash
-    /// explains why a handler with a journal sent none, and that is believed once.
     fn may_resend(&self, operation: &OperationState) -> bool {
-        let is_explained = self.cause.is_none_or(|it| it.is_crash() && self.crashes == 1);
         let is_marked = self.progress().and_then(Progress::marker).is_some();
-        operation.has_journal.unwrap_or(is_explained) && (is_marked || !self.is_stopped())
+        let is_allowed = match self.journal() {
+            Some(journal) => journal.allows_resend(operation.has_journal, self.cause, self.crashes),
+            None => operation.has_journal != Some(false),
+        };
+        is_allowed && (is_marked || !self.is_stopped())
     }
 
     /// Whether a resend would follow if the attempt's connection were closed.
     fn may_leave(&self, operation: &OperationState) -> bool {
-        let resends = operation.has_journal.unwrap_or(self.crashes == 0);
-        resends && self.is_running() && self.journal.is_some() && !self.is_stopped()
+        let resends = self.journal().is_some_and(|journal| {
+            journal.allows_resend(
+                operation.has_journal,
+                Some(Cause::Reset),
+                self.crashes.saturating_add(1),
+            )
+        });
+        resends && self.is_running() && !self.is_stopped()
     }
 
     fn is_stopped(&self) -> bool {

@@ -8,11 +8,12 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request, response};
 use http_body_util::BodyExt;
 use protocol::RecordName;
 use protocol::command::Grant;
-use protocol::internal::journal::Journal;
+use protocol::internal::journal::Expectation;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::claims::body::base64_bytes;
+use crate::api::claims::journal::Relay;
 use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
 use crate::config::Policy;
@@ -39,6 +40,9 @@ pub(super) struct HttpClaimBody {
     pub(super) caller: Option<String>,
     /// A unique ID for this execution, 1 to 128 bytes.
     pub(super) attempt: String,
+    /// The identity of the journal's database, or `""` if it cannot be read. A request that
+    /// requires a journal is granted only with this field.
+    pub(super) journal_database: Option<String>,
     method: String,
     /// The path and query as received, with one Latin-1 character for each byte.
     target: String,
@@ -124,25 +128,11 @@ pub(super) struct Handle {
     /// The JSON-RPC call that a replay or an error is addressed to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rpc_call: Option<Call>,
+    /// `None` if the grant has no journal.
     #[serde(flatten)]
-    pub(super) journal: HandleJournal,
-}
-
-/// What a completion needs to know about its grant's journal.
-#[derive(Deserialize, Serialize)]
-pub(super) struct HandleJournal {
-    /// Whether another attempt may have begun the journal; `None` if the grant has no journal.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) is_continued: Option<bool>,
-    /// Whether a gateway in front, which holds another record, needs the marker too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) relays_marker: bool,
-}
-
-impl HandleJournal {
-    pub(super) fn new(journal: Option<&Journal>, relays_marker: bool) -> Self {
-        Self { is_continued: journal.map(Journal::may_have_begun), relays_marker }
-    }
+    pub(super) journal: Option<Expectation>,
+    #[serde(flatten)]
+    pub(super) relay: Relay,
 }
 
 impl HttpGrant {

@@ -2,7 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::journal::{Marker, Progress};
-use crate::time::Millis;
+use crate::time::{Millis, Timestamp};
 
 /// The budget's capacity, in resends. A new request's first resend does not count.
 const BURST: u64 = 10;
@@ -19,6 +19,12 @@ pub struct OperationState {
     /// Whether the handler keeps a journal; `None` until a response has shown that. The driver
     /// keeps it up to date.
     pub has_journal: Option<bool>,
+    /// When this process last saw a marker, in cluster time. The driver keeps it up to date.
+    pub marked_at: Timestamp,
+    /// How many markers its requests have seen.
+    pub(super) markers: u64,
+    /// Whether a request has found no replica with its required journal since the last marker.
+    pub(super) lacks_journal: bool,
     /// When the budget is full again.
     full_at: Millis,
     crashed: Crashed,
@@ -62,6 +68,8 @@ impl OperationState {
     pub(super) fn note_response(&mut self, progress: &Progress) {
         if let Some(marker) = progress.marker() {
             self.crashed = Crashed::None;
+            self.markers += 1;
+            self.lacks_journal = false;
             self.deposit(if *marker == Marker::Complete { EARNED } else { 0 });
         }
     }

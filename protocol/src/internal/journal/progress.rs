@@ -1,0 +1,194 @@
+//! What a response shows about a request that has a journal.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Database, Journal, Marker, inferred, required};
+use crate::cause::Cause;
+
+/// What the reader of a response needs to know about its grant. Middleware's handles carry it as
+/// JSON, and those of release 0.5.0 have only the first field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Expectation {
+    /// See [`Journal::may_have_begun`].
+    pub is_continued: bool,
+    /// Whether a success without `complete` would hide the steps of an earlier attempt.
+    #[serde(default)]
+    pub needs_complete: bool,
+    /// The pin of a required journal.
+    pub database: Option<String>,
+}
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The handler reported on its journal.
+    Marked(Marker),
+    /// The journal is complete and the response frees the key, but steps have taken effect. An
+    /// identical retry must find them.
+    RejectedAfterEffects,
+    /// The journal is complete, and the handler or a `store` rule declares that nothing remains.
+    StartsOver,
+    /// The request succeeded without a marker, so its handler keeps no journal.
+    Unjournaled,
+    /// The only attempt was rejected before its journal began.
+    Rejected,
+    /// This attempt was rejected before its journal began, which says nothing about earlier ones.
+    Inconclusive,
+    /// The attempt failed in a way that may not last.
+    Failed,
+    /// The response does not come from the request's journal, and the record must know why.
+    Missed(Miss),
+}
+
+/// Why a response does not come from its request's journal. Numbers are HTTP statuses. The variant
+/// order is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Miss {
+    /// The application responded before the journal began, and no attempt has run a step. The
+    /// response is the request's outcome.
+    Answered,
+    /// The application responded before the journal began, and that decides nothing.
+    NotBegun(u16),
+    /// The journal could not begin, as when its database is down.
+    Unstarted,
+    /// The library did not call the application.
+    Refused,
+    /// The handler has another database than the pinned one.
+    WrongDatabase {
+        /// That database.
+        database: Database,
+        /// Whether no other replica is left to try.
+        is_conclusive: bool,
+    },
+    /// A success without a marker, although the journal may be open.
+    UnmarkedSuccess(u16),
+    /// A 500 or a redirect that code without a journal may have sent after its effects.
+    UnmarkedError(u16),
+    /// A rejection of a prefixed path, as by code without the library.
+    UnmarkedRejection(u16),
+}
+
+impl Journal {
+    /// How to read the response to the current grant.
+    pub fn expectation(&self) -> Expectation {
+        let needs_complete = match self.pin {
+            Some(_) => self.may_have_begun() || self.is_revived,
+            None => self.is_continued && self.is_known_to_be_kept(),
+        };
+        Expectation {
+            is_continued: self.may_have_begun(),
+            needs_complete,
+            database: self.pin.as_ref().map(|pin| pin.database.clone()),
+        }
+    }
+}
+
+impl Expectation {
+    /// Classifies a response by its status and the value of its marker.
+    pub fn read(&self, status: u16, marker: Option<&str>) -> Progress {
+        let progress = match &self.database {
+            Some(pin) => required::read(self, pin, status, marker.unwrap_or_default()),
+            None => inferred::read(self, status, marker.and_then(Marker::parse)),
+        };
+        let starts_over = marker.is_some_and(|value| super::has_flag(value, "start-over"));
+        match progress {
+            Progress::Marked(Marker::Complete) if starts_over => Progress::StartsOver,
+            progress => progress,
+        }
+    }
+}
+
+impl Progress {
+    /// Classifies a response as far as both modes agree. See [`Journal::may_have_begun`] for
+    /// `is_continued`.
+    pub fn of(status: u16, marker: Option<Marker>, is_continued: bool) -> Self {
+        match (marker, status) {
+            (Some(Marker::Complete), 408 | 425 | 429 | 500..) => Self::Marked(Marker::Incomplete),
+            (Some(marker), _) => Self::Marked(marker),
+            (None, 200..300) => Self::Unjournaled,
+            (None, 408 | 500..) => Self::Failed,
+            (None, _) if !is_continued => Self::Rejected,
+            (None, 409 | 425 | 429) => Self::Failed,
+            (None, _) => Self::Inconclusive,
+        }
+    }
+
+    /// Whether a later attempt would make this response again from the journal, without an effect.
+    /// Only such a response may reach the client before it is stored.
+    pub const fn can_be_rebuilt(&self) -> bool {
+        matches!(self, Self::Marked(Marker::Complete))
+    }
+
+    /// Whether the operation's ordinary rules store or release the response.
+    pub const fn is_outcome(&self) -> bool {
+        matches!(self.marker(), Some(Marker::Complete))
+            || matches!(self, Self::Unjournaled | Self::Rejected | Self::Missed(Miss::Answered))
+    }
+
+    /// The state of the journal, if the handler reported it.
+    pub const fn marker(&self) -> Option<&Marker> {
+        match self {
+            Self::Marked(marker) => Some(marker),
+            Self::RejectedAfterEffects | Self::StartsOver => Some(&Marker::Complete),
+            _ => None,
+        }
+    }
+
+    /// Whether sending the same bytes again may finish the request.
+    pub const fn invites_resend(&self) -> bool {
+        match self {
+            Self::Missed(Miss::NotBegun(status) | Miss::UnmarkedError(status)) => {
+                is_temporary(*status)
+            }
+            Self::Missed(Miss::Unstarted | Miss::WrongDatabase { .. }) => true,
+            other => matches!(other, Self::Marked(Marker::Incomplete) | Self::Failed),
+        }
+    }
+
+    /// Whether the replica seems to have no journal for a route that requires one.
+    pub const fn lacks_required_journal(&self) -> bool {
+        matches!(self, Self::Missed(Miss::Refused | Miss::UnmarkedRejection(_)))
+    }
+
+    /// Whether the replica has another database than the pinned one.
+    pub const fn has_wrong_database(&self) -> bool {
+        matches!(self, Self::Missed(Miss::WrongDatabase { .. }))
+    }
+}
+
+impl Miss {
+    /// Whether the attempt provably ran no step. A missing marker proves nothing, because a proxy
+    /// may have dropped it.
+    pub const fn ran_nothing(&self) -> bool {
+        !matches!(
+            self,
+            Self::UnmarkedSuccess(_) | Self::UnmarkedError(_) | Self::UnmarkedRejection(_)
+        )
+    }
+
+    pub(crate) const fn cause(&self) -> Cause {
+        match *self {
+            Self::Answered => Cause::Reported,
+            Self::Unstarted => Cause::Incomplete,
+            Self::WrongDatabase { .. } => Cause::WrongDatabase,
+            Self::NotBegun(status)
+            | Self::UnmarkedSuccess(status)
+            | Self::UnmarkedError(status) => Cause::UpstreamStatus(status),
+            Self::Refused | Self::UnmarkedRejection(_) => Cause::JournalMissing,
+        }
+    }
+
+    /// Whether the handler reported a success without looking at its journal.
+    pub(crate) const fn is_early_success(&self) -> bool {
+        matches!(self, Self::NotBegun(status) if is_success(*status))
+    }
+}
+
+/// A form's handler reports its success with 303.
+pub(super) const fn is_success(status: u16) -> bool {
+    matches!(status, 200..300 | 303)
+}
+
+pub(super) const fn is_temporary(status: u16) -> bool {
+    matches!(status, 408 | 409 | 425 | 429 | 500..)
+}
