@@ -43,6 +43,7 @@ class Orders(generics.CreateAPIView):
             attempt.call("charge", lambda key: charge(order, key), final_on=stripe.CardError)
         except stripe.CardError as error:
             attempt.transaction("free", lambda _: Order.objects.filter(id=order["id"]).delete())
+            attempt.start_over()
             return Response({"detail": error.user_message}, status=402)
         attempt.call("ship", lambda key: ship.delay(order["id"], key).id)
         return Response(order, status=201)

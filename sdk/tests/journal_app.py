@@ -10,11 +10,12 @@ import socket
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+import httpx
 import oncegate
 from oncegate import asgi, wsgi
 from oncegate.journal import AsyncJournal, Journal
@@ -24,6 +25,11 @@ URL, IDLE = os.environ["DATABASE_URL"], int(os.environ["IDLE_SECONDS"])
 KIND = URL.partition(":")[0]
 CLUSTER = os.environ["ONCEGATE_URL"], "dev"
 CONTROL = "127.0.0.1", urlsplit(os.environ["CONTROL_URL"]).port
+PORT = int(os.environ.get("PORT", 0))
+POOL_SIZE = 40  # Twenty transactions with calls fill it.
+ROUTES = ["POST /plain/pay", "POST /guarded/pay"]
+# Some tests run this application on a released library, which takes no routes.
+LISTED = {"routes": ROUTES} if hasattr(oncegate.journal, "current_attempt") else {}
 Json = dict[str, Any]
 
 
@@ -33,14 +39,14 @@ def database() -> Any:
         from psycopg_pool import ConnectionPool
 
         rows = {"row_factory": dict_row}
-        return ConnectionPool(URL, min_size=1, max_size=20, open=True, kwargs=rows)
+        return ConnectionPool(URL, min_size=1, max_size=POOL_SIZE, open=True, kwargs=rows)
     if DRIVER == "sqlalchemy":
         from sqlalchemy import create_engine, orm
 
         if KIND == "mysql":
             url = URL.replace(":", "+pymysql:", 1) + "?ssl_disabled=true"
             options: Any = {"isolation_level": "AUTOCOMMIT", "skip_autocommit_rollback": True}
-            return create_engine(url, pool_size=20, **options)
+            return create_engine(url, pool_size=POOL_SIZE, max_overflow=0, **options)
         return orm.sessionmaker(create_engine(URL.replace(":", "+psycopg:", 1)))
     if DRIVER == "django":
         from django.db import connection
@@ -58,11 +64,11 @@ async def async_database() -> Any:
         async def keep(connection: object) -> None:
             """Replaces the query with which the pool resets each returned connection."""
 
-        return await asyncpg.create_pool(URL, min_size=1, max_size=20, reset=keep)
+        return await asyncpg.create_pool(URL, min_size=1, max_size=POOL_SIZE, reset=keep)
     if DRIVER == "psycopg":
         from psycopg_pool import AsyncConnectionPool
 
-        pool = AsyncConnectionPool(URL, min_size=1, max_size=20, open=False)
+        pool = AsyncConnectionPool(URL, min_size=1, max_size=POOL_SIZE, open=False)
         await pool.open()
         return pool
     from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
@@ -72,10 +78,23 @@ async def async_database() -> Any:
     return async_sessionmaker(create_async_engine(URL.replace(":", "+asyncpg:", 1)))
 
 
-def insert(db: Any, payment: str, run: str) -> Any:
+def statements(step: Json, payment: str, run: str) -> list[str]:
+    if step["kind"] != "transaction":
+        return []
     # The drivers' placeholders differ, and the tests' IDs are hexadecimal.
     assert (payment + run).isalnum()
-    statement = f"INSERT INTO payments (id, run) VALUES ('{payment}', '{run}')"
+    return step.get("sql", [f"INSERT INTO payments (id, run) VALUES ('{payment}', '{run}')"])
+
+
+def ignoring(is_enabled: object) -> AbstractContextManager[None]:
+    return suppress(Exception) if is_enabled else nullcontext()
+
+
+def declared(journal: object, **others: object) -> Json:
+    return {"journal": journal} | others if os.environ.get("DECLARE_JOURNAL") == "1" else {}
+
+
+def execute(db: Any, statement: str) -> Any:
     if DRIVER == "sqlalchemy":
         from sqlalchemy import text
 
@@ -98,8 +117,15 @@ class Declined(Exception):
 def options(step: Json) -> Json:
     rule = Declined if FRAMEWORK == "asyncio" else lambda error: isinstance(error, Declined)
     rule = Exception if step.get("final") == "all" else rule
-    key = {"key": step["key"]} if "key" in step else {}
-    return key | ({"final_on": rule} if step.get("final") else {})
+    given = {name: step[name] for name in ("key", "payload") if name in step}
+    given |= {"with_calls": True} if "calls" in step else {}
+    return given | ({"final_on": rule} if step.get("final") else {})
+
+
+def raw_answer(response: bytes) -> httpx.Response:
+    head, _, body = response.partition(b"\r\n\r\n")
+    headers = [tuple(line.split(b": ", 1)) for line in head.splitlines()[1:]]
+    return httpx.Response(int(head.split()[1]), headers=headers, content=body)
 
 
 def answer(response: bytes) -> Any:
@@ -123,10 +149,10 @@ class Blocking:
         self.journal.create_tables()
         self.client = oncegate.Client(*CLUSTER)
 
-    def control(self, path: str, **body: object) -> Any:
+    def control(self, path: str, is_raw: bool = False, **body: object) -> Any:
         with socket.create_connection(CONTROL) as connection, connection.makefile("rb") as reader:
             connection.sendall(question(path, body))
-            return answer(reader.read())
+            return (raw_answer if is_raw else answer)(reader.read())
 
     def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
         if path == "admin":
@@ -134,7 +160,7 @@ class Blocking:
             return {}, 200
         pay = partial(self.pay, key := body["id"])
         if path == "worker/pay":
-            return self.client.run("resumed", key, key, pay)[0], 200
+            return self.client.run("resumed", key, key, pay, **declared(self.journal))[0], 200
         return pay(request)
 
     def pay(self, payment: str, source: object) -> tuple[Any, int]:
@@ -144,19 +170,33 @@ class Blocking:
         journal = self.detailed() if plan.get("details") else self.journal
         attempt, run, results = journal.begin(source), plan["run"], {}
 
-        def work(kind: str, name: str, argument: Any = None) -> Any:
-            if kind == "transaction":
-                insert(argument, payment, run)
-            key = argument if kind == "call" else None
-            return self.control("/effect", run=run, name=name, key=key)
+        def work(step: Json, argument: Any = None) -> Any:
+            for statement in statements(step, payment, run):
+                with ignoring(step.get("swallow")):
+                    execute(argument, statement)
+            for call in step.get("calls", []):
+                self.control("/at", run=run, point=f"before:{call['name']}")
+                with ignoring(call.get("catch")):
+                    perform(oncegate.journal.current_attempt(), call)
+            key = argument if step["kind"] == "call" else None
+            return self.control("/effect", "raw" in step, run=run, name=step["name"], key=key)
+
+        def perform(attempt: Any, step: Json) -> None:
+            if step.get("retry"):
+                with suppress(Exception):
+                    return perform(attempt, step | {"retry": False})
+            name = step["name"]
+            results[name] = None
+            method = getattr(attempt, step["kind"])
+            result = method(name, partial(work, step), **options(step))
+            results[name] = result.status_code if "raw" in step else result
 
         def is_undone(step: Json) -> bool:
-            kind, name = step["kind"], step["name"]
+            name = step["name"]
             self.control("/at", run=run, point=f"before:{name}")
-            results[name], method = None, getattr(attempt, kind)
-            with suppress(*[Exception] * plan["catch"]):
+            with ignoring(plan["catch"]):
                 try:
-                    results[name] = method(name, partial(work, kind, name), **options(step))
+                    perform(attempt, step)
                 except Declined as error:
                     if "undo" not in step:
                         raise
@@ -173,6 +213,8 @@ class Blocking:
             for step in plan["steps"]:
                 if is_undone(step):
                     break
+        if plan.get("start_over"):
+            attempt.start_over()
         self.control("/at", run=run, point="end")
         if plan["throw"]:
             raise RuntimeError("the handler failed")
@@ -185,11 +227,11 @@ class Asynchronous:
         self.detailed = partial(AsyncJournal, source, report_details=True)
         self.client = oncegate.AsyncClient(*CLUSTER)
 
-    async def control(self, path: str, **body: object) -> Any:
+    async def control(self, path: str, is_raw: bool = False, **body: object) -> Any:
         reader, writer = await asyncio.open_connection(*CONTROL)
         with closing(writer):
             writer.write(question(path, body))
-            return answer(await reader.read())
+            return (raw_answer if is_raw else answer)(await reader.read())
 
     async def handle(self, path: str, body: Json, request: object) -> tuple[Any, int]:
         if path == "admin":
@@ -197,7 +239,9 @@ class Asynchronous:
             return {}, 200
         pay = partial(self.pay, key := body["id"])
         if path == "worker/pay":
-            return (await self.client.run("resumed", key, key, pay))[0], 200
+            return (await self.client.run("resumed", key, key, pay, **declared(self.journal)))[
+                0
+            ], 200
         return await pay(request)
 
     async def pay(self, payment: str, source: object) -> tuple[Any, int]:
@@ -207,19 +251,33 @@ class Asynchronous:
         journal = self.detailed() if plan.get("details") else self.journal
         attempt, run, results = await journal.begin(source), plan["run"], {}
 
-        async def work(kind: str, name: str, argument: Any = None) -> Any:
-            if kind == "transaction":
-                await insert(argument, payment, run)
-            key = argument if kind == "call" else None
-            return await self.control("/effect", run=run, name=name, key=key)
+        async def work(step: Json, argument: Any = None) -> Any:
+            for statement in statements(step, payment, run):
+                with ignoring(step.get("swallow")):
+                    await execute(argument, statement)
+            for call in step.get("calls", []):
+                await self.control("/at", run=run, point=f"before:{call['name']}")
+                with ignoring(call.get("catch")):
+                    await perform(oncegate.journal.current_attempt(), call)
+            key = argument if step["kind"] == "call" else None
+            return await self.control("/effect", "raw" in step, run=run, name=step["name"], key=key)
+
+        async def perform(attempt: Any, step: Json) -> None:
+            if step.get("retry"):
+                with suppress(Exception):
+                    return await perform(attempt, step | {"retry": False})
+            name = step["name"]
+            results[name] = None
+            method = getattr(attempt, step["kind"])
+            result = await method(name, partial(work, step), **options(step))
+            results[name] = result.status_code if "raw" in step else result
 
         async def is_undone(step: Json) -> bool:
-            kind, name = step["kind"], step["name"]
+            name = step["name"]
             await self.control("/at", run=run, point=f"before:{name}")
-            results[name], method = None, getattr(attempt, kind)
-            with suppress(*[Exception] * plan["catch"]):
+            with ignoring(plan["catch"]):
                 try:
-                    results[name] = await method(name, partial(work, kind, name), **options(step))
+                    await perform(attempt, step)
                 except Declined as error:
                     if "undo" not in step:
                         raise
@@ -235,6 +293,8 @@ class Asynchronous:
             for step in plan["steps"]:
                 if await is_undone(step):
                     break
+        if plan.get("start_over"):
+            attempt.start_over()
         await self.control("/at", run=run, point="end")
         if plan["throw"]:
             raise RuntimeError("the handler failed")
@@ -255,21 +315,28 @@ async def serve_starlette() -> None:
         await handler.journal.create_tables()
         handle = handler.handle
     else:
-        handle = partial(to_thread.run_sync, Blocking().handle, limiter=CapacityLimiter(200))
+        handler = Blocking()
+        handle = partial(to_thread.run_sync, handler.handle, limiter=CapacityLimiter(200))
 
     async def endpoint(request: Request) -> JSONResponse:
         return JSONResponse(*await handle(request.url.path[1:], await request.json(), request))
 
     routes = [Route("/{path:path}", endpoint, methods=["POST"])]
     plain, guarded = Starlette(routes=routes), Starlette(routes=routes)
-    plain.add_middleware(asgi.JournalMiddleware)
+    plain.add_middleware(asgi.JournalMiddleware, **LISTED)
     client = oncegate.AsyncClient(*CLUSTER)
-    guarded.add_middleware(asgi.IdempotencyMiddleware, client=client, caller=lambda _: "alice")
+    guarded.add_middleware(
+        asgi.IdempotencyMiddleware,
+        client=client,
+        caller=lambda _: "alice",
+        **declared(handler.journal, routes=ROUTES),
+    )
+    guarded.add_middleware(asgi.JournalMiddleware, **LISTED)
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
-        await (guarded if scope["path"].startswith("/guarded") else plain)(scope, receive, send)
+        await (guarded if "/guarded/" in scope["path"] else plain)(scope, receive, send)
 
-    listener = socket.create_server(("127.0.0.1", 0))
+    listener = socket.create_server(("127.0.0.1", PORT))
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     print(listener.getsockname()[1], flush=True)
     await uvicorn.Server(uvicorn.Config(app, lifespan="off", log_level="error")).serve([listener])
@@ -282,7 +349,7 @@ def flask_app() -> Any:
     # One application makes its own error pages, and the other leaves them to the server.
     app.config["PROPAGATE_EXCEPTIONS"] = KIND == "sqlite"
     app.post("/<path:path>")(lambda path: handler.handle(path, request.json, request))
-    return wsgi.JournalMiddleware(app)
+    return wsgi.JournalMiddleware(app, **LISTED)
 
 
 def django_app() -> Any:
@@ -305,6 +372,7 @@ def django_app() -> Any:
             "default": {"ENGINE": f"django.db.backends.{KIND}", "OPTIONS": options} | address
         },
         MIDDLEWARE=["oncegate.django.JournalMiddleware"],
+        ONCEGATE_ROUTES=ROUTES,
         ROOT_URLCONF=(path("<path:route>", view),),
     )
     app, handler = get_wsgi_application(), Blocking()
@@ -317,6 +385,6 @@ else:
     from werkzeug.serving import make_server
 
     application = flask_app() if FRAMEWORK == "flask" else django_app()
-    server = make_server("127.0.0.1", 0, application, threaded=True)
+    server = make_server("127.0.0.1", PORT, application, threaded=True)
     print(server.port, flush=True)
     server.serve_forever()

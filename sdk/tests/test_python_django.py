@@ -1,5 +1,6 @@
 """The journal with Django's ORM and Django REST framework."""
 
+from functools import cache
 from importlib import import_module
 from typing import Any
 from unittest.mock import DEFAULT, Mock
@@ -11,11 +12,11 @@ from django.conf import settings
 from django.core.exceptions import ValidationError
 from django.db import IntegrityError, connection, transaction
 from journal_harness import HEADER, marker
-from oncegate.journal import BlockedError, JournalError
+from oncegate.journal import BlockedError, JournalError, _scope
 
 
-@pytest.fixture(scope="session")
-def shop() -> Any:
+@cache
+def configure_django() -> None:
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
     settings.configure(
         ALLOWED_HOSTS=["testserver"],
@@ -26,6 +27,11 @@ def shop() -> Any:
         SECRET_KEY="test",
     )
     django.setup()
+
+
+@pytest.fixture(scope="session")
+def shop() -> Any:
+    configure_django()
     shop = import_module("django_shop")
     shop.journal.create_tables()
     with connection.schema_editor() as editor:
@@ -63,7 +69,7 @@ def test_a_decline_frees_the_order(shop: Any, header: str, monkeypatch: pytest.M
     monkeypatch.setattr(shop, "charge", Mock(side_effect=[stripe.CardError("No.", None, None)]))
     for _ in range(2):
         response = client.post("/orders", order, headers={"idempotency-journal": header})
-        assert (response.status_code, marker(response)) == (402, "complete")
+        assert (response.status_code, marker(response)) == (402, "complete; start-over")
     assert not shop.Order.objects.filter(reference="poor")
 
 
@@ -93,6 +99,7 @@ def test_errors_of_the_orm_keep_their_details(shop: Any, header: str) -> None:
 def test_on_commit_and_models_are_reported(
     shop: Any, header: str, caplog: pytest.LogCaptureFixture
 ) -> None:
+    _scope._logged.clear()
     attempt = shop.journal.begin(header)
     attempt.transaction("task", lambda _: transaction.on_commit(list))
     assert "step 'task' uses on_commit" in caplog.text

@@ -11,7 +11,7 @@ from databases import query
 from fastapi import Depends, FastAPI, Request
 from journal_harness import HEADER, blocked, decide, decoded, marker
 from oncegate import asgi, wsgi
-from oncegate.journal import AsyncJournal, BlockedError, Journal, _deferred, _errors, _resume
+from oncegate.journal import AsyncJournal, BlockedError, Journal, _deferred, _resume, _scope
 from oncegate.journal._sessions import tracking
 from sqlalchemy import create_engine, orm, text
 from sqlalchemy.exc import DBAPIError
@@ -135,7 +135,7 @@ def test_lost_changes_are_reported_as_open_and_can_be_made_again(
 def test_without_a_journal_the_step_only_warns(
     journal: Journal, db: orm.Session, url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    _errors._warned.clear()
+    _scope._logged.clear()
     journal.begin(None).transaction("save", lambda _: db.add(Order(1)))
     db.commit()
     assert rows(url) == [(1, None)]
@@ -145,7 +145,7 @@ def test_without_a_journal_the_step_only_warns(
 def test_reads_and_committed_writes_defer_nothing(
     journal: Journal, db: orm.Session, caplog: pytest.LogCaptureFixture
 ) -> None:
-    _errors._warned.clear()
+    _scope._logged.clear()
     attempt = journal.begin(HEADER)
     db.add(Order(1))
     attempt.transaction("read", lambda _: db.get(Order, 2))

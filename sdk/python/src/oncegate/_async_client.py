@@ -17,6 +17,7 @@ from ._job import Job, Outcome, RunOptions, with_serializer
 from ._keys import Key
 from ._protocol import Lease, Protocol
 from ._transport import HttpTransport, Transport
+from .journal._api import declaration
 from .journal._slot import slot_of
 
 P = ParamSpec("P")
@@ -61,7 +62,8 @@ class AsyncClient:
         **options: Unpack[RunOptions],
     ) -> Outcome[T]:
         """Like `run`, and also tells whether the result was replayed."""
-        job = Job(self._protocol, operation, key, payload, with_serializer(options, work))
+        declared = await declaration(options.get("journal"))
+        job = Job(self._protocol, operation, key, payload, with_serializer(options, work), declared)
         return unwrap(await _run(job, work))
 
     async def run_batch(
@@ -86,7 +88,7 @@ class AsyncClient:
 
         async def run_item(key: Key, payload: Payload) -> Outcome[T] | Exception:
             try:
-                job = Job(protocol, operation, key, payload, options)
+                job = Job(protocol, operation, key, payload, options, declared)
                 return await _run(job, lambda grant: work(grant, payload))
             except Exception as error:
                 return error
@@ -94,6 +96,7 @@ class AsyncClient:
         outcomes: list[Outcome[T] | Exception] = []
         remaining = iter(items)
         while chunk := list(islice(remaining, ITEMS_MAX)):
+            declared = await declaration(options.get("journal"))
             outcomes += await asyncio.gather(*(run_item(*item) for item in chunk))
         consume(outcomes)
         return outcomes
@@ -175,8 +178,9 @@ async def _run(job: Job, work: Callable[[Grant], Awaitable[T]]) -> Outcome[T] | 
         if not isinstance(lease, Lease):
             return job.replay(lease)
         try:
-            pending = work(lease.grant)
-            result = await pending if inspect.isawaitable(pending) else pending
+            with slot_of(lease.grant).active():
+                pending = work(lease.grant)
+                result = await pending if inspect.isawaitable(pending) else pending
         except Exception as error:
             await slot_of(lease.grant).finish(job.status(error))
             report = job.fail(lease, error)

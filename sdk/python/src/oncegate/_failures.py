@@ -8,6 +8,7 @@ from typing import Literal
 
 from ._errors import FinalError, JsonObject, NothingSent
 from ._json import encode, json_form
+from ._redaction import Redaction
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
@@ -56,9 +57,10 @@ def responses(error: BaseException) -> list[JsonObject]:
         message = str(error)
     except Exception:
         message = ""
-    attributes = {
-        name: _or_none(it) for name, it in vars(error).items() if not name.startswith("__")
-    }
+    redaction = Redaction(error, _or_none)
+    attributes = redaction.attributes(vars(error))
+    args = redaction.arguments()
+    message = redaction.text(message)
     if isinstance(error, FinalError):
         details = {"data": _or_none(error.data)}
         details["attributes"] = {k: v for k, v in attributes.items() if not hasattr(FinalError, k)}
@@ -67,7 +69,6 @@ def responses(error: BaseException) -> list[JsonObject]:
     name = str(error.type) if isinstance(error, FinalError) else type(error).__name__
     short = {"type": name, "message": message[:_SHORT_MESSAGE], "data": None}
     short["class"] = qualified(type(error))
-    args = [_or_none(it) for it in error.args]
     whole = short | details | {"message": message, "args": args if None not in args else None}
     bodies = (base64.b64encode(MARKER + encode(it) + b"\n").decode() for it in (whole, short))
     return [{"response": {"status": 200, "headers": _HEADERS, "body_base64": it}} for it in bodies]

@@ -23,6 +23,7 @@ from ._keys import Key, spellings
 from ._protocol import Lease, Protocol
 from ._recovery import log
 from ._serializer import Inferred, Serializer
+from .journal import AsyncJournal, Journal
 from .journal._core import FINAL_ERROR, Core
 from .journal._errors import JournalError
 from .journal._slot import slot_of
@@ -46,6 +47,8 @@ class RunOptions(TypedDict, total=False):
     """Exceptions to store and raise again on every replay, like `FinalError`."""
     serializer: Serializer
     """Converts the result. By default, it is restored to the work's return annotation."""
+    journal: Journal | AsyncJournal
+    """The journal that the work keeps. An operation with `journal = "required"` needs it."""
 
 
 @dataclass(frozen=True)
@@ -62,11 +65,19 @@ def with_serializer(options: RunOptions, work: Callable[..., object]) -> RunOpti
 
 class Job(Claim):
     def __init__(
-        self, protocol: Protocol, operation: str, key: Key, payload: object, options: RunOptions
+        self,
+        protocol: Protocol,
+        operation: str,
+        key: Key,
+        payload: object,
+        options: RunOptions,
+        declared: dict[str, str],
     ) -> None:
+        """`declared` has the fields that stand for the option `journal`."""
         terms: JsonObject = {
             name: f"{round(value * 1000)}ms" if isinstance(value, int | float) else value
             for name, value in options.items()
+            if name != "journal"
         }
         self._serializer: Serializer = terms.pop("serializer")
         if not all(hasattr(self._serializer, method) for method in ("encode", "decode")):
@@ -74,7 +85,7 @@ class Job(Claim):
         self._policy = _failures.Policy(terms.pop("release_on", ()), terms.pop("final_on", ()))
         first, *self._other_keys = spellings(key)
         name = {"operation": operation, "key": first, "sub_account": terms.pop("sub_account", None)}
-        super().__init__(protocol, name, terms | {"payload": payload})
+        super().__init__(protocol, name, terms | declared | {"payload": payload})
 
     def status(self, error: BaseException) -> int:
         """The status with which a journal's attempt ends. A final error is an outcome."""
@@ -105,7 +116,7 @@ class Job(Claim):
             cause = _reason(attempt) if kind == "final" else error
             return submit(_report_unknown(lease, cause))
         match kind:
-            case "release" if not _marker(lease):
+            case "release" if not slot_of(lease.grant).is_recorded:
                 self._is_started = False
                 return submit(self._release_after(error))
             case "final":
@@ -142,8 +153,8 @@ class Job(Claim):
 
 
 def _marker(lease: Lease) -> JsonObject:
-    attempt = slot_of(lease.grant).core
-    return {"journal": attempt.marker} if attempt and attempt.marker else {}
+    marker = slot_of(lease.grant).marker
+    return {"journal": marker} if marker else {}
 
 
 def _unfinished(lease: Lease) -> Core | None:
@@ -187,7 +198,8 @@ async def _store(
 async def _report_unknown(lease: Lease, cause: T) -> T:
     lease.renewal.cancel()
     try:
-        await lease.report("/unknown", _marker(lease) if _unfinished(lease) else {})
+        is_complete = (slot_of(lease.grant).marker or "").startswith("complete")
+        await lease.report("/unknown", {} if is_complete else _marker(lease))
     except LeaseLostError:
         pass
     except OncegateError as error:

@@ -25,6 +25,12 @@ def encode_key(key: Key) -> str:
     return _PREFIX + base64.urlsafe_b64encode(digest).decode().rstrip("=")
 
 
+def derived_key(*lines: object) -> str:
+    """Has the form of a random UUID, which some providers require."""
+    digest = hashlib.sha256("\n".join(map(str, lines)).encode()).digest()
+    return str(UUID(bytes=digest[:16], version=4))
+
+
 def spellings(key: Key) -> list[object]:
     """What to send for `key`. The second applies if the cluster finds the first malformed."""
     try:

@@ -15,6 +15,7 @@ from ._grant import Grant
 from ._job import Job, Outcome, RunOptions
 from ._keys import Key
 from ._protocol import Lease, Protocol
+from .journal._api import blocking_declaration
 from .journal._slot import slot_of
 
 T = TypeVar("T")
@@ -81,10 +82,13 @@ class Runner:
     def run(
         self, items: Sequence[tuple[Key, object]], operation: str, options: RunOptions
     ) -> list[Outcome[Any] | Exception]:
+        declared = blocking_declaration(options.get("journal"))
         try:
             for index, (key, payload) in enumerate(items):
                 try:
-                    self._jobs[index] = Job(self._protocol, operation, key, payload, options)
+                    self._jobs[index] = Job(
+                        self._protocol, operation, key, payload, options, declared
+                    )
                 except (TypeError, ValueError) as error:
                     self._outcomes[index] = error
             for index in self._jobs:
@@ -117,7 +121,8 @@ class Runner:
 
     def _execute(self, job: Job, lease: Lease, payload: object) -> object:
         try:
-            result = self._termination.interruptible(self._work, lease.grant, payload)
+            with slot_of(lease.grant).active():
+                result = self._termination.interruptible(self._work, lease.grant, payload)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError("the work returned a coroutine; use AsyncClient")

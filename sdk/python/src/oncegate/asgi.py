@@ -19,6 +19,9 @@ from ._grant import as_current
 from ._json import encode
 from ._protocol import BODY_MAX, Lease
 from ._recovery import log
+from .journal import AsyncJournal, Journal, _paths
+from .journal._api import declaration
+from .journal._routes import Refusal, Routes
 from .journal._sessions import tracking
 from .journal._slot import HEADER, SLOT, Slot, effective_status, slot_of
 
@@ -45,17 +48,47 @@ class JournalMiddleware:
     """Finishes the attempt that a handler began, and marks the response.
 
     Use it behind the gateway. `IdempotencyMiddleware` does the same by itself.
+
+    `routes` lists the routes whose handlers keep a journal, such as `"POST /payments"`. An
+    operation with `journal = "required"` can reach only those. With `routes`, this must be the
+    outermost middleware, because anything around it sees a prefix before the path.
     """
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, *, routes: Iterable[str] | None = None) -> None:
         self.app = app
+        self._routes = None if routes is None else Routes(routes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or SLOT in scope:
+        outer = scope.get(SLOT)
+        if scope["type"] != "http" or (outer and outer.is_required):
             return await self.app(scope, receive, send)
         lines = [value.decode("latin-1") for name, value in scope["headers"] if name == _JOURNAL]
-        scope[SLOT] = Slot(", ".join(lines) if lines else None)
+        slot = Slot(", ".join(lines) if lines else None)
+
+        if self._routes:
+            path, root = _paths.of_scope(scope)
+            is_outermost = not outer and self._is_first(scope)
+            verdict = self._routes.admit(scope["method"], path, root, slot.header, is_outermost)
+            if isinstance(verdict, Refusal):
+                page = _message(_to_bytes(verdict.headers), verdict.body)
+                return await _respond(send, page | {"status": verdict.status})
+            if verdict:
+                slot.is_required = True
+                _paths.strip_scope(scope)
+
+        if outer:
+            return await self.app(scope, receive, send)
+        scope[SLOT] = slot
         await _call_marking(self.app, scope, receive, send)
+
+    def _is_first(self, scope: Scope) -> bool:
+        """A framework around this middleware has put itself and its routing into the scope."""
+        if "router" in scope or "url_route" in scope:
+            return False
+        if "app" not in scope:
+            return True
+        stack = getattr(scope["app"], "user_middleware", [])
+        return bool(stack) and stack[0].cls is type(self)
 
 
 async def _call_marking(
@@ -70,18 +103,20 @@ async def _call_marking(
             if marker := await slot.finish(effective_status(message["status"], _to_text(headers))):
                 headers = [it for it in headers if it[0].lower() != _JOURNAL]
                 headers.append((_JOURNAL, marker.encode()))
-            message = {**message, "headers": headers}
+            status = 503 if slot.is_misdirected else message["status"]
+            message = {**message, "status": status, "headers": headers}
         await send(message)
 
     try:
-        with tracking():
+        with tracking(), slot.active():
             await _call_until_commit(app, scope, receive, mark)
     except Exception:
         # An outer layer's error page would have no marker. The exception still reaches its log.
-        if has_error_page and slot.is_recorded and not has_begun:
+        if (has_error_page or slot.is_misdirected) and slot.needs_marker and not has_begun:
             page = _message([(b"content-type", b"text/plain")], b"Internal Server Error")
             await _respond(mark, page | {"status": 500})
-        raise
+        if not slot.is_misdirected:
+            raise
 
 
 async def _call_until_commit(app: App, scope: Scope, receive: Receive, send: Send) -> None:
@@ -112,6 +147,8 @@ class IdempotencyMiddleware:
 
     `caller` returns the authenticated user's stable ID, or None for an anonymous request. Replays
     do not reach the application, so `caller` must rely only on verified credentials.
+
+    For operations with `journal = "required"`, pass the `journal` and the `routes` that keep it.
     """
 
     def __init__(
@@ -120,12 +157,18 @@ class IdempotencyMiddleware:
         client: AsyncClient,
         *,
         caller: Callable[[Scope], Caller | Awaitable[Caller]],
+        journal: Journal | AsyncJournal | None = None,
+        routes: Iterable[str] | None = None,
     ) -> None:
+        if (journal is None) != (routes is None):
+            raise TypeError("pass journal together with the routes whose handlers keep it")
         if not isinstance(client, AsyncClient) or not callable(caller):
             raise TypeError("IdempotencyMiddleware needs an AsyncClient and a caller function")
         self.app = app
         self._protocol = replace(client._protocol, prefix="/http")
         self._caller = caller
+        self._journal = journal
+        self._routes = None if routes is None else Routes(routes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -133,14 +176,21 @@ class IdempotencyMiddleware:
         # The server needs this header to tell whether a gateway in front waits for the marker.
         incoming = [line for line in scope["headers"] if line[0] == _JOURNAL]
         scope["headers"] = [line for line in scope["headers"] if line[0] not in _GRANT_HEADERS]
+        outer = scope.get(SLOT) or Slot(None)
+        if outer.is_required and scope["method"] not in ("POST", "PATCH"):
+            scope["headers"] += incoming  # Only the gateway protects this request.
+            return await self.app(scope, receive, send)
         scope[SLOT] = Slot(None)
         if scope["method"] in ("POST", "PATCH"):
-            return await self._protect(scope, incoming, receive, send)
+            return await self._protect(scope, outer, incoming, receive, send)
         if scope["method"] in ("PUT", "DELETE") and b"idempotency-key" in dict(scope["headers"]):
             send = _adding(send, [(b"idempotency-status", b"ignored")])
-        await self.app(scope, receive, send)
+        with slot_of(scope).active():
+            await self.app(scope, receive, send)
 
-    async def _protect(self, scope: Scope, incoming: Headers, receive: Receive, send: Send) -> None:
+    async def _protect(
+        self, scope: Scope, outer: Slot, incoming: Headers, receive: Receive, send: Send
+    ) -> None:
         body, more = bytearray(), True
         while more and len(body) <= BODY_MAX:
             message = await receive()
@@ -154,15 +204,20 @@ class IdempotencyMiddleware:
                 claimed = await claim.begin()
             except UnavailableError as error:
                 return await _respond(send, _failure(error, 503, "shard-unavailable", "no"))
+            # From here on, the server's response or the handler's attempt has the marker.
+            was_admitted = outer.is_required
+            outer.is_required = False
             if isinstance(claimed, Lease):
                 _set_journal(scope, slot_of(claimed.grant))
                 with as_current(claimed.grant):
                     execution = _Execution(claim, claimed, receive, send)
                     return await execution.run(self.app, scope, buffered)
         if claimed["state"] == "respond":
+            outer.is_required = was_admitted and HEADER not in dict(claimed["response"]["headers"])
             await _respond(send, claimed["response"])
         else:
-            _set_journal(scope, Slot(claimed.get("journal")))
+            header = claimed.get("journal")
+            _set_journal(scope, Slot(header, is_required=was_admitted and header is not None))
             send = _adding(send, _to_bytes(claimed["headers"]))
             await _call(self.app, scope, _starting_with(buffered, receive), send)
 
@@ -183,7 +238,10 @@ class IdempotencyMiddleware:
             "target": target.decode("latin-1"),
         }
         tag = hash(dict(scope["headers"]).get(b"idempotency-key") or bytes(body))
-        return Claim(self._protocol, name, _message(headers, body), tag, routing)
+        content = _message(headers, body)
+        if self._routes and self._routes.include(scope["method"], *_paths.of_scope(scope)):
+            content |= await declaration(self._journal)
+        return Claim(self._protocol, name, content, tag, routing)
 
 
 def _set_journal(scope: Scope, slot: Slot) -> None:

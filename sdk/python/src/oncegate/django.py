@@ -1,27 +1,96 @@
-"""Django middleware for views that keep a journal."""
+"""Django middleware and a decorator for views that keep a journal."""
 
 from collections.abc import Callable
-from typing import Any
+from functools import partial
+from importlib import import_module
+from typing import Any, TypeVar, overload
 
+from .journal import Journal, _paths
+from .journal._errors import WrongDatabaseError
+from .journal._routes import Refusal, Routes, without_prefix
 from .journal._slot import ENVIRON_HEADER, HEADER, SLOT, Slot, effective_status
+from .journal._views import ViewStep
 
-__all__ = ["JournalMiddleware"]
+__all__ = ["JournalMiddleware", "journaled"]
+
+View = TypeVar("View", bound=Callable[..., Any])
 
 
 class JournalMiddleware:
-    """Finishes the attempt that a view began, and marks the response. List it first."""
+    """Finishes the attempt that a view began, and marks the response. List it first.
+
+    The setting `ONCEGATE_ROUTES` lists the routes whose views keep a journal, such as
+    `"POST /payments"`. An operation with `journal = "required"` can reach only those.
+    """
 
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
         self._get_response = get_response
+        self._response = import_module("django.http").HttpResponse
+        settings = import_module("django.conf").settings
+        routes = getattr(settings, "ONCEGATE_ROUTES", None)
+        self._routes = None if routes is None else Routes(routes)
+        load = import_module("django.utils.module_loading").import_string
+        self._is_first = bool(settings.MIDDLEWARE) and load(settings.MIDDLEWARE[0]) is type(self)
 
     def __call__(self, request: Any) -> Any:
-        slot = request.META[SLOT] = Slot(request.META.get(ENVIRON_HEADER))
-        # Django has already turned any exception into a response.
-        response = self._get_response(request)
+        # The WSGI or ASGI middleware may be around Django.
+        slot = request.META.get(SLOT) or getattr(request, "scope", {}).get(SLOT)
+        slot = request.META[SLOT] = slot or Slot(request.META.get(ENVIRON_HEADER))
+        if refusal := self._admit(request, slot):
+            return self._response(refusal.body, status=refusal.status, headers=refusal.headers)
+
+        with slot.active():
+            # Django has already turned any exception into a response.
+            response = self._get_response(request)
         if marker := slot.finish_blocking(effective_status(response.status_code, response.items())):
             response[HEADER] = marker
         return response
 
-    def process_exception(self, request: Any, exception: Exception) -> None:
+    def process_exception(self, request: Any, exception: Exception) -> Any:
         """Django calls this with a view's exception."""
         request.META[SLOT].note(exception)
+        if isinstance(exception, WrongDatabaseError):
+            return self._response(str(exception), status=503, content_type="text/plain")
+        return None
+
+    def _admit(self, request: Any, slot: Slot) -> Refusal | None:
+        if not self._routes or slot.is_required:
+            return None
+        scope = getattr(request, "scope", None)
+        path, root = _paths.of_scope(scope) if scope else _paths.of_environ(request.META, "utf-8")
+        verdict = self._routes.admit(request.method, path, root, slot.header, self._is_first)
+        if isinstance(verdict, Refusal):
+            return verdict
+        if verdict:
+            slot.is_required = True
+            request.path = without_prefix(request.path)
+            request.path_info = without_prefix(request.path_info)
+            _paths.strip_environ(request.META)
+            if scope:
+                _paths.strip_scope(scope)
+        return None
+
+
+@overload
+def journaled(view: View, *, journal: Journal | None = None) -> View: ...
+@overload
+def journaled(*, journal: Journal) -> Callable[[View], View]: ...
+def journaled(view: Any = None, *, journal: Journal | None = None) -> Any:
+    """Make a whole view one transaction step, in which `current_attempt()` can make calls.
+
+    After the step has committed, a resend gets the recorded response, without cookies, and does
+    not run the view. Put permission checks outside the decorator. On a class or a view of Django
+    REST framework, the step begins after the checks of `dispatch`.
+
+    The default journal is in the default database. A request without a journal runs unchanged.
+    """
+    if view is None:
+        return partial(journaled, journal=journal)
+    step = ViewStep(journal)
+    if isinstance(view, type):
+        step.inside_class(view)
+        return view
+    if hasattr(view, "cls"):  # It comes from `api_view` or `as_view` of Django REST framework.
+        step.inside_class(view.cls)
+        return step.exempt(view)
+    return step.around_function(view)

@@ -1,7 +1,8 @@
 """httpx transports for the callers of a protected API.
 
 They give each POST and PATCH a key, unless it has one, and retry it until its outcome is known.
-Use them only for routes that oncegate protects.
+Use them only for routes that oncegate protects. Inside a journal's step, the key is derived from
+the step's, so that every attempt sends the same one.
 """
 
 import time
@@ -16,6 +17,7 @@ import anyio
 import httpx
 
 from ._retries import Call, OutcomeUnknownError
+from .journal._scope import next_request_key
 
 __all__ = ["AsyncIdempotentTransport", "IdempotentTransport", "OutcomeUnknownError"]
 
@@ -48,7 +50,9 @@ class _Settings:
         if request.method not in ("POST", "PATCH"):
             return None
         if key is None:
-            request.headers[self.header] = self.new_key()
+            path = request.url.raw_path.partition(b"?")[0].decode()
+            key = next_request_key(request.method, path)
+            request.headers[self.header] = key or self.new_key()
         call = Call(request.headers[self.header], key is not None, self.deadline)
         request.extensions = {**request.extensions, _CALL: call}
         return call

@@ -1,12 +1,17 @@
 """WSGI middleware for handlers that keep a journal."""
 
+import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
+from http import HTTPStatus
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from .journal import _paths
+from .journal._errors import WrongDatabaseError
+from .journal._routes import Refusal, Routes
 from .journal._sessions import tracking
 from .journal._slot import ENVIRON_HEADER, HEADER, SLOT, Slot, effective_status
 
@@ -14,25 +19,60 @@ __all__ = ["JournalMiddleware"]
 
 
 class JournalMiddleware:
-    """Finishes the attempt that a handler began, and marks the response."""
+    """Finishes the attempt that a handler began, and marks the response.
 
-    def __init__(self, app: WSGIApplication) -> None:
+    `routes` lists the routes whose handlers keep a journal, such as `"POST /payments"`. An
+    operation with `journal = "required"` can reach only those. With `routes`, this must be the
+    outermost middleware, because anything around it sees a prefix before the path.
+    """
+
+    def __init__(self, app: WSGIApplication, *, routes: Iterable[str] | None = None) -> None:
         self.app = app
+        self._routes = None if routes is None else Routes(routes)
+        owner: Any = getattr(app, "__self__", app)
+        if self._routes and hasattr(owner, "register_error_handler"):
+            # Flask would log this routine error with a stack trace.
+            owner.register_error_handler(WrongDatabaseError, lambda error: (str(error), 503))
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        outer = environ.get(SLOT)
+        if outer and outer.is_required:
+            return self.app(environ, start_response)
         slot = environ[SLOT] = Slot(environ.get(ENVIRON_HEADER))
+        if self._routes:
+            method = environ["REQUEST_METHOD"]
+            path, root = _paths.of_environ(environ)
+            is_outermost = not (outer or self._is_wrapped())
+            verdict = self._routes.admit(method, path, root, slot.header, is_outermost)
+            if isinstance(verdict, Refusal):
+                start_response(_status_line(verdict.status), verdict.headers)
+                return [verdict.body]
+            if verdict:
+                slot.is_required = True
+                _paths.strip_environ(environ)
+        return self._serve(slot, environ, start_response)
 
+    def _is_wrapped(self) -> bool:
+        """Flask shows whether other middleware was put around `app.wsgi_app` after this one."""
+        outermost = getattr(getattr(self.app, "__self__", None), "wsgi_app", self)
+        return outermost not in (self, self.app)
+
+    def _serve(
+        self, slot: Slot, environ: WSGIEnvironment, start_response: StartResponse
+    ) -> Iterable[bytes]:
         def start(
             status: str, headers: list[tuple[str, str]], exc_info: Any = None
         ) -> Callable[[bytes], object]:
             if marker := slot.finish_blocking(effective_status(int(status[:3]), headers)):
                 # An error page that replaces the real response must not be stored.
-                marker = "incomplete" if exc_info and marker.startswith("complete") else marker
+                if exc_info:
+                    marker = re.sub("^complete(; effects|; start-over)?", "incomplete", marker)
                 headers = [*(it for it in headers if it[0].lower() != HEADER), (HEADER, marker)]
+            status = _status_line(503) if slot.is_misdirected else status
             return start_response(status, headers, exc_info)
 
         def respond() -> Iterable[bytes]:
-            with tracking():
+            with tracking(), slot.active():
                 return self._call_until_commit(slot, environ, start)
 
         return respond() if slot.header is None else self._marked(slot, environ, start, respond)
@@ -67,15 +107,25 @@ class JournalMiddleware:
     ) -> Iterator[bytes]:
         body: Iterable[bytes] = ()
         try:
-            for chunk in (body := respond()):  # noqa: UP028 (it would close twice)
+            chunks = iter(body := respond())
+            while True:
+                with slot.active():  # The handler may be a generator.
+                    chunk = next(chunks, None)
+                if chunk is None:
+                    break
                 yield chunk
         except Exception:
-            if not slot.is_recorded:
+            if not slot.needs_marker:
                 raise
             # The server's own error page would have no marker.
             start("500 Internal Server Error", [("content-type", "text/plain")], sys.exc_info())
-            traceback.print_exc(file=environ["wsgi.errors"])
+            if not slot.is_misdirected:
+                traceback.print_exc(file=environ["wsgi.errors"])
             yield b"Internal Server Error"
         finally:
             if hasattr(body, "close"):
                 body.close()
+
+
+def _status_line(status: int) -> str:
+    return f"{status} {HTTPStatus(status).phrase}"

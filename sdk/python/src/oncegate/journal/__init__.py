@@ -1,10 +1,11 @@
 """Records a handler's steps in the application's database, so that a retry resumes them."""
 
 from ._admin import Entry, Step
+from ._ambient import current_attempt
 from ._api import AsyncAttempt, AsyncJournal, Attempt, Journal
 from ._connection import Adapter
 from ._errors import BlockedError, JournalError, SupersededError
-from ._sql import schema
+from ._schema import schema
 
 __all__ = [
     "Adapter",
@@ -17,5 +18,6 @@ __all__ = [
     "JournalError",
     "Step",
     "SupersededError",
+    "current_attempt",
     "schema",
 ]

@@ -8,9 +8,9 @@ from .._recovery import log
 from ._connection import Connect, Connection, run_alone
 from ._errors import JournalError
 from ._header import Header, provider_key
-from ._sql import ADDED_COLUMNS, MIGRATION_ADVICE, schema
+from ._schema import ADDED_COLUMNS, ADDED_TABLES, MIGRATION_ADVICE, schema
 
-Kind = Literal["call", "call_once", "transaction", "keyed_call", "failed"]
+Kind = Literal["call", "call_once", "transaction", "keyed_call", "failed", "read"]
 
 _MIGRATION_TRIES = 3
 
@@ -61,6 +61,23 @@ async def load(connect: Connect, key: str) -> Entry | None:
     return Entry(key, holder, state, began, since, digest, steps)
 
 
+async def identify(connect: Connect) -> str:
+    """Return the database's identity. A failover changes it, so it must never be cached."""
+    [(identity,)] = (await run_alone(connect, "identify", {})).rows
+    if identity is None:
+        await run_alone(connect, "enroll", {"attempt": secrets.token_hex(16)})
+        [(identity,)] = (await run_alone(connect, "identify", {})).rows
+    return str(identity or "")
+
+
+def is_open(step: Step) -> bool:
+    return step.result is None and not step.error
+
+
+def is_effect(step: Step) -> bool:
+    return step.result is not None and step.kind != "read"
+
+
 async def unfinished(connect: Connect, limit: int) -> list[Entry]:
     keys = (await run_alone(connect, "unfinished", {"limit": limit})).rows
     return [entry for (key,) in keys if (entry := await load(connect, key))]
@@ -71,6 +88,7 @@ async def create_tables(connect: Connect) -> None:
     # A try fails if the table is busy, or if another replica has just added the column.
     for _ in range(_MIGRATION_TRIES):
         try:
+            await _add_tables(connect)
             present = (await run_alone(connect, "columns", {})).rows
             if missing := [it for name, it in ADDED_COLUMNS.items() if (name,) not in present]:
                 async with connect() as connection:
@@ -79,6 +97,14 @@ async def create_tables(connect: Connect) -> None:
         except Exception as error:
             cause = error
     log.warning("%s (%s)", MIGRATION_ADVICE, cause)
+
+
+async def _add_tables(connect: Connect) -> None:
+    async with connect() as connection, connection.autocommit():
+        for name, statement in ADDED_TABLES[connection.dialect].items():
+            # Even with IF NOT EXISTS, the statement needs a privilege.
+            if not (await connection.run("table", {"name": name})).rows:
+                await connection.send(statement, ())
 
 
 async def _alter(connection: Connection, statements: list[str]) -> None:

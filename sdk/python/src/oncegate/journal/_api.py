@@ -1,16 +1,20 @@
 """The blocking and asyncio interfaces to the same rules."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, TypeVar, cast
 
+from .._recovery import log
 from .._serializer import Serializer
 from . import _admin
 from ._admin import Entry
 from ._connection import run_blocking
 from ._core import Core
-from ._drivers import connector
 from ._final import FinalOn
-from ._slot import slot_of
+from ._scope import ambient
+from ._slot import Slot, slot_of
+from ._sources import connector
+from ._step import Options
 from ._values import to_text
 
 T = TypeVar("T")
@@ -38,13 +42,18 @@ class Attempt:
         serializer: Serializer | None = None,
         key: str | None = None,
         fallback_key: str | None = None,
+        payload: object = None,
     ) -> T:
         """Call a provider that deduplicates by the key that `work` receives.
 
         Every attempt gets the key with which the step began: `key`, or one derived from the
         request. Without `key` and without a journal, it is `fallback_key` or a random one.
+
+        Inside a transaction, `payload` has the values that the call sends. The request is blocked
+        if a later run of the transaction computes other ones.
         """
-        step = self._core.step("call", name, work, serializer, final_on, key, fallback_key)
+        options = Options(final_on, serializer, key, fallback_key, payload)
+        step = self._core.step("call", name, work, options)
         return cast(T, run_blocking(step))
 
     def call_once(
@@ -54,12 +63,14 @@ class Attempt:
         *,
         final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        payload: object = None,
     ) -> T:
         """Call a provider without keys. If the outcome is lost, the request is blocked.
 
         If `work` raises `NothingSent`, the next attempt calls it again.
         """
-        return cast(T, run_blocking(self._core.step("call_once", name, work, serializer, final_on)))
+        options = Options(final_on, serializer, payload=payload)
+        return cast(T, run_blocking(self._core.step("call_once", name, work, options)))
 
     def transaction(
         self,
@@ -68,11 +79,23 @@ class Attempt:
         *,
         final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        with_calls: bool = False,
     ) -> T:
-        """Commit the step together with what `work` writes through the connection it receives."""
-        return cast(
-            T, run_blocking(self._core.step("transaction", name, work, serializer, final_on))
-        )
+        """Commit the step together with what `work` writes through the connection it receives.
+
+        With `with_calls`, the work can make calls through `current_attempt()`. They stay recorded
+        after a rollback, and return their results when the work runs again.
+        """
+        options = Options(final_on, serializer, with_calls=with_calls)
+        return cast(T, run_blocking(self._core.step("transaction", name, work, options)))
+
+    def start_over(self) -> None:
+        """Declare that the steps so far have left nothing behind, as after a decline or a refund.
+
+        If the response then releases the key, the next request gets a new journal. A later step
+        withdraws the declaration. Raises `JournalError` while a step is open.
+        """
+        self._core.start_over()
 
     def finish(self, status: int) -> str | None:
         """Return the response's `Idempotency-Journal` value. Middleware and `run` call this."""
@@ -94,9 +117,11 @@ class AsyncAttempt:
         serializer: Serializer | None = None,
         key: str | None = None,
         fallback_key: str | None = None,
+        payload: object = None,
     ) -> T:
         """Like `Attempt.call`."""
-        step = self._core.step("call", name, work, serializer, final_on, key, fallback_key)
+        options = Options(final_on, serializer, key, fallback_key, payload)
+        step = self._core.step("call", name, work, options)
         return cast(T, await step)
 
     async def call_once(
@@ -106,9 +131,11 @@ class AsyncAttempt:
         *,
         final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        payload: object = None,
     ) -> T:
         """Like `Attempt.call_once`."""
-        return cast(T, await self._core.step("call_once", name, work, serializer, final_on))
+        options = Options(final_on, serializer, payload=payload)
+        return cast(T, await self._core.step("call_once", name, work, options))
 
     async def transaction(
         self,
@@ -117,9 +144,15 @@ class AsyncAttempt:
         *,
         final_on: FinalOn = (),
         serializer: Serializer | None = None,
+        with_calls: bool = False,
     ) -> T:
         """Like `Attempt.transaction`."""
-        return cast(T, await self._core.step("transaction", name, work, serializer, final_on))
+        options = Options(final_on, serializer, with_calls=with_calls)
+        return cast(T, await self._core.step("transaction", name, work, options))
+
+    def start_over(self) -> None:
+        """Like `Attempt.start_over`."""
+        self._core.start_over()
 
     async def finish(self, status: int) -> str | None:
         """Like `Attempt.finish`."""
@@ -136,10 +169,16 @@ class _Base:
             raise ValueError("idle_timeout must be positive, and at most 86,400 seconds")
         self._connect, self._idle_timeout = connector(database, self._is_async), idle_timeout
         self._has_details = report_details
+        self._database = database
 
     async def _begin(self, source: object) -> Core:
         slot = slot_of(source)
         slot.fill(core := Core(self._connect, slot.header, self._idle_timeout, self._has_details))
+        # Without middleware, nothing else tells `current_attempt` that a new request has begun.
+        current = ambient.get()
+        is_managed = current and not (isinstance(current, Slot) and current.is_manual)
+        if slot.is_manual and (core.is_recorded or not is_managed):
+            ambient.set(slot)
         try:
             await core.begin()
         except Exception:
@@ -147,6 +186,14 @@ class _Base:
             if not isinstance(source, str):
                 raise
         return core
+
+    async def _identify(self) -> str:
+        """An empty identity lets no step run, but a claim with it still gets a stored result."""
+        try:
+            return await _admin.identify(self._connect)
+        except Exception as error:
+            log.warning("the journal's database could not be identified: %s", error)
+            return ""
 
 
 class Journal(_Base):
@@ -247,3 +294,20 @@ class AsyncJournal(_Base):
     async def reopen(self, journal: str) -> None:
         """Like `Journal.reopen`."""
         await _admin.reopen(self._connect, journal)
+
+
+async def declaration(journal: Journal | AsyncJournal | None) -> dict[str, str]:
+    """The fields with which a claim declares its journal."""
+    if journal is None:
+        return {}
+    if isinstance(journal, AsyncJournal):
+        return {"journal_database": await journal._identify()}
+    return await asyncio.to_thread(blocking_declaration, journal)
+
+
+def blocking_declaration(journal: object) -> dict[str, str]:
+    if journal is None:
+        return {}
+    if not isinstance(journal, Journal):
+        raise TypeError("journal must be a Journal, or an AsyncJournal for an AsyncClient")
+    return {"journal_database": run_blocking(journal._identify())}

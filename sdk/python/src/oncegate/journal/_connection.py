@@ -6,15 +6,17 @@ The journal's logic is written once, as coroutines. With a blocking driver they 
 
 import asyncio
 import inspect
+import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from typing import Any, NamedTuple, TypeVar, cast
+from weakref import WeakValueDictionary
 
 from ._changes import Change
+from ._dialects import Dialect, translate
 from ._sessions import watching
-from ._sql import Dialect, translate
 
 T = TypeVar("T")
 Reply = tuple[int, Sequence[Sequence[Any]]]
@@ -48,10 +50,21 @@ class Adapter(ABC):
 class Connection(ABC):
     dialect: Dialect
     placeholder = "%s"
+    session: object = None
+    """The driver's own connection, if it is known."""
+    is_exclusive = False
+    """Whether no other statement can come between two consecutive ones of the journal.
+
+    PostgreSQL turns a COMMIT into a silent rollback only after a failed statement. On such a
+    connection, a COMMIT that follows a successful statement therefore needs no confirmation.
+    """
 
     async def run(self, statement: str, values: Mapping[str, object]) -> Result:
+        return await self.send(*self.bind(statement, values))
+
+    def bind(self, statement: str, values: Mapping[str, object]) -> tuple[str, tuple[object, ...]]:
         text, names = translate(statement, self.dialect, self.placeholder)
-        return await self.send(text, tuple(values[name] for name in names))
+        return text, tuple(values[name] for name in names)
 
     @abstractmethod
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
@@ -65,9 +78,13 @@ class Connection(ABC):
     def transaction(self) -> AbstractAsyncContextManager[Any]:
         """The block is one transaction. Yields the object that the application works with."""
 
-    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[list[Change]]:
+    def working(self, native: Any) -> AbstractAsyncContextManager[list[Change]]:
         """Surrounds the application's part of a transaction, and lists what it leaves elsewhere."""
-        return watching(step, None)
+        return watching(None)
+
+    async def flush(self, native: Any) -> None:
+        """Send what an ORM has held back, so that a constraint fails before the next call."""
+        return
 
 
 Connect = Callable[[], AbstractAsyncContextManager[Connection]]
@@ -93,6 +110,20 @@ async def pause(seconds: float, is_async: bool) -> None:
         await asyncio.sleep(seconds)
     else:
         time.sleep(seconds)
+
+
+class Turns:
+    """Lets one thread or one task at a time use a resource, in a blocking or an asyncio journal."""
+
+    def __init__(self, is_async: bool) -> None:
+        self._is_async = is_async
+        self._threads = threading.Lock()
+        self._tasks: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
+
+    def take(self) -> AbstractAsyncContextManager[object]:
+        if self._is_async:
+            return self._tasks.setdefault(asyncio.get_running_loop(), asyncio.Lock())
+        return entered(self._threads)
 
 
 async def resolved(value: Any) -> Any:

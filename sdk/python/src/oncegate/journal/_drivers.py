@@ -1,12 +1,12 @@
-"""Adapters for the application's database. A driver is recognised by its classes' package."""
+"""The connections of the database libraries that the journal knows."""
 
 import importlib
-import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
     asynccontextmanager,
+    contextmanager,
     nullcontext,
     suppress,
 )
@@ -15,28 +15,39 @@ from typing import Any
 
 from ._changes import Change
 from ._connection import Adapter, Connection, Result, entered, resolved
-from ._errors import JournalError, warn_once
-from ._pools import Pool, asyncpg_gauge, engine_gauge, psycopg_gauge
-from ._sessions import listen, watching
-from ._sql import dialect_named, translate
-from ._values import packages
+from ._dialects import dialect_named
+from ._errors import JournalError
+from ._scope import warn
+from ._sessions import watching
 
 _IN_TRANSACTION = "the journal commits by itself, so it needs a connection outside a transaction"
+_IN_ATOMIC = (
+    "a journal cannot record inside transaction.atomic or ATOMIC_REQUESTS; keep the transaction, "
+    "and make it a step with oncegate.django.journaled or attempt.transaction(with_calls=True)"
+)
+AFTER_COMMIT = "after-commit"
+_HOOK_REMEDY = "write to an outbox table, or make that call a later step"
+# Whether each recent connection of asyncpg, by its process ID, leads to a pooler.
+_pooled: dict[int, bool] = {}
+_MAX_POOLED = 4096
 
 
 class _DbApi(Connection):
     def __init__(self, native: Any) -> None:
-        self._native = native
+        self._native = self.session = native
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
         cursor = self._native.cursor()
         try:
             await resolved(cursor.execute(text, values))
-            rows = await resolved(cursor.fetchall()) if cursor.description else []
-            rows = [tuple(it.values() if isinstance(it, Mapping) else it) for it in rows]
-            return Result(cursor.rowcount, rows)
+            return await self._read(cursor)
         finally:
             await resolved(cursor.close())
+
+    async def _read(self, cursor: Any) -> Result:
+        rows = await resolved(cursor.fetchall()) if cursor.description else []
+        rows = [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
+        return Result(cursor.rowcount, rows)
 
     @asynccontextmanager
     async def _committing(self) -> AsyncIterator[None]:
@@ -60,13 +71,37 @@ async def _setting(write: Callable[[Any], object], old: object, new: object) -> 
             await resolved(write(old))
 
 
-class _Psycopg(_DbApi):
+@contextmanager
+def unprepared(session: Any) -> Iterator[None]:
+    """Behind a pooler, psycopg's name for a prepared statement can mean another one, or none."""
+    if (threshold := getattr(session, "prepare_threshold", None)) is None:
+        yield
+        return
+    session.prepare_threshold = None
+    try:
+        yield
+    finally:
+        session.prepare_threshold = threshold
+
+
+class Psycopg(_DbApi):
+    """Sends BEGIN and COMMIT together with the journal's statements, in psycopg's pipeline mode."""
+
     dialect = "postgresql"
 
     def __init__(self, native: Any) -> None:
         super().__init__(native)
-        if native.info.transaction_status.name in ("INTRANS", "INERROR"):
+        if self._is_in_transaction():
             raise JournalError(_IN_TRANSACTION)
+        self._library = importlib.import_module("psycopg")
+        self._opening = AsyncExitStack()
+        self._block = AsyncExitStack()
+        self.has_reached_commit = False
+
+    @property
+    def can_pipeline(self) -> bool:
+        is_ready = self._native.info.transaction_status.name in ("IDLE", "INTRANS")
+        return is_ready and bool(self._library.Pipeline.is_supported())
 
     @asynccontextmanager
     async def autocommit(self) -> AsyncIterator[None]:
@@ -75,11 +110,49 @@ class _Psycopg(_DbApi):
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Any]:
-        async with entered(self._native.transaction()):
-            yield self._native
+        # `Connection.transaction` would wait for the reply to BEGIN, even in a pipeline.
+        is_async = isinstance(self._native, self._library.AsyncConnection)
+        block = self._library.AsyncTransaction if is_async else self._library.Transaction
+        try:
+            async with self._block, self._opening:
+                # Without autocommit, psycopg would add a BEGIN of its own, and wait for that.
+                if self._native.autocommit and self.can_pipeline:
+                    await self._opening.enter_async_context(entered(self._native.pipeline()))
+                await self._block.enter_async_context(entered(block(self._native)))
+                yield self._native
+        finally:
+            if self._is_in_transaction():  # The pipeline skipped its COMMIT after an error.
+                with suppress(Exception):
+                    await resolved(self._native.rollback())
+
+    @asynccontextmanager
+    async def working(self, native: Any) -> AsyncIterator[list[Change]]:
+        await self._opening.aclose()
+        async with super().working(native) as left:
+            yield left
+
+    async def commit_between(self, last: str, check: str, values: Mapping[str, object]) -> Result:
+        """Send `last`, COMMIT and `check` in one round trip, and return the result of `check`."""
+        before = self._native.cursor()
+        after = self._native.cursor()
+        try:
+            async with entered(self._native.pipeline()):
+                await resolved(before.execute(*self.bind(last, values)))
+                await self._block.aclose()
+                await resolved(after.execute(*self.bind(check, values)))
+        finally:
+            self.has_reached_commit = before.pgresult is not None
+        return await self._read(after)
+
+    async def _read(self, cursor: Any) -> Result:
+        await self._opening.aclose()
+        return await super()._read(cursor)
+
+    def _is_in_transaction(self) -> bool:
+        return self._native.info.transaction_status.name in ("INTRANS", "INERROR")
 
 
-class _MySql(_DbApi):
+class MySql(_DbApi):
     dialect = "mysql"
 
     def __init__(self, native: Any) -> None:
@@ -100,7 +173,7 @@ class _MySql(_DbApi):
             yield self._native
 
 
-class _Sqlite(_DbApi):
+class Sqlite(_DbApi):
     dialect, placeholder = "sqlite", "?"
 
     def __init__(self, native: Any) -> None:
@@ -124,7 +197,9 @@ class _Sqlite(_DbApi):
             yield self._native
 
 
-class _Django(_DbApi):
+class Django(_DbApi):
+    is_exclusive = True  # The connection belongs to one thread.
+
     def __init__(self, native: Any) -> None:
         super().__init__(native)
         self.dialect = dialect_named(native.vendor)
@@ -132,7 +207,7 @@ class _Django(_DbApi):
     @asynccontextmanager
     async def autocommit(self) -> AsyncIterator[None]:
         if self._native.in_atomic_block or not self._native.get_autocommit():
-            raise JournalError(f"{_IN_TRANSACTION}; see transaction.non_atomic_requests")
+            raise JournalError(_IN_ATOMIC)
         yield
 
     @asynccontextmanager
@@ -142,26 +217,48 @@ class _Django(_DbApi):
             yield self._native
 
     @asynccontextmanager
-    async def working(self, step: str, native: Any) -> AsyncIterator[list[Change]]:
+    async def working(self, native: Any) -> AsyncIterator[list[Change]]:
         callbacks = len(native.run_on_commit)
         yield []
         if len(native.run_on_commit) > callbacks:
-            warn_once(step, "uses on_commit, which a crash would skip; make that call a later step")
+            warn(AFTER_COMMIT, f"uses on_commit, which a crash would skip; {_HOOK_REMEDY}")
+
+    async def flush(self, native: Any) -> None:
+        native.validate_no_broken_transaction()
 
 
-class _Asyncpg(Connection):
+class Asyncpg(Connection):
     dialect, placeholder = "postgresql", "${}"
+    is_exclusive = True  # It refuses a statement while another one runs, and has no queue.
 
     def __init__(self, native: Any) -> None:
-        self._native = native
+        self._native = self.session = native
         if native.is_in_transaction():
             raise JournalError(_IN_TRANSACTION)
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
-        if text.startswith("SELECT"):
-            return Result(0, [tuple(it) for it in await self._native.fetch(text, *values)])
-        count = (await self._native.execute(text, *values)).split()[-1]
-        return Result(int(count) if count.isdigit() else 0, [])
+        if await self._is_behind_pooler():
+            statement = await self._native.prepare(text, name="")
+            rows = await statement.fetch(*values)
+            tag = statement.get_statusmsg()
+        elif text.startswith("SELECT") or " RETURNING " in text:
+            rows = await self._native.fetch(text, *values)
+            tag = str(len(rows))
+        else:
+            rows = []
+            tag = await self._native.execute(text, *values)
+        count = tag.split()[-1]
+        return Result(int(count) if count.isdigit() else 0, [tuple(row) for row in rows])
+
+    async def _is_behind_pooler(self) -> bool:
+        """A pooler, which can mix named statements up, gives its clients made-up process IDs."""
+        pid = self._native.get_server_pid()
+        if (is_pooled := _pooled.get(pid)) is None:
+            tag = await self._native.execute(f"SELECT WHERE pg_backend_pid() = {pid:d}")
+            if len(_pooled) >= _MAX_POOLED:
+                _pooled.clear()
+            is_pooled = _pooled[pid] = bool(tag == "SELECT 0")
+        return is_pooled
 
     @asynccontextmanager
     async def autocommit(self) -> AsyncIterator[None]:
@@ -173,14 +270,17 @@ class _Asyncpg(Connection):
             yield self._native
 
 
-class _SqlAlchemy(Connection):
+class SqlAlchemy(Connection):
     def __init__(self, native: Any, sessions: Any) -> None:
         self._native, self._sessions = native, sessions
         self.dialect = dialect_named(native.dialect.name)
         styles = {"qmark": "?", "numeric_dollar": "${}"}
         self.placeholder = styles.get(native.dialect.paramstyle, "%s")
-        driver = getattr(native, "sync_connection", native).connection.dbapi_connection
-        self._is_autocommit = native.dialect.detect_autocommit_setting(driver)
+        lent = getattr(native, "sync_connection", native).connection
+        self.session = lent.driver_connection
+        self._is_autocommit = native.dialect.detect_autocommit_setting(lent.dbapi_connection)
+        # With asyncio, psycopg lets a statement that another task has queued go first.
+        self.is_exclusive = not native.dialect.is_async or native.dialect.driver == "asyncpg"
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
         return self._read(await resolved(self._native.exec_driver_sql(text, values)))
@@ -192,8 +292,8 @@ class _SqlAlchemy(Connection):
             self = cls(native, None)
             if not self._is_autocommit:
                 native.execution_options(isolation_level="AUTOCOMMIT")
-            text, names = translate(statement, self.dialect, self.placeholder)
-            return cls._read(native.exec_driver_sql(text, tuple(values[it] for it in names)))
+            with unprepared(self.session):
+                return cls._read(native.exec_driver_sql(*self.bind(statement, values)))
 
     @staticmethod
     def _read(result: Any) -> Result:
@@ -203,6 +303,7 @@ class _SqlAlchemy(Connection):
     async def autocommit(self) -> AsyncIterator[None]:
         if not self._is_autocommit:
             await resolved(self._native.execution_options(isolation_level="AUTOCOMMIT"))
+            self._is_autocommit = True
         yield
         if self.dialect == "sqlite":
             # A common recipe sends BEGIN from an event listener, whatever the isolation level.
@@ -218,20 +319,33 @@ class _SqlAlchemy(Connection):
                 yield self._native
                 return
             # In this mode, the session's `commit` only flushes.
-            joined = self._sessions(bind=self._native, join_transaction_mode="rollback_only")
-            async with entered(joined) as session:
+            session = self._sessions(bind=self._native, join_transaction_mode="rollback_only")
+            try:
                 yield session
-                await resolved(session.commit())
+            finally:
+                await resolved(session.close())
 
     @asynccontextmanager
-    async def working(self, step: str, native: Any) -> AsyncIterator[list[Change]]:
-        async with watching(step, getattr(self._native, "sync_connection", self._native)) as left:
+    async def working(self, native: Any) -> AsyncIterator[list[Change]]:
+        async with watching(getattr(self._native, "sync_connection", self._native)) as left:
             yield left
             if self._sessions:
-                await resolved(native.flush())
+                # Its `before_commit` listeners can write, which must precede the step's record.
+                await resolved(native.commit())
+        if self._sessions and _has_commit_listener(getattr(native, "sync_session", native)):
+            warn(AFTER_COMMIT, f"runs after_commit listeners before its COMMIT; {_HOOK_REMEDY}")
+
+    async def flush(self, native: Any) -> None:
+        if self._sessions:
+            await resolved(native.flush())
 
 
-class _Custom(Connection):
+def _has_commit_listener(session: Any) -> bool:
+    modules = {getattr(listener, "__module__", None) for listener in session.dispatch.after_commit}
+    return bool(modules - {Change.__module__})
+
+
+class Custom(Connection):
     def __init__(self, adapter: Adapter) -> None:
         self._adapter = adapter
         self.dialect, self.placeholder = dialect_named(adapter.dialect), adapter.placeholder
@@ -243,131 +357,18 @@ class _Custom(Connection):
     def autocommit(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def transaction(self) -> AbstractAsyncContextManager[Any]:
-        return entered(self._adapter.transaction())
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[Any]:
+        # After a mere BEGIN, the statements that follow a deadlock would commit by themselves.
+        if self.dialect == "mysql":
+            await self.run("stop_autocommit", {})
+        try:
+            async with entered(self._adapter.transaction()) as native:
+                yield native
+        finally:
+            if self.dialect == "mysql":
+                with suppress(Exception):  # The connection is broken.
+                    await self.run("restore_autocommit", {})
 
-    def working(self, step: str, native: Any) -> AbstractAsyncContextManager[list[Change]]:
+    def working(self, native: Any) -> AbstractAsyncContextManager[list[Change]]:
         return nullcontext([])  # Any session could be the adapter's own.
-
-
-_DRIVERS: dict[str, Callable[[Any], Connection]] = {
-    "psycopg": _Psycopg,
-    "asyncpg": _Asyncpg,
-    "pymysql": _MySql,
-    "sqlite3": _Sqlite,
-}
-
-
-def connector(database: Any, is_async: bool) -> Pool:
-    """Adapt the argument of `Journal` or `AsyncJournal`."""
-    listen()
-    libraries = packages(database)
-    if "django" in libraries:
-        _require_kind(False, is_async)
-        return Pool(partial(_from_django, database.alias), is_async)
-    if "sqlalchemy" in libraries:
-        sessions = database if hasattr(database, "kw") else None
-        engine = sessions.kw.get("bind") if sessions else database
-        if not hasattr(engine, "pool") or (sessions and sessions.kw.get("binds")):
-            raise TypeError("pass a SQLAlchemy engine, or a sessionmaker that is bound to one")
-        if not hasattr(engine.dialect, "detect_autocommit_setting"):
-            raise TypeError("the journal needs SQLAlchemy 2.0.43 or later")
-        _require_kind(engine.dialect.is_async, is_async)
-        connect = partial(_from_engine, engine, sessions)
-        spare, shortcut = partial(_beside_engine, engine), partial(_in_one_greenlet, engine)
-        return Pool(connect, is_async, engine_gauge(engine), spare, shortcut)
-    if "psycopg_pool" in libraries:
-        _require_kind(hasattr(database, "__aenter__"), is_async)
-        connect = partial(_from_function, database.connection, is_async)
-        return Pool(connect, is_async, partial(psycopg_gauge, database))
-    if "asyncpg" in libraries and hasattr(database, "acquire"):
-        _require_kind(True, is_async)
-        connect = partial(_from_function, database.acquire, is_async)
-        return Pool(connect, is_async, partial(asyncpg_gauge, database))
-    if callable(database) and not _is_connection(database):
-        return Pool(partial(_from_function, database, is_async), is_async)
-    raise TypeError(
-        "the journal needs a pool, a SQLAlchemy engine or sessionmaker, django.db.connection, "
-        f"or a function that opens a connection, not {type(database).__name__}"
-    )
-
-
-@asynccontextmanager
-async def _from_django(alias: str) -> AsyncIterator[Connection]:
-    native = importlib.import_module("django.db").connections[alias]
-    try:
-        yield _Django(native)
-    except Exception:
-        # Django itself replaces a broken connection only between requests.
-        if native.connection and not native.in_atomic_block and not native.is_usable():
-            await _close(native)
-        raise
-
-
-@asynccontextmanager
-async def _from_engine(engine: Any, sessions: Any) -> AsyncIterator[Connection]:
-    async with entered(engine.connect()) as native:
-        yield _SqlAlchemy(native, sessions)
-
-
-def _in_one_greenlet(
-    engine: Any, statement: str, values: Mapping[str, object]
-) -> Awaitable[Result] | None:
-    """An `AsyncConnection` would take four greenlets and a task for the statement."""
-    # Elsewhere, returning a connection takes I/O, which needs that task's shield.
-    if not (engine.dialect.is_async and engine.dialect.name == "postgresql"):
-        return None
-    # A pool that has all its overflow to spare never waits, so it cannot starve.
-    limit = getattr(pool := engine.pool, "_max_overflow", 0)
-    if not limit or pool.overflow() > 0:
-        return None
-    spawn = importlib.import_module("sqlalchemy.util").greenlet_spawn
-    running: Awaitable[Result] = spawn(_SqlAlchemy.run_alone, engine.sync_engine, statement, values)
-    return running
-
-
-@asynccontextmanager
-async def _beside_engine(engine: Any) -> AsyncIterator[Connection]:
-    """A connection with the settings of the engine's pool, beyond its limit."""
-    pool = engine.pool.recreate()
-    spare = importlib.import_module("sqlalchemy").Engine(pool, engine.dialect, engine.url)
-    spare = type(engine)(spare) if engine.dialect.is_async else spare
-    try:
-        async with _from_engine(spare, None) as connection:
-            yield connection
-    finally:
-        await resolved(spare.dispose())
-
-
-@asynccontextmanager
-async def _from_function(function: Callable[[], Any], is_async: bool) -> AsyncIterator[Connection]:
-    async with AsyncExitStack() as stack:
-        native = function()
-        if not hasattr(native, "__aenter__" if is_async else "__enter__"):
-            _require_kind(inspect.isawaitable(native) or hasattr(native, "__aenter__"), is_async)
-        if inspect.iscoroutine(native):
-            native = await native
-        if _is_connection(native):
-            stack.push_async_callback(_close, native)
-        else:
-            native = await stack.enter_async_context(entered(native))
-        if isinstance(native, Adapter):
-            yield _Custom(native)
-        elif known := packages(native) & _DRIVERS.keys():
-            yield _DRIVERS[known.pop()](native)
-        else:
-            raise TypeError(f"use {type(native).__module__} through SQLAlchemy or an Adapter")
-
-
-async def _close(native: Any) -> None:
-    with suppress(Exception):  # The connection is broken.
-        await resolved(native.close())
-
-
-def _is_connection(value: object) -> bool:
-    return hasattr(value, "cursor")
-
-
-def _require_kind(is_async: bool, expected: bool) -> None:
-    if is_async != expected:
-        raise TypeError(f"this database needs {'AsyncJournal' if is_async else 'Journal'}")

@@ -1,9 +1,6 @@
 """The reasons for which an attempt stops."""
 
 from .._errors import OncegateError
-from .._recovery import log
-
-_warned: set[str] = set()
 
 
 class JournalError(OncegateError):
@@ -32,7 +29,19 @@ class UnrecordableError(BlockedError, TypeError, ValueError):
 
 
 class MigrationError(JournalError):
-    """The table lacks a column that the step needs."""
+    """The database lacks a table or a column that the statement needs."""
+
+
+class TemporaryResultError(JournalError):
+    """A call has returned a response that does not say whether it took effect."""
+
+
+class WrongDatabaseError(JournalError):
+    """The request is pinned to another database. The gateway learns of this one from the marker."""
+
+    def __init__(self, identity: str) -> None:
+        super().__init__("the request's journal belongs in another database")
+        self.identity = identity
 
 
 def blocked(reason: str, message: str, step: str | None = None) -> BlockedError:
@@ -40,9 +49,3 @@ def blocked(reason: str, message: str, step: str | None = None) -> BlockedError:
     error = BlockedError(message, step)
     error._reason = reason
     return error
-
-
-def warn_once(step: str, mistake: str) -> None:
-    if mistake not in _warned:
-        _warned.add(mistake)
-        log.warning("step %r %s", step, mistake)

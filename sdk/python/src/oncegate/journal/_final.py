@@ -1,27 +1,24 @@
 """Decides which errors of a step are final, and carries them to later attempts."""
 
+import functools
 import inspect
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 from .._errors import FinalError, JsonObject, NothingSent
 from .._failures import ExceptionTypes, classes_of, family, qualified, type_name
 from .._json import json_form, simplify
 from .._recovery import log
+from .._redaction import Redaction, is_private
 from ._errors import JournalError
 from ._values import TAG, flatten, from_text, packages, revive, to_text
 
 FinalOn = ExceptionTypes | Callable[[Exception], object]
 
 _MAX_TEXT, _MAX_MESSAGE, _MAX_DEPTH = 65_535, 2000, 4
-_PRIVATE = re.compile(
-    r"_*((raw|http)?_?request([_-]?(body|data|headers|info|options))?|.*api[_-]?key"
-    r"|auth(orization)?|(set-)?cookies?|(access|auth|api)_?token|secret(_?key)?)",
-    re.IGNORECASE,
-)
 _URL = re.compile(r"(https?://)(?:[^\s/]*@)?([^\s?]*)(?:\?[^\s']*)?")
 # Stands for an error among its own attributes, as in Django's `ValidationError.error_list`.
 _ITSELF = object()
@@ -57,6 +54,15 @@ class Rule:
     def decode(self, text: str) -> Exception:
         return self._rebuild(from_text(text, self._revive))
 
+    def flaw(self, error: Exception, text: str) -> str | None:
+        """Say how the copy that is decoded from `text` differs from the error, if it does."""
+        copy = self.decode(text)
+        if type(copy) is not type(error):
+            return f"comes back as a {type(copy).__name__}"
+        if lost := [name for name in dir(error) if _is_lost(name, error, copy)]:
+            return f"loses {', '.join(lost)}"
+        return None if self.covers(copy) else "final_on no longer accepts"
+
     def _revive(self, tag: object, fields: JsonObject) -> object:
         if tag == ["itself"]:
             return _ITSELF
@@ -66,12 +72,14 @@ class Rule:
         for kind in self._candidates(stored):
             with suppress(Exception):
                 return _instantiate(kind, stored)
+            with suppress(Exception):
+                return _instantiate(_printable(cast(type, kind)), stored | {"args": None})
         return FinalError(stored["message"], stored.get("data"), type=stored["type"])
 
     def _candidates(self, stored: JsonObject) -> Iterator[type[Exception]]:
         """Only exception classes of modules that the application has imported, best first."""
         declared, lineage = list(family([*self._classes, FinalError])), stored.get("lineage", [])
-        yield from (it for it in declared if [qualified(it)] == lineage[:1])
+        yield from (kind for kind in family(self._classes) if [qualified(kind)] == lineage[:1])
         yield from _loaded(lineage[:1])
         # A deploy has moved the class, or another language's client has stored the error.
         namesakes = {it for it in declared if type_name(it) == stored["type"]}
@@ -81,6 +89,28 @@ class Rule:
         if len(namesakes) == 1:
             yield from namesakes
         yield from _loaded(lineage[1:])
+
+
+def _is_lost(name: str, error: Exception, copy: Exception) -> bool:
+    if name.startswith("_") or is_private(name):
+        return False
+    value = _attribute(error, name)
+    is_data = name in vars(error) or isinstance(value, str | int | float | list | dict)
+    return is_data and value is not None and _attribute(copy, name) is None
+
+
+def _attribute(error: Exception, name: str) -> object:
+    try:
+        return getattr(error, name)
+    except Exception:
+        return None
+
+
+@functools.cache
+def _printable(kind: type) -> type[Exception]:
+    """A class that `except kind` catches, and whose text needs no attribute that was left out."""
+    methods = {"__str__": Exception.__str__, "__repr__": Exception.__repr__}
+    return type(f"Recorded{kind.__name__}", (kind,), methods)
 
 
 def _loaded(names: list[str]) -> Iterator[type[Exception]]:
@@ -130,21 +160,20 @@ def encode(error: Exception) -> str:
 def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
     kind, libraries, message = type(error), packages(error), ""
     with suppress(Exception):
-        message = str(error)[:_MAX_MESSAGE]
+        message = str(error)
     given = vars(error) | {it: getattr(error, it, None) for it in _slots(kind)}
-    hidden: JsonObject = {name: None for name in given if _PRIVATE.fullmatch(name)}
-    if given.get("headers") and "starlette" not in libraries:  # Starlette's are for the response.
-        hidden["headers"] = {}
-    args = [None if any(it is given[name] for name in hidden) else it for it in error.args]
+    chain = (*outer, error)
+    redaction = Redaction(error, lambda value: _form(value, chain), TAG)
+    attributes = redaction.attributes(given)
+    args = redaction.arguments()
+    message = redaction.text(message)
     if libraries & {"httpx", "requests"}:  # They quote the URL, which can have credentials.
         args = [message := _URL.sub(r"\1\2", message)]
-    chain = (*outer, error)
-    attributes = {k: _form(v, chain) for k, v in (given | hidden).items() if not k.startswith("__")}
     stored: JsonObject = {
         "type": kind.__name__,
-        "message": message,
+        "message": message[:_MAX_MESSAGE],
         "data": attributes,
-        "args": _form(args, chain),
+        "args": args,
         "lineage": [qualified(it) for it in kind.__mro__ if it not in Exception.__mro__],
     }
     if isinstance(error, FinalError):
@@ -171,7 +200,7 @@ def _form(value: object, chain: tuple[Exception, ...]) -> object:
         if isinstance(part, str) and hasattr(part, "code") and "rest_framework" in packages(part):
             return {"string": "".join(part), "code": part.code, TAG: ["rest_framework"]}
         if isinstance(part := flatten(part), Mapping):
-            return {k: None if _PRIVATE.fullmatch(str(k)) else v for k, v in part.items()}
+            return part
         try:
             simplify(part, lambda it: it if it is part else None)  # Its own parts come later.
         except TypeError:

@@ -1,11 +1,10 @@
 """The request header, and the provider keys that are derived from it."""
 
-import hashlib
 import re
 from dataclasses import dataclass
 from typing import Self
-from uuid import UUID
 
+from .._keys import derived_key
 from . import _verify
 from ._errors import JournalError
 
@@ -13,10 +12,13 @@ from ._errors import JournalError
 NAME = re.compile(r"[!#-\[\]-~]{1,128}")
 _STRING = re.compile(f'"({NAME.pattern})"')
 _INTEGER = re.compile("([0-9]{1,15})")
+_DATABASE = re.compile('"([A-Za-z0-9-]{0,128})"')
+_NAMES = re.compile(r'"([ !#-\[\]-~]*)"')
 _BOOLEAN = re.compile(r"\?([01])")
 _PARAMETER = re.compile(r'; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;,"\s]+))?')
 _ITEM = re.compile(f"{_STRING.pattern}((?:{_PARAMETER.pattern})*)")
-_DEFAULTS = {"restored": "?0", "released": "?0", "finished": "0"}
+_FLAGS = ("restored", "released", "required", "continued", "lost", "stores")
+_DEFAULTS = dict.fromkeys(_FLAGS, "?0") | {"finished": "0", "database": '""', "open": '""'}
 
 
 @dataclass(frozen=True)
@@ -38,6 +40,13 @@ class Header:
     restored: int
     released: bool
     report: bool
+    required: bool
+    database: str
+    continued: bool
+    lost: bool
+    stores: bool
+    began: int | None
+    open: tuple[str, ...]
     finished: int
     decision: Decision | None
     verify: bool
@@ -70,6 +79,13 @@ class Header:
             restored=int(read("restored", _BOOLEAN)),
             released=read("released", _BOOLEAN) == "1",
             report=parameters.get("report") == "?1",
+            required=read("required", _BOOLEAN) == "1",
+            database=read("database", _DATABASE),
+            continued=read("continued", _BOOLEAN) == "1",
+            lost=read("lost", _BOOLEAN) == "1",
+            stores=read("stores", _BOOLEAN) == "1",
+            began=int(read("began", _INTEGER)) if "began" in parameters else None,
+            open=tuple(read("open", _NAMES).split()),
             finished=int(read("finished", _INTEGER)),
             decision=decision,
             verify=verify,
@@ -81,7 +97,13 @@ class Header:
         return vars(self) | {"expires_at": self.since + self.retention_ms}
 
 
+def is_required(value: str | None) -> bool:
+    """Whether the value is a valid header of a request with a required journal."""
+    try:
+        return value is not None and Header.parse(value).required
+    except JournalError:
+        return False
+
+
 def provider_key(journal_key: str, began: int, step: str) -> str:
-    """Has the form of a random UUID, which some providers require."""
-    digest = hashlib.sha256(f"{journal_key}\n{began}\n{step}".encode()).digest()
-    return str(UUID(bytes=digest[:16], version=4))
+    return derived_key(journal_key, began, step)

@@ -8,13 +8,19 @@ import contextvars
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    aclosing,
+    asynccontextmanager,
+    suppress,
+)
 from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._recovery import log
-from ._connection import Connect, Connection, Result, run_alone, run_blocking
+from ._connection import Connect, Connection, Result, Turns, run_alone, run_blocking
 from ._errors import JournalError
 
 # Returns None unless the pool is exhausted, and then a value that changes as it makes progress.
@@ -42,7 +48,11 @@ class Pool:
         gauge: Gauge = lambda: None,
         spare: Connect | None = None,
         shortcut: Shortcut = lambda *_: None,
+        is_thread_bound: bool = False,
     ) -> None:
+        """A thread-bound source has one connection for each thread, and `spare` opens a second."""
+        self._is_thread_bound = is_thread_bound
+        self._pairing = Turns(is_async)
         self.is_async, self._connect, self._gauge, self._spare = is_async, connect, gauge, spare
         self._shortcut = shortcut
         self._borrowed: set[object] = set()
@@ -51,10 +61,24 @@ class Pool:
     @asynccontextmanager
     async def __call__(self) -> AsyncIterator[Connection]:
         async with AsyncExitStack() as stack:
-            connection = await (self._acquire if self.is_async else self._acquire_blocking)(stack)
+            connection = await self._borrow(stack)
             self._borrowed.add(connection)
             stack.callback(self._borrowed.discard, connection)
             yield connection
+
+    @asynccontextmanager
+    async def pair(self) -> AsyncIterator[tuple[Connection, "Reserve"]]:
+        """Lend a transaction its connection, and set another aside for the records of its calls."""
+        reserve = Reserve(self._spare or self._connect, self.is_async)
+        async with aclosing(reserve), AsyncExitStack() as stack:
+            if self._is_thread_bound:
+                connection = await stack.enter_async_context(self())
+            else:
+                # Steps that each held one connection could wait for their second ones for ever.
+                async with self._pairing.take():
+                    reserve.connection = await self._borrow(reserve.loan)
+                    connection = await stack.enter_async_context(self())
+            yield connection, reserve
 
     async def run(
         self, statement: str, values: Mapping[str, object], insists: bool = False
@@ -82,6 +106,9 @@ class Pool:
                 log.warning("%s", advice)
                 connection = await stack.enter_async_context((spare or self._connect)())
             yield connection
+
+    def _borrow(self, stack: AsyncExitStack) -> Awaitable[Connection]:
+        return self._acquire(stack) if self.is_async else self._acquire_blocking(stack)
 
     async def _acquire(self, stack: AsyncExitStack) -> Connection:
         loop, is_starved = asyncio.get_running_loop(), self._watch()
@@ -138,6 +165,41 @@ class Pool:
             return self._starved_at > began
 
         return is_starved
+
+
+class Reserve(Pool):
+    """A pool of one connection, for which nothing outside one step can compete."""
+
+    def __init__(self, reconnect: Connect, is_async: bool) -> None:
+        super().__init__(self._lend, is_async)
+        self.loan = AsyncExitStack()
+        self.connection: Connection | None = None
+        self._reconnect = reconnect
+        self._turns = Turns(is_async)
+        self._is_closed = False
+
+    async def aclose(self) -> None:
+        self._is_closed = True
+        async with self._turns.take():
+            await self._release()
+
+    @asynccontextmanager
+    async def _lend(self) -> AsyncIterator[Connection]:
+        async with self._turns.take():
+            if not self.connection:
+                self.connection = await self.loan.enter_async_context(self._reconnect())
+            try:
+                yield self.connection
+            except BaseException:  # The connection may be broken.
+                await self._release()
+                raise
+            if self._is_closed:  # The call has outlasted its transaction.
+                await self._release()
+
+    async def _release(self) -> None:
+        self.connection = None
+        with suppress(Exception):  # Every statement has already had its own outcome.
+            await self.loan.aclose()
 
 
 def engine_gauge(engine: Any) -> Gauge:

@@ -12,7 +12,7 @@ from ._store import Store
 _MAX_BYTES, _MAX_VERIFY_BYTES = 1500, 12_000
 _MAX_CHARACTERS = {"error": 64, "message": 200, "result": 200}
 _DETAILS = ("result", "message")
-_KINDS = {"keyed_call": "call", "failed": None}
+_KINDS = {"keyed_call": "call", "read": "transaction", "failed": None}
 
 
 class Report:
@@ -20,6 +20,7 @@ class Report:
         self.reached: dict[str, Kind] = {}
         self.errors: dict[str, BaseException] = {}
         self.handler_error: BaseException | None = None
+        self.warnings: set[str] = set()
         self._hidden = () if has_details else _DETAILS
 
     def encode(self, store: Store, failure: BaseException | None, step: str | None) -> str:
@@ -29,7 +30,9 @@ class Report:
             report |= {"step": failure.step, "reason": failure._reason}
         if store.header.verify:
             report |= {"verify": True, "interrupted": store.interruption.has_happened or None}
+            report["warnings"] = sorted(self.warnings) or None
         if store.has_begun:
+            report["began"] = store.entry.began
             rows = store.rows.copy()
             names = dict.fromkeys([*store.loaded, *self.reached])
             report["steps"] = [self._step(name, rows.get(name)) for name in names]

@@ -4,11 +4,11 @@ import base64
 
 from ._admin import Step
 from ._connection import pause
-from ._errors import BlockedError, MigrationError, blocked
+from ._errors import BlockedError, MigrationError, SupersededError, blocked
 from ._header import Decision, provider_key
 from ._sessions import REMEDY
 from ._step import Work
-from ._store import Store
+from ._store import SUPERSEDED, Store
 from ._values import entered_text
 
 _REPEATABLE = frozenset({"call", "keyed_call"})
@@ -19,7 +19,7 @@ _COMMIT_POLLS, _COMMIT_POLL_SECONDS = 20, 0.1
 
 async def resume(store: Store, work: Work, is_async: bool) -> Step | None:
     """Return the step's outcome, or None if it is new."""
-    step = store.entry.steps.get(name := work.name)
+    step = store.rows.get(name := work.name)
     if step and not (step.result or step.error):
         step = await store.refresh(name)
     for _ in range(_COMMIT_POLLS):  # The last attempt may be about to record a deferred result.
@@ -32,10 +32,28 @@ async def resume(store: Store, work: Work, is_async: bool) -> Step | None:
             if outcome := await _obey(store, work, step, decision):
                 return outcome
             step = await store.refresh(name)
-        store.verdict = "stale"
+        store.verdict = store.verdict or "stale"
     if not step or step.result or step.error:
         return step
     return await _repeat(store, work, step)
+
+
+def may_be_lost(store: Store, work: Work) -> bool:
+    """Whether an earlier attempt may have made this call, although the journal lacks it."""
+    if store.header.lost:
+        return work.kind != "transaction"
+    return store.header.continued and store.is_created and work.kind in _REPEATABLE
+
+
+async def adopt(store: Store, work: Work, is_async: bool) -> Step:
+    """Continue a new call as if it had been open since the journal began."""
+    decision = store.header.decision
+    start = decision.start if decision and decision.step == work.name else store.id
+    await work.insert(store, "adopt" if work.needs_columns else "adopt+keyless", start=start)
+    store.note_start(work.name, work.kind, work.key)
+    if not (step := await resume(store, work, is_async)):
+        raise SupersededError(SUPERSEDED)
+    return step
 
 
 async def _repeat(store: Store, work: Work, step: Step) -> Step:
@@ -47,7 +65,8 @@ async def _repeat(store: Store, work: Work, step: Step) -> Step:
         raise blocked("unrepeatable", "may have taken effect, and cannot be repeated", name)
     if step.age_ms >= _REPEATABLE_SHARE * store.header.provider_ms:
         raise blocked("expired", "is so old that its provider may have forgotten the key", name)
-    await store.hold("restart", name=name)
+    if step.started_by != store.id:  # MySQL would not count an adopted step's row as changed.
+        await store.hold("restart", name=name)
     store.note_start(name, step.kind, step.provider_key)
     return await work.call(step.provider_key)
 

@@ -12,9 +12,10 @@ from weakref import WeakSet
 
 from . import _changes
 from ._changes import Change
-from ._errors import warn_once
+from ._scope import warn
 
 REMEDY = "write through the session or connection that the step's function receives"
+FOREIGN = "foreign-session"
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 # The sessions that this request has used.
 _sessions: ContextVar[WeakSet[Any] | None] = ContextVar("oncegate_sessions", default=None)
@@ -80,7 +81,7 @@ def tracking(known: WeakSet[Any] | None = None) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def watching(step: str, own: object) -> AsyncIterator[list[Change]]:
+async def watching(own: object) -> AsyncIterator[list[Change]]:
     """Afterwards, the list has what the block left uncommitted outside the connection `own`."""
     listen()
     left: list[Change] = []
@@ -93,9 +94,9 @@ async def watching(step: str, own: object) -> AsyncIterator[list[Change]]:
         left += [_changes.in_session(db, it) for db, it in _pending() if watch.has_changed(it)]
     left += [it for it in watch.changes if it.state == "open"]
     if left:
-        warn_once(step, f"left changes in another session, so a crash would block it; {REMEDY}")
+        warn(FOREIGN, f"left changes in another session, so a crash would block it; {REMEDY}")
     elif watch.changes:
-        warn_once(step, f"wrote in another transaction, which a crash would repeat; {REMEDY}")
+        warn(FOREIGN, f"wrote in another transaction, which a crash would repeat; {REMEDY}")
 
 
 def _pending() -> list[tuple[Any, object]]:

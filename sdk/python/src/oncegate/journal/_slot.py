@@ -2,38 +2,81 @@
 
 import asyncio
 import sys
-from collections.abc import Iterable, Mapping
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 
 from .._grant import Grant
 from ._connection import run_blocking
 from ._core import Core
-from ._errors import JournalError
+from ._errors import JournalError, WrongDatabaseError
+from ._header import is_required
+from ._scope import ambient
 
 # The slot's key in an ASGI scope, a WSGI environment or Django's `request.META`.
 SLOT = "oncegate.journal"
 HEADER = "idempotency-journal"
 ENVIRON_HEADER = "HTTP_IDEMPOTENCY_JOURNAL"
+# The requests and jobs with a journal that this process is running.
+in_flight: set[object] = set()
 
 
 class Slot:
-    def __init__(self, header: str | None) -> None:
+    def __init__(
+        self, header: str | None, *, is_required: bool = False, is_manual: bool = False
+    ) -> None:
         self.header = header
+        self.is_required = is_required
+        """Whether the application has declared the journal that this request requires."""
+        self.is_manual = is_manual
+        """Whether the handler finishes its attempt itself, without middleware."""
         self.core: Core | None = None
         self._is_over = False
+        # No thread may begin after the response has said that none did.
+        self._lock = threading.Lock()
 
     @property
     def is_recorded(self) -> bool:
         return self.core is not None and self.core.is_recorded
 
     @property
+    def needs_marker(self) -> bool:
+        return self.is_required or self.is_recorded
+
+    @property
+    def marker(self) -> str | None:
+        if self.core:
+            return self.core.marker
+        return "not-begun" if self.is_required and self._is_over else None
+
+    @property
+    def is_misdirected(self) -> bool:
+        """This is routine, because it is how a gateway learns the database's identity."""
+        return self.core is not None and isinstance(self.core.failure, WrongDatabaseError)
+
+    @property
     def awaits_commit(self) -> bool:
         """Frameworks can commit a request's session after they have handed over its response."""
         return self.core is not None and bool(self.core.deferred.names("open"))
 
+    @contextmanager
+    def active(self) -> Iterator[None]:
+        """In the block, `current_attempt` returns this slot's attempt."""
+        token = ambient.set(self)
+        visit = object()
+        if self.header is not None:
+            in_flight.add(visit)
+        try:
+            yield
+        finally:
+            in_flight.discard(visit)
+            ambient.reset(token)
+
     def fill(self, core: Core) -> None:
-        if self.core or self._is_over:
-            raise JournalError("begin one attempt for each request, before its response starts")
-        self.core = core
+        with self._lock:
+            if self.core or self._is_over:
+                raise JournalError("begin one attempt for each request, before its response starts")
+            self.core = core
 
     def note(self, error: BaseException | None) -> None:
         """Keep the handler's exception for the report."""
@@ -42,9 +85,10 @@ class Slot:
 
     def finish_blocking(self, status: int) -> str | None:
         self.note(sys.exception())
-        self._is_over = True
+        with self._lock:
+            self._is_over = True
         if not self.core:
-            return None
+            return self.marker
         if self.core.is_async and self.core.is_recorded:  # Its event loop is out of reach.
             advice = JournalError("in a blocking server, await attempt.finish(status)")
             self.core.failure = self.core.failure or advice
@@ -53,9 +97,10 @@ class Slot:
 
     async def finish(self, status: int) -> str | None:
         self.note(sys.exception())
-        self._is_over = True
+        with self._lock:
+            self._is_over = True
         if not self.core:
-            return None
+            return self.marker
         if self.core.is_async or not self.core.is_recorded:
             return await self.core.finish(status)
         return await asyncio.to_thread(self.finish_blocking, status)
@@ -69,9 +114,9 @@ def effective_status(status: int, headers: Iterable[tuple[str, str]]) -> int:
 
 def slot_of(source: object) -> Slot:
     if source is None or isinstance(source, str):
-        return Slot(source)
+        return Slot(source, is_manual=True)
     if isinstance(source, Grant):
-        source._slot = source._slot or Slot(source.journal)
+        source._slot = source._slot or Slot(source.journal, is_required=is_required(source.journal))
         return source._slot
     for place in (*(getattr(source, it, None) for it in ("META", "environ", "scope")), source):
         if isinstance(place, Mapping) and isinstance(slot := place.get(SLOT), Slot):

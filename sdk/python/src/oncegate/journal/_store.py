@@ -7,53 +7,75 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import replace
 
-from ._admin import Entry, Kind, Step, load
+from ._admin import Entry, Kind, Step, identify, load
 from ._connection import Connection, Result, pause
-from ._errors import JournalError, MigrationError, SupersededError, blocked
+from ._errors import JournalError, MigrationError, SupersededError
 from ._header import Header
 from ._pools import Pool
-from ._sql import MIGRATION_ADVICE
+from ._schema import MIGRATION_ADVICE
 from ._verify import Interruption
 
-_SUPERSEDED = "a later attempt has taken over this request, or its journal was closed"
+SUPERSEDED = "a later attempt has taken over this request, or its journal was closed"
 _RETRY_SECONDS = 5
-_MISSING_COLUMN = re.compile(r".*column.*\b(provider_key|error)\b")
+_OUTDATED = re.compile(
+    r".*(column.*\b(provider_key|error|parent|payload)\b"
+    r"|no such table: oncegate_(database|marks)|oncegate_(database|marks)\W+does(n't| not) exist)"
+)
 # With these classes of the DB-API and of asyncpg, the database has refused the statement itself.
 _REFUSALS = {"DataError", "IntegrityError", "ProgrammingError", "SyntaxOrAccessError"}
 # The event loop keeps only weak references to its tasks.
 _saving: set[asyncio.Task[Result]] = set()
+_detour: ContextVar[tuple["Store", Pool] | None] = ContextVar("oncegate_detour", default=None)
 
 
 class Store:
     entry: Entry
 
     def __init__(self, pool: Pool, header: Header, idle: float) -> None:
-        self.header, self._pool, self._id = header, pool, secrets.token_hex(16)
-        self._values = header.parameters() | {
-            "attempt": self._id,
-            "idle_ms": str(math.ceil(1000 * idle)),
-            "idle_seconds": math.ceil(idle),
+        self.header = header
+        self.id = secrets.token_hex(16)
+        self.idle = idle
+        self._usual_pool = pool
+        self.values = header.parameters() | {
+            "attempt": self.id,
             "provider_key": None,
             "error": None,
         }
         self.interruption = Interruption(header.interrupt, header.at)
         self.has_begun = False
+        self.is_created = False
+        """Whether this attempt found no journal."""
         self.loaded: list[str] = []
         self.rows: dict[str, Step] = {}
         """What this attempt knows to be committed, for its report."""
         self.verdict: str | None = None
         """What became of the operator's decision."""
 
-    async def begin(self) -> None:
-        self.entry = await self._create() or await self._continue()
-        self._values["began"] = self.entry.began
+    @property
+    def _pool(self) -> Pool:
+        detour = _detour.get()
+        return detour[1] if detour and detour[0] is self else self._usual_pool
+
+    @contextmanager
+    def through(self, pool: Pool) -> Iterator[None]:
+        """Send this thread's or task's statements through another pool."""
+        token = _detour.set((self, pool))
+        try:
+            yield
+        finally:
+            _detour.reset(token)
+
+    def note_begin(self, entry: Entry) -> None:
+        self.entry = entry
+        self.values["began"] = self.entry.began
         self.rows, self.loaded = dict(self.entry.steps), list(self.entry.steps)
         self.has_begun = True
 
     def note_start(self, name: str, kind: Kind, key: str | None) -> None:
-        self.rows[name] = Step(kind, None, 0, key, started_by=self._id)
+        self.rows[name] = Step(kind, None, 0, key, started_by=self.id)
 
     def note_result(self, name: str, text: str) -> Step:
         self.rows[name] = step = replace(self.rows[name], result=text)
@@ -66,22 +88,28 @@ class Store:
             self.rows.pop(name, None)
         return step
 
+    async def identify(self) -> str:
+        return await identify(self._pool)
+
+    async def load(self) -> Entry | None:
+        return await load(self._pool, self.header.key)
+
     async def reload(self) -> dict[str, Step]:
-        entry = await load(self._pool, self.header.key)
-        if not entry or entry.holder != self._id:
-            raise SupersededError(_SUPERSEDED)
+        entry = await self.load()
+        if not entry or entry.holder != self.id:
+            raise SupersededError(SUPERSEDED)
         self.entry = entry
         return entry.steps
 
     async def run(self, statement: str, on: Connection | None = None, **values: object) -> Result:
-        values = self._values | values
+        values = self.values | values
         with _advising():
-            return await (on or self._pool).run(statement, values)
+            return await (on or self._pool).run(self._pinned(statement), values)
 
     async def hold(self, statement: str, on: Connection | None = None, **values: object) -> None:
         """Run a statement that changes a row only for the journal's holder."""
         if (await self.run(statement, on, **values)).changed != 1:
-            raise SupersededError(_SUPERSEDED)
+            raise SupersededError(SUPERSEDED)
 
     async def record(self, name: str, text: str) -> Step:
         """Return the step with its first result."""
@@ -90,11 +118,11 @@ class Store:
         match (await self.save("result", name=name)).rows:
             case [(str(first),)]:
                 return self.note_result(name, first)
-        raise SupersededError(_SUPERSEDED)
+        raise SupersededError(SUPERSEDED)
 
     async def fail(self, name: str, kind: str, key: str | None, text: str) -> Step:
         """Record a final error, and return the step, which may have got a result first."""
-        cause: Exception = SupersededError(_SUPERSEDED)
+        cause: Exception = SupersededError(SUPERSEDED)
         try:
             if kind == "transaction":
                 result = await self.run("start_with", name=name, kind="failed", error=text)
@@ -118,7 +146,7 @@ class Store:
 
     async def save(self, statement: str, **values: object) -> Result:
         """Write what only this process knows, despite a broken connection or a cancellation."""
-        saving = self._repeat(statement, self._values | values)
+        saving = self._repeat(self._pinned(statement), self.values | values)
         if not self._pool.is_async:
             return await saving
         _saving.add(task := asyncio.create_task(saving))
@@ -140,37 +168,8 @@ class Store:
             # The delay grows slowly, because every idle connection of the pool may be broken.
             await pause(delay := delay + 0.005, self._pool.is_async)
 
-    async def _create(self) -> Entry | None:
-        if self.header.finished or not (await self.run("create")).changed:
-            return None
-        header = self.header
-        return Entry(header.key, self._id, "open", header.since, header.since, header.digest, {})
-
-    async def _continue(self) -> Entry:
-        if self.header.released:
-            await self.run("revive")
-        is_held = (await self.run("take_over")).changed
-        if not (is_held or self.header.finished) and (await self.run("replace")).changed:
-            await self.run("clear")
-        entry = await load(self._pool, self.header.key) or await self._create()
-        if self.header.finished and self._is_behind(entry):
-            problem = "the journal lacks steps that have finished"
-            raise blocked("behind", f"{problem}; this is another database, or it has lost commits")
-        if not entry:
-            raise blocked("pruned", "the request is older than the retention and has no journal")
-        if entry.holder == self._id:
-            return entry
-        if entry.state == "closed":
-            raise blocked("closed", "an operator has closed the journal")
-        if entry.since > self.header.since or entry.digest != self.header.digest:
-            raise blocked("reused", "the journal belongs to another request with the same key")
-        raise SupersededError(_SUPERSEDED)
-
-    def _is_behind(self, entry: Entry | None) -> bool:
-        if not entry or (entry.since < self.header.since and entry.state == "finished"):
-            return True
-        results = sum(it.result is not None for it in entry.steps.values())
-        return entry.since == self.header.since and results < self.header.finished
+    def _pinned(self, statement: str) -> str:
+        return f"{statement}+pinned" if self.header.required else statement
 
 
 @contextmanager
@@ -178,6 +177,6 @@ def _advising() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if _MISSING_COLUMN.match(str(error)):
+        if _OUTDATED.match(str(error)):
             raise MigrationError(MIGRATION_ADVICE) from error
         raise

@@ -20,12 +20,8 @@ class Interruption:
         self._place = point, step
         self.has_happened = False
 
-    def is_at(self, point: str, step: str) -> bool:
-        if is_here := self._place == (point, step):
-            self.has_happened = True
-        return is_here
-
     def reach(self, point: str, step: str) -> None:
-        if self.is_at(point, step):
+        if self._place == (point, step):
+            self.has_happened = True
             kind = InjectedError if point == "error" else SimulatedCrash
             raise kind(f"oncegate verify has interrupted step {step!r}")

@@ -1,0 +1,206 @@
+"""`current_attempt`, calls inside the transactions of Python's libraries, and round trips."""
+
+import asyncio
+import contextvars
+from contextlib import closing, nullcontext, suppress
+from decimal import Decimal
+from functools import partial
+from typing import Any
+
+import psycopg
+import pytest
+from databases import Relay, Servers, connect, query
+from journal_harness import HEADER, background, blocked
+from oncegate import FinalError, wsgi
+from oncegate.journal import AsyncJournal, Journal, JournalError, current_attempt
+from psycopg_pool import ConnectionPool
+from sqlalchemy import create_engine, orm
+from sqlalchemy.exc import IntegrityError
+from test_python_errors import raising
+from werkzeug.test import Client
+
+INSERT = "INSERT INTO payments VALUES (1)"
+
+
+class Payment(orm.declarative_base()):
+    __tablename__ = "payments"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+
+def pay(*_: object) -> str:
+    return current_attempt().call("charge", str, payload=1200)
+
+
+def test_calls_outside_a_request_run_unrecorded() -> None:
+    async def price(key: str) -> Decimal:
+        await asyncio.sleep(0)
+        return Decimal(key)
+
+    def main() -> None:
+        assert pay() != pay()
+        assert asyncio.run(current_attempt().call("price", price, key="1.10")) == Decimal("1.10")
+        with pytest.raises(FinalError, match="declined"):
+            current_attempt().call_once("charge", raising(FinalError("declined")))
+
+    background(main).result()
+
+
+def test_no_call_of_a_journaled_request_runs_unrecorded(journal: Journal) -> None:
+    def app(environ: Any, start: Any) -> Any:
+        with pytest.raises(JournalError, match=r"journal\.begin"):
+            pay()
+        journal.begin(environ)
+        with pytest.raises(JournalError, match="copy_context"):
+            background(pay).result()
+        key = background(contextvars.copy_context().run, pay).result()
+        start("200 OK", [])
+        yield key.encode()
+
+    response = Client(wsgi.JournalMiddleware(app)).post(headers={"idempotency-journal": HEADER})
+    assert response.text == journal.inspect(HEADER).steps["charge"].provider_key
+
+
+def test_a_session_is_flushed_before_a_call_and_cannot_commit(url: str) -> None:
+    query(url, "ALTER TABLE payments ADD CHECK (id > 0)")
+    engine = create_engine(url.replace(":", "+psycopg:", 1))
+    journal = Journal(orm.sessionmaker(engine))
+
+    def invalid(db: orm.Session) -> None:
+        db.add(Payment(id=0))
+        pay()
+
+    def committing(db: orm.Session) -> None:
+        db.add(Payment(id=1))
+        db.commit()
+        db.connection().commit()
+
+    with pytest.raises(IntegrityError):
+        journal.begin(HEADER).transaction("checkout", invalid, with_calls=True)
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError, match="commits"):
+        attempt.transaction("checkout", committing, with_calls=True, final_on=IntegrityError)
+    assert attempt.finish(409) == blocked("checkout")
+    assert (journal.inspect(HEADER).steps, query(url, "TABLE payments")) == ({}, [])
+
+    def checkout(db: orm.Session) -> None:
+        db.add(Payment(id=2))
+        pay()
+
+    attempt = journal.begin(HEADER)
+    attempt.transaction("checkout", checkout, with_calls=True)
+    assert (attempt.finish(201), query(url, "TABLE payments")) == ("complete", [(2,)])
+    engine.dispose()
+
+
+def test_a_refund_and_start_over_let_the_step_fail(journal: Journal) -> None:
+    def checkout(_: object) -> None:
+        current_attempt().call("refund", str, payload=pay())
+        current_attempt().start_over()
+        raise FinalError("sold out")
+
+    attempt = journal.begin(HEADER)
+    with pytest.raises(FinalError):
+        attempt.transaction("checkout", checkout, with_calls=True)
+    assert attempt.finish(409) == "complete; start-over"
+
+
+def test_a_cancelled_call_stays_open_and_stops_its_transaction(url: str) -> None:
+    async def charge(_: str) -> None:
+        asyncio.current_task().cancel()
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            raise FinalError("aborted") from None
+
+    async def checkout(db: Any) -> None:
+        await db.execute(INSERT)
+        call = partial(current_attempt().call, payload=1)
+        await asyncio.gather(call("charge", charge), call("tax", str), return_exceptions=True)
+
+    async def main() -> None:
+        attempt = await AsyncJournal(partial(psycopg.AsyncConnection.connect, url)).begin(HEADER)
+        with pytest.raises(JournalError, match="no outcome"):
+            await attempt.transaction("checkout", checkout, with_calls=True)
+        assert await attempt.finish(402) == "incomplete"
+
+    asyncio.run(main())
+    assert query(url, "SELECT kind FROM oncegate_steps WHERE result IS NULL") == [("call",)]
+    assert query(url, "TABLE payments") == []
+
+
+def test_a_call_is_recorded_after_its_connection_broke(journal: Journal, url: str) -> None:
+    idle = "pg_stat_activity WHERE datname = current_database() AND state = 'idle'"
+
+    def charge() -> int:
+        return len(query(url, f"SELECT pg_terminate_backend(pid, 60000) FROM {idle}"))
+
+    def checkout(_: object) -> int:
+        return current_attempt().call_once("charge", charge, payload=1)
+
+    attempt = journal.begin(HEADER)
+    assert attempt.transaction("checkout", checkout, with_calls=True) > 0
+    assert attempt.finish(201) == "complete"
+
+
+def test_calls_never_share_the_connection_of_their_transaction(url: str) -> None:
+    with closing(connect(url)) as db, pytest.raises(JournalError, match="two connections"):
+        Journal(lambda: nullcontext(db)).begin(HEADER).transaction("a", pay, with_calls=True)
+
+
+def test_a_pipelined_commit_needs_the_record(url: str) -> None:
+    def restart(db: Any) -> None:
+        db.execute("ROLLBACK; BEGIN")
+        db.execute(INSERT)
+
+    with closing(connect(url)) as db:
+        journal = Journal(lambda: nullcontext(db))
+        with suppress(psycopg.Error):
+            journal.begin(HEADER).transaction("save", restart, final_on=Exception)
+        assert (journal.inspect(HEADER).steps, query(url, "TABLE payments")) == ({}, [])
+        assert db.prepare_threshold == 5
+
+
+def test_psycopg_defaults_fail_no_attempt_behind_pgbouncer(url: str, databases: Servers) -> None:
+    def handle(number: int) -> str | None:
+        attempt = journal.begin(HEADER.replace('"k"', f'"{number}"'))
+        attempt.call_once("receipt", str)
+        attempt.transaction("save", lambda db: db.execute(INSERT))
+        return attempt.finish(201)
+
+    with ConnectionPool(databases.pooler(url)) as pool:
+        journal = Journal(pool)
+        futures = [background(handle, number) for number in range(40)]
+        assert {future.result() for future in futures} == {"complete"}
+    assert len(query(url, "TABLE payments")) == 40
+
+
+def three_steps(attempt: Any) -> None:
+    attempt.transaction("reserve", lambda db: db.execute(INSERT))
+    pay()
+    attempt.transaction("save", lambda db: db.execute(INSERT))
+
+
+def one_step(attempt: Any) -> None:
+    def checkout(db: Any) -> None:
+        db.execute(INSERT)
+        pay()
+        db.execute(INSERT)
+
+    attempt.transaction("checkout", checkout, with_calls=True)
+
+
+@pytest.mark.parametrize("payment", [three_steps, one_step])
+def test_a_payment_takes_ten_round_trips_with_psycopg(url: str, payment: Any) -> None:
+    settings = {"min_size": 2, "kwargs": {"autocommit": True}}
+    with closing(Relay()) as relay, ConnectionPool(relay.in_front_of(url), **settings) as pool:
+        pool.wait()
+        journal = Journal(pool)
+        pin = journal.begin(f"{HEADER}; required").finish(503).partition("; ")[2]
+        counts = []
+        for key in "abcdefgh":  # The relay counts a pipeline twice if a reply overtakes its end.
+            before = relay.round_trips
+            attempt = journal.begin(HEADER.replace('"k"', f'"{key}"') + f"; required; {pin}")
+            payment(attempt)
+            assert attempt.finish(201) == f"complete; {pin}"
+            counts.append(relay.round_trips - before)
+    assert min(counts) == 10, counts
