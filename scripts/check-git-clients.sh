@@ -42,15 +42,20 @@ typescript_client() (
 )
 
 go_client() (
-    export PATH=$tools/go/bin:$PATH GOPATH=$work/gopath GOFLAGS=-modcacherw GOTOOLCHAIN=local
-    export GOPRIVATE="${repository%%/*},oncegate" GOPROXY=off
+    export PATH=$tools/go-1.26/bin:$PATH GOFLAGS=-modcacherw GOTOOLCHAIN=local
+    # The example's modules stay out of the shared cache, which supplies the others if it has them.
+    GOPROXY=file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)
+    export GOPRIVATE="${repository%%/*},oncegate" GOPROXY GOMODCACHE=$work/modules
     mkdir go && cd go
     printf 'module app\n\ngo 1.22\n' >go.mod
     run_documented 'go mod edit'
     go list oncegate
+    run_documented 'go mod edit -require oncegate/oncegorm'
+    go list -deps oncegate/oncegorm >/dev/null
     # After publication, the public path resolves and the former one still does.
     ../clone/packaging/go-module.sh "$repository"
     env -C ../clone/sdk/go go list -test -deps >/dev/null
+    env -C ../clone/sdk/go/oncegorm go list -deps >/dev/null
     go mod edit -replace oncegate=../clone/sdk/go
     go list oncegate
 )

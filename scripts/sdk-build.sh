@@ -46,13 +46,13 @@ typescript_package() (
     npm install --legacy-peer-deps "$work"/*.tgz
     ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
         "$ONCEGATE_TOOLS"/callers/node_modules/{axios,ky,playwright-core} \
-        "$orms"/{@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,stripe,typeorm}
+        "$orms"/{@nestjs,@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,rxjs,stripe,typeorm}
     sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
     # Generating needs no migration engine, so none is downloaded.
     for schema in *.prisma; do
         CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/false "$orms/.bin/prisma" generate --no-hints --schema "$schema"
     done
-    "$work/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext ./*.ts
+    "$work/node_modules/.bin/tsc" --strict --skipLibCheck --experimentalDecorators --module nodenext ./*.ts
 )
 
 # Outside the workspace, the crate gets none of the features that the server enables.
@@ -71,42 +71,53 @@ unpack_released() {
         git -C "$root" archive b39db48f sdk/{,tests/}"$1" | tar -x
 }
 
-# Most of the time goes to compiling the standard library, so nothing is optimised.
+# Most of the time goes to compiling dependencies, so nothing is optimised and gin gets no MessagePack.
+# Everything is built from the tests' module, which has one version of each dependency.
 go_package() (
-    export PATH=${tools%/*}/go/bin:$PATH GOCACHE=$tools-go-cache GOTOOLCHAIN=local CGO_ENABLED=0
-    export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -trimpath"
-    cd "$work/sdk/go"
-    gofmt -d . ../tests/go | diff /dev/null -
-    go vet .
-    go test -vet=off .
-    cd ../tests/go
-    go mod vendor
-    go vet .
+    export PATH=${tools%/*}/go-1.26/bin:$PATH GOTOOLCHAIN=local CGO_ENABLED=0
+    export GOFLAGS="'-gcflags=all=-N -l -dwarf=false' -trimpath -tags=nomsgpack -buildvcs=false"
+    cd "$work/sdk/tests/go"
+    gofmt -d . ../../go | diff /dev/null -
+    [[ $(go list -C ../../go -m all | wc -l) == 1 ]] # The core has no dependencies.
+    # This also rejects a symbol of the standard library that is newer than a module's Go version.
+    go vet ./... ../../go ../../go/once*/
+    go test -vet=off ../../go
     go build -o "$work/go-driver"
+    go build -o "$work/go-shop" ./shop
     go test -vet=off -c -o "$work/go-driver.test"
-    if unpack_released go; then go build -C sdk/tests/go -o "$PWD/go-driver"; fi
+    local pq=github.com/lib/pq version
+    version=$(go list -m -f '{{.Version}}' $pq)
+    if unpack_released go; then
+        cp "$work/sdk/tests/go/go.sum" sdk/tests/go
+        go mod edit -dropreplace $pq -require "$pq@$version" sdk/tests/go/go.mod
+        go build -C sdk/tests/go -o "$PWD/go-driver"
+    fi
 )
 
-# Maven runs offline, on Debian's libraries and plugins. The driver gets only the jar.
+# The driver gets only the jars. The starter is built with Spring Boot 3, and also runs with 4.
 java_package() (
-    local libraries=(jackson-{annotations,core,databind} jakarta-annotation-api postgresql tomcat10-embed-core
-        HikariCP mariadb-java-client slf4j-{api,nop})
-    local optional=(spring3-{beans,core,jdbc,transaction} commons-logging junit-jupiter-{api,engine}
-        junit-platform-{commons,console,engine,launcher,reporting} apiguardian-api opentest4j picocli
-        open-test-reporting-{events,schema})
-    local quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path spring
+    local libraries=$ONCEGATE_TOOLS/java quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC) path spring
+    local plain='jackson-(annotations|core|databind)|jakarta.annotation|postgresql|tomcat-embed-core|HikariCP|mariadb|slf4j-api'
+    local jdbc='spring-(beans|core|jcl|jdbc|tx)|mysql|junit|opentest4j|open-test|apiguardian'
+    jars() { grep -E "/($2)[^/]*$" "$libraries/boot$1" | tr '\n' :; }
+    scripts/java-libraries.sh
     cd "$work/sdk/java"
-    cp -rs /usr/share/maven-repo "$work/maven"
-    MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --offline -Dmaven.repo.local="$work/maven" \
-        -Dsurefire.version=2.22.3 -DargLine="${quick[*]}" -Dmaven.compiler.failOnWarning package
-    checkstyle -c checkstyle.xml src ../tests/java
+    MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --file ../tests/java -Dmaven.repo.local="$libraries/repository" \
+        -DargLine="${quick[*]}" -Dmaven.compiler.failOnWarning package
+    checkstyle -c checkstyle.xml src spring-boot-starter/src ../tests/java
     mkdir "$work/java"
     cp target/*.jar "$work/java/oncegate.jar"
-    path=$(printf '/usr/share/java/%s.jar:' "${libraries[@]}")$work/java/oncegate.jar
-    spring=$(printf '/usr/share/java/%s.jar:' "${optional[@]}")$path
-    javac "${quick[@]/#/-J}" -Xlint:all,-path -Werror -cp "$spring" -d "$work/java" ../tests/java/*.java
+    cp spring-boot-starter/target/*.jar "$work/java/starter.jar"
+    javac "${quick[@]/#/-J}" -Xlint:all,-path,-classfile -Werror -parameters -cp "$(jars 3 .)$work/java/*" \
+        -d "$work/java" ../tests/java/{,shop/}*.java
+    path=$(jars 3 "$plain")$work/java/oncegate.jar
+    spring=$(jars 3 "$jdbc")$path
     echo "${quick[*]} -cp \"$path:$work/java\" Driver" >"$work/java/arguments"
     echo "${quick[*]} -cp \"$spring:$work/java\"" >"$work/java/arguments-spring"
+    for boot in 3 4; do
+        echo "${quick[*]} -cp \"$(jars $boot .)$work/java/oncegate.jar:$work/java/starter.jar:$work/java\"" \
+            >"$work/java/arguments-boot$boot"
+    done
     if unpack_released java; then
         javac "${quick[@]/#/-J}" -cp "${path%:*}" -d . sdk/{java/src/main/java/oncegate,tests/java}/*.java
         echo "${quick[*]} -cp \"${path%:*}:$PWD\" Driver" >arguments

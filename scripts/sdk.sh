@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
 # sdk/tests against real servers. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
-# MariaDB, MySQL, Chromium and a built server; also Go 1.22, Java 17, Maven and the Debian packages for Go and
-# Java that .ci/install lists.
+# MariaDB, MySQL, Chromium and a built server; also Go 1.26, Java 17, Maven and Checkstyle.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].

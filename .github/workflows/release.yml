@@ -74,6 +74,7 @@ jobs:
       - run: |
           packaging/maven.sh "$MAVEN_GROUP" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           mvn --batch-mode -f sdk/java --activate-profiles central deploy
+          mvn --batch-mode -f sdk/java/spring-boot-starter --activate-profiles central deploy
         env:
           MAVEN_GROUP: ${{ vars.MAVEN_GROUP }}
           MAVEN_GPG_KEY: ${{ secrets.MAVEN_GPG_KEY }}
@@ -117,8 +118,14 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
         with: { name: release, path: release }
-      - name: Tag the Go module
-        run: git push origin "HEAD:refs/tags/sdk/go/$GITHUB_REF_NAME"
+      - name: Tag the Go modules
+        run: |
+          for adapter in sdk/go/once*; do
+            grep -q "/sdk/go $GITHUB_REF_NAME$" "$adapter/go.mod" || { echo "run packaging/go-module.sh" && exit 1; }
+          done
+          for module in sdk/go sdk/go/once*; do
+            git push origin "HEAD:refs/tags/$module/$GITHUB_REF_NAME"
+          done
       - name: Take the notes from the changelog
         run: awk -v version="${GITHUB_REF_NAME#v}" '/^## / { found = $2 == version; next } found' CHANGELOG.md > notes.md
       - run: gh release create "$GITHUB_REF_NAME" --notes-file notes.md release/*

@@ -59,6 +59,8 @@ type Error struct {
 	cause  error
 	// isOfStep marks a step's final error or rejection, with which its worker may end.
 	isOfStep bool
+	// enclosing is the transaction step inside which a call has raised this final error.
+	enclosing *step
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("oncegate: %s: %v", e.Kind, e.cause) }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -32,15 +31,19 @@ type execution struct {
 	body            []byte
 	// mayBeRunning is set if the response does not show that the handler and its calls have ended.
 	mayBeRunning bool
+	// hasFailed is set if the framework responds for a handler that has failed.
+	hasFailed bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
+
+	handler handlerState
+	late    *lateResponse
 }
 
 type executionKey struct{}
 
 func executionFrom(ctx context.Context) *execution {
-	running, _ := ctx.Value(executionKey{}).(*execution)
-	return running
+	return valueIn[*execution](ctx, executionKey{})
 }
 
 func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -48,16 +51,23 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 	held.granted.Headers.setOn(r.Header)
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.Context()))
 	e.outliveGrant = context.AfterFunc(held.grant.Context(), func() { cancel(ErrLeaseLost) })
+	stopTimer := func() {}
 	if deadline, isSet := r.Context().Deadline(); isSet {
-		var stop context.CancelFunc
-		ctx, stop = context.WithDeadline(ctx, deadline)
-		defer stop()
+		ctx, stopTimer = context.WithDeadline(ctx, deadline)
+	}
+	release := func() {
+		held.close()
+		cancel(nil)
+		stopTimer()
 	}
 	e.interrupted = ctx.Done()
 	hasReturned := false
 	defer func() {
-		defer cancel(nil)
-		defer held.close()
+		if hasReturned && e.status == 0 && mayRespondLate(ctx) {
+			e.awaitLateResponse(release)
+			return
+		}
+		defer release()
 		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
 			c.protocol.log.Error("oncegate: panic", "cause", cause, "stack", string(debug.Stack()))
 		}
@@ -75,10 +85,36 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 func (e *execution) Header() http.Header { return e.header }
 
 func (e *execution) WriteHeader(status int) {
-	if e.status == 0 && status >= http.StatusOK {
-		e.status, e.written = status, e.header.Clone()
-		e.mayBeRunning = status == http.StatusServiceUnavailable && isCalledByTimeoutHandler() ||
-			status >= http.StatusBadRequest && e.isInterrupted()
+	e.begin(status)
+	e.finishIfLate()
+}
+
+func (e *execution) begin(status int) {
+	if status < http.StatusOK {
+		return
+	}
+	stack := currentStack()
+	if e.status != 0 {
+		e.hasFailed = e.hasFailed || stack.isPanicking()
+		return
+	}
+	e.status = status
+	e.written = e.header.Clone()
+	e.hasFailed = e.handler.failure(status, stack) != nil
+
+	// The 503 of an inner TimeoutHandler would release the key while the handler still runs.
+	isTimeout := status == http.StatusServiceUnavailable &&
+		stack.has("net/http.(*timeoutHandler).ServeHTTP")
+	e.mayBeRunning = isTimeout || status >= http.StatusBadRequest && e.isInterrupted()
+	if e.handler.mayHidePanic(status, stack) {
+		warnOnce(e.client.protocol.log, hiddenPanicAdvice)
+	}
+}
+
+// beginByDefault begins the response if the handler has not called WriteHeader.
+func (e *execution) beginByDefault() {
+	if e.status == 0 {
+		e.begin(http.StatusOK)
 	}
 }
 
@@ -92,35 +128,20 @@ func (e *execution) isInterrupted() bool {
 	}
 }
 
-// isCalledByTimeoutHandler reports whether an inner [http.TimeoutHandler] is responding. Its 503
-// would release the key while the handler still runs, and nothing else distinguishes it.
-func isCalledByTimeoutHandler() bool {
-	callers := make([]uintptr, 128)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == "net/http.(*timeoutHandler).ServeHTTP" {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
-}
-
 func (e *execution) Write(data []byte) (int, error) {
 	if e.rest != nil {
 		return e.rest.Write(data)
 	}
-	e.WriteHeader(http.StatusOK)
+	e.beginByDefault()
 	if e.body = append(e.body, data...); len(e.body) > bodyMax {
 		e.report(e.response())
 	}
+	e.finishIfLate()
 	return len(data), nil
 }
 
 func (e *execution) Flush() {
-	if e.WriteHeader(http.StatusOK); e.rest != nil && e.rest != io.Discard {
+	if e.beginByDefault(); e.rest != nil && e.rest != io.Discard {
 		_ = http.NewResponseController(e.writer).Flush() // A failure shows in the next Write.
 	}
 }
@@ -134,8 +155,9 @@ func (e *execution) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 func (e *execution) Unwrap() http.ResponseWriter { return e.writer }
 
 func (e *execution) finish(hasReturned bool) {
-	gaveUp := e.status == 0 && e.isInterrupted()
-	e.WriteHeader(http.StatusOK)
+	hasReturned = hasReturned && !e.handler.hasPanicked.Load()
+	gaveUp := e.status == 0 && e.isInterrupted() || wasBypassed(e.writer)
+	e.beginByDefault()
 	declared, _ := strconv.Atoi(e.written.Get("Content-Length")) // Absent means zero.
 	// After an attempt has begun, only its journal knows whether anything was sent.
 	switch nothingSent := e.nothingSent.Load() && e.written[journalHeader] == nil; {
@@ -166,6 +188,9 @@ func (e *execution) response() *response {
 
 // report completes the key with a response or none, and sends what the cluster decides.
 func (e *execution) report(own *response) {
+	if e.hasFailed {
+		own = nil
+	}
 	outcome := object{}
 	if own != nil {
 		outcome["response"] = response{own.Status, own.Headers, storable(own.Body)}

@@ -76,3 +76,14 @@ func TestHandlerEndsWithItsGrantAndOnlyASuccessCountsAfterwards(t *testing.T) {
 		expect(t, status, reported)
 	}
 }
+
+func TestResponseOfARecoveringMiddlewareIsNotStored(t *testing.T) {
+	status := serveGranted(background, func(w http.ResponseWriter, _ *http.Request) {
+		defer func() {
+			_ = recover()
+			w.WriteHeader(http.StatusBadRequest)
+		}()
+		panic("planned")
+	})
+	expect(t, status, 0)
+}

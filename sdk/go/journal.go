@@ -17,7 +17,8 @@ type Journal struct {
 	// so that handlers that hold a connection cannot starve it.
 	DB *sql.DB
 	// IdleTimeout is how long a [Transaction] step may pause between statements before the
-	// database ends it, so that another attempt can take over. The default is 10 seconds.
+	// database ends it, so that another attempt can take over. The default is 10 seconds. A step
+	// with calls gets at least two minutes.
 	IdleTimeout time.Duration
 	// Logger receives the failures that no caller sees. The default is [slog.Default].
 	Logger *slog.Logger
@@ -43,6 +44,7 @@ type JournalRecord struct {
 type StepRecord struct {
 	Name string
 	// Kind is "call", "keyed_call", "call_once", "transaction", or "failed" after a final error.
+	// A transaction that has provably written nothing is a "read".
 	Kind string
 	// ProviderKey is the idempotency key that a [Call] has sent.
 	ProviderKey string
@@ -66,20 +68,6 @@ func (r *JournalRecord) outcome(name string) outcome {
 		return outcome{step.Result, r.Errors[name]}
 	}
 	return outcome{}
-}
-
-// isBehind reports whether the journal, which may be nil, lacks results that oncegate has seen.
-func (r *JournalRecord) isBehind(request *journalRequest) bool {
-	missing := request.finished
-	if r == nil || r.since < request.since && r.State == "finished" {
-		return missing > 0
-	}
-	for _, step := range r.Steps {
-		if step.Result != nil {
-			missing--
-		}
-	}
-	return r.since == request.since && missing > 0
 }
 
 // Prune deletes the finished and closed journals whose retention has passed, and counts them.

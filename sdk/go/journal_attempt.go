@@ -3,12 +3,14 @@ package oncegate
 import (
 	"cmp"
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // transientStatuses are those below 500 after which a client sends its request again.
@@ -19,51 +21,81 @@ var transientStatuses = []int{307, 308, 401, 407, 408, 421, 425, 429}
 // final, the attempt starts no other and cannot finish.
 type Attempt struct {
 	*progress
-	rules []ErrorRule
+
+	// Each view has its own copy of these.
+	rules       []ErrorRule
+	allowsCalls bool
+	payload     *any
+	db          *sql.DB
+	txOptions   *sql.TxOptions
+	isAdapted   bool
+}
+
+// isStrict reports whether a doubtful step is refused. Other handlers predate those checks and may
+// be correct, so they get a warning.
+func (a *Attempt) isStrict() bool {
+	return a.slot.isRequired() || a.allowsCalls || a.db != nil || a.isAdapted
 }
 
 // progress is what the views of an attempt share.
 type progress struct {
 	journal *Journal
-	// header is nil if the request has no journal, so that nothing is recorded.
-	header []string
+	slot    *attemptSlot
+	// request is nil if nothing is recorded.
+	request      *journalRequest
+	beginContext context.Context
 	// depth is the workDepth at which the attempt began.
 	depth int
 
 	// These are constant once the attempt has begun.
-	request    *journalRequest
 	values     object
 	record     *JournalRecord
 	isFinished bool
+	hasCreated bool
 
-	reporter reporter
+	reporter            reporter
+	hasRaisedFinalError atomic.Bool
+	// hasOverlapped is set once two steps have run side by side.
+	hasOverlapped atomic.Bool
 
 	mu      sync.Mutex
 	visited map[string]bool
+	ledger  ledger
+	nested  map[string]nestedCall
+	// parents are the running transaction steps that admit calls.
+	parents map[*step]bool
 	// The running steps include those that are waiting for a recorded one.
 	running, waiting int
 	// changed is closed and replaced when a step enters or leaves.
-	changed  chan struct{}
-	tally    tally
-	hasEnded bool
-	failure  error
-	// isRejected is set if the only failure is a rollback, with nothing else started.
+	changed     chan struct{}
+	isBeginning bool
+	hasEnded    bool
+	startsOver  bool
+	failure     error
+	// isUnstarted is set if the database failed while the attempt began.
+	isUnstarted bool
+	// isRejected is set if the only failure is a rollback, and nothing has taken effect.
 	isRejected bool
+	// rolledBack names a step with calls whose rollback is the only failure. It may run again.
+	rolledBack string
 	// blocked is the marker of an attempt that needs an operator.
 	blocked string
 }
 
-// tally counts the steps that have an outcome.
-type tally struct{ calls, transactions, finalErrors int }
-
-// marker returns the marker of a finished attempt.
-func (t tally) marker(status int) string {
-	isDecline := status == http.StatusPaymentRequired &&
-		(t.calls == 0 || t.calls == 1 && t.finalErrors == 0)
-	if status >= http.StatusMultipleChoices && t.calls+t.transactions > 0 && !isDecline {
-		return markerComplete + "; effects"
-	}
-	return markerComplete
+func newAttempt(ctx context.Context, j *Journal, slot *attemptSlot) *Attempt {
+	return &Attempt{progress: &progress{
+		journal:      j,
+		slot:         slot,
+		request:      slot.request,
+		beginContext: ctx,
+		depth:        currentStack().workDepth(),
+		record:       &JournalRecord{},
+		visited:      map[string]bool{},
+		ledger:       ledger{},
+		nested:       map[string]nestedCall{},
+		parents:      map[*step]bool{},
+		changed:      make(chan struct{}),
+	}}
 }
 
 // BeginWork begins the attempt of a worker. [Run] finishes it when the work returns.
@@ -77,7 +109,11 @@ func (j *Journal) BeginWork(ctx context.Context, grant *Grant) (*Attempt, error)
 // BeginHeader begins an attempt in a server other than net/http, from the request's
 // Idempotency-Journal lines. Call [Attempt.Finish] for every response, even if this fails.
 func (j *Journal) BeginHeader(ctx context.Context, lines []string) (*Attempt, error) {
-	return (&attemptSlot{header: lines}).begin(ctx, j)
+	// A wrapper that missed this attempt would report that none has begun.
+	if slot := valueIn[*attemptSlot](ctx, ambientKey{}); slot.serves(lines) && slot.isRequired() {
+		return slot.begin(ctx, j)
+	}
+	return newSlot(j, lines).begin(ctx, j)
 }
 
 // Finish ends the attempt, and returns the Idempotency-Journal header for a response with this
@@ -97,7 +133,13 @@ func (a *Attempt) finish(status int) (string, error) {
 	if a.isRejected && isFirst && isFinal && status >= http.StatusBadRequest {
 		a.failure = nil
 	}
-	if a.hasEnded = true; len(a.header) == 0 {
+	if a.rolledBack != "" && isFirst && isFinal {
+		// The handler takes this failure for final, so another attempt would not reach the call.
+		if skipped := a.checkCallsReached(a.rolledBack); skipped != nil {
+			a.fail(skipped)
+		}
+	}
+	if a.hasEnded = true; len(a.slot.header) == 0 {
 		if isFirst && isFinal {
 			a.warnIfStuck()
 		}
@@ -114,13 +156,38 @@ func (a *Attempt) finish(status int) (string, error) {
 			a.journal.log().Warn("oncegate: a journal was not finished", "error", a.failure)
 		}
 	}
-	if a.failure != nil {
-		if isFirst {
-			a.awaitRunningSteps()
-		}
-		return a.reporter.appendTo(cmp.Or(a.blocked, markerIncomplete)), a.failure
+	if a.failure != nil && isFirst {
+		a.awaitRunningSteps()
 	}
-	return a.reporter.appendTo(a.tally.marker(status)), nil
+	return a.marker(status), a.failure
+}
+
+// marker describes an attempt that has ended. The caller holds mu.
+func (a *Attempt) marker(status int) string {
+	isRequired := a.slot.isRequired()
+	if a.isUnstarted && isRequired {
+		var other *wrongDatabase
+		if errors.As(a.failure, &other) {
+			return fmt.Sprintf("%s; database=%q", markerWrongDatabase, other.actual)
+		}
+		return a.reporter.appendTo(markerIncomplete + "; unstarted")
+	}
+
+	marker := markerComplete
+	switch {
+	case a.failure != nil:
+		marker = cmp.Or(a.blocked, markerIncomplete)
+	case a.startsOver:
+		marker += "; start-over"
+	case status < http.StatusMultipleChoices || a.slot.isWorker:
+		// A worker's outcome is stored with 200, so it is never released.
+	case a.ledger.hasEffects() && (isRequired || !a.ledger.looksLikeDecline(status)):
+		marker = markerEffects
+	}
+	if isRequired {
+		marker += fmt.Sprintf("; database=%q", a.request.database)
+	}
+	return a.reporter.appendTo(marker)
 }
 
 // warnIfStuck tells of a failure that only a journal would expose. The caller holds mu.
@@ -143,82 +210,15 @@ func (a *Attempt) commit() error {
 
 // fail keeps the first error. The caller holds mu.
 func (a *Attempt) fail(err error) {
-	a.failure, a.isRejected = cmp.Or(a.failure, err), false
+	a.failure = cmp.Or(a.failure, err)
+	a.isRejected = false
+	a.rolledBack = ""
 	a.reporter.fail("", err)
 	if block := blockOf(err); block != nil && a.blocked == "" {
 		if a.blocked = markerBlocked; stepName.MatchString(block.Step) {
 			a.blocked += fmt.Sprintf("; step=%q", block.Step)
 		}
 	}
-}
-
-func (a *Attempt) begin(ctx context.Context) (err error) {
-	if len(a.header) == 0 {
-		return nil
-	}
-	if a.request, err = parseJournalRequest(strings.Join(a.header, ", ")); err != nil {
-		return err
-	}
-	a.reporter.update(func(r *report) {
-		r.isWanted, r.Verify = a.request.wantsReport, a.request.isVerified
-	})
-	if a.values, err = a.request.newAttempt(); err != nil {
-		return err
-	}
-	if err = a.take(ctx); err == nil {
-		a.reporter.update(func(r *report) { r.begin(a.record) })
-	}
-	return err
-}
-
-// take creates the request's journal or takes it over.
-func (a *Attempt) take(ctx context.Context) (err error) {
-	mayBeNew := a.request.finished == 0
-	changes := func(next statement) (isChanged bool) {
-		if err == nil {
-			isChanged, err = a.journal.pool().changes(ctx, next, a.values)
-		}
-		return isChanged
-	}
-	a.record = &JournalRecord{State: "open", began: a.request.since}
-	if mayBeNew && changes(sqlCreate) {
-		return nil
-	}
-	if a.request.isReleased {
-		changes(sqlRevive)
-	}
-	if !changes(sqlTakeOver) && mayBeNew && changes(sqlReplace) {
-		changes(sqlClear)
-	}
-	if err != nil {
-		return err
-	}
-	found, err := a.journal.load(ctx, a.request.key)
-	switch {
-	case err == nil && found.isBehind(a.request):
-		return blocked("", "behind", "finished steps are missing; is this the same database?")
-	case found == nil && (changes(sqlCreate) || err != nil):
-		return err
-	case found == nil:
-		return blocked("", "pruned", "the request is older than the retention, and has no journal")
-	case found.State == "closed":
-		return blocked("", "closed", "an operator has closed the journal")
-	case found.since > a.request.since || found.digest != a.request.digest:
-		return blocked("", "reused", "the journal belongs to another request")
-	}
-	a.record, a.isFinished = found, found.State == "finished"
-	return asHolder(a.holds(found), nil)
-}
-
-func (a *Attempt) holds(found *JournalRecord) bool {
-	return found != nil && found.holder.String == a.values["attempt"]
-}
-
-func asHolder(isHolder bool, err error) error {
-	if err == nil && !isHolder {
-		return errorf(ErrSuperseded, "another attempt or an operator has taken the journal")
-	}
-	return err
 }
 
 func (j *Journal) log() *slog.Logger { return cmp.Or(j.Logger, slog.Default()) }
@@ -245,70 +245,4 @@ func blocked(step, word, reason string) error {
 func blockOf(err error) *BlockedError {
 	block, _ := details(err).cause.(*BlockedError)
 	return block
-}
-
-// attemptSlot passes an attempt from the handler that begins it to the code that finishes it.
-type attemptSlot struct {
-	header   []string
-	mu       sync.Mutex
-	isSealed bool
-	attempt  *Attempt
-}
-
-func (s *attemptSlot) begin(ctx context.Context, j *Journal) (*Attempt, error) {
-	// Beginning counts as a running step, so that a concurrent response cannot finish the attempt.
-	a := &Attempt{progress: &progress{
-		journal: j, header: s.header, depth: workDepth(), record: &JournalRecord{},
-		visited: map[string]bool{}, running: 1, changed: make(chan struct{}),
-	}}
-	if s.fill(a) != a {
-		return nil, errorf(ErrJournal, "the request already has an attempt or a response")
-	}
-	err := a.begin(ctx)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.running--
-	a.announce()
-	a.fail(err)
-	return a, err
-}
-
-// fill seals the slot, and returns its attempt.
-func (s *attemptSlot) fill(a *Attempt) *Attempt {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.isSealed {
-		s.attempt, s.isSealed = a, true
-	}
-	return s.attempt
-}
-
-// seal keeps an attempt from beginning later, and reports whether one has begun.
-func (s *attemptSlot) seal() bool { return s.fill(nil) != nil }
-
-// blame names the handler's own failure in the report.
-func (s *attemptSlot) blame(err error) {
-	if s.seal() {
-		s.attempt.reporter.fail("", err)
-	}
-}
-
-// review follows a handler that has no journal, whose status is not observed.
-func (s *attemptSlot) review() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if a := s.attempt; a != nil {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if !a.isRejected {
-			a.warnIfStuck()
-		}
-	}
-}
-
-func (s *attemptSlot) finish(status int) (string, error) {
-	if !s.seal() {
-		return "", nil
-	}
-	return s.attempt.finish(status)
 }

@@ -28,7 +28,8 @@ func WithFallbackKey(key string) CallOption {
 // there is one, and otherwise calls work with a key that is the same in every attempt.
 //
 // Results go through [encoding/json]. An error leaves the outcome unknown, unless it is final: see
-// [Attempt.FinalOn].
+// [Attempt.FinalOn]. Once a call has started, its context ends only at the deadline of ctx or with
+// a lost lease.
 func Call[T any](
 	ctx context.Context, attempt *Attempt, name string,
 	work func(ctx context.Context, key string) (T, error), options ...CallOption,
@@ -37,14 +38,11 @@ func Call[T any](
 	for _, option := range options {
 		option(s)
 	}
-	return runStep[T](ctx, s, func() (outcome, error) {
+	return runStep[T](ctx, s, func(ctx context.Context) (outcome, error) {
 		if err := s.chooseKey(); err != nil {
 			return outcome{}, err
 		}
 		return callProvider(ctx, s, func(ctx context.Context) (T, error) {
-			if s.isInterruptedAt("unsendable") {
-				return work(ctx, s.key+"\nx")
-			}
 			return work(ctx, s.key)
 		})
 	})
@@ -56,7 +54,9 @@ func CallOnce[T any](
 	ctx context.Context, attempt *Attempt, name string, work func(context.Context) (T, error),
 ) (T, error) {
 	s := &step{Attempt: attempt, name: name, kind: kindCallOnce}
-	return runStep[T](ctx, s, func() (outcome, error) { return callProvider(ctx, s, work) })
+	return runStep[T](ctx, s, func(ctx context.Context) (outcome, error) {
+		return callProvider(ctx, s, work)
+	})
 }
 
 func (s *step) chooseKey() error {
@@ -83,9 +83,16 @@ func (s *step) chooseKey() error {
 func callProvider[T any](
 	ctx context.Context, s *step, work func(context.Context) (T, error),
 ) (outcome, error) {
+	if ctx.Err() != nil {
+		return outcome{}, s.failed(ctx.Err())
+	}
+	ctx, stop := s.callContext(ctx)
+	defer stop()
+
 	if err := s.startCall(ctx); err != nil {
 		return outcome{}, err
 	}
+	s.isOpen = true
 	s.noteStart()
 	result, err := perform(ctx, s, work)
 	if err == nil {
@@ -94,10 +101,14 @@ func callProvider[T any](
 		}
 		return outcome{result: result}, cmp.Or(s.unrecordable, err)
 	}
-	if _, isUnsent := marked(err).(*unsent); isUnsent {
+
+	// A sibling's NothingSent can arrive as the cause of a cancellation.
+	if mark, isUnsent := marked(err).(*unsent); isUnsent && !s.isSiblings(mark, err) {
 		if notWithdrawn := s.withdraw(ctx); notWithdrawn != nil {
 			err = errors.Join(err, notWithdrawn)
 		}
+	} else if ctx.Err() != nil {
+		return outcome{}, s.failed(err)
 	} else if final := s.finalForm(err); final != nil {
 		stored, notStored := s.storeError(ctx, sqlFail, final)
 		if !lacksColumns(notStored) {
@@ -111,15 +122,19 @@ func (s *step) startCall(ctx context.Context) error {
 	if s.request == nil || s.isRenewed {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
 	if s.known != nil {
+		if s.startedBy == s.values["attempt"] {
+			return nil // This attempt has just adopted the step.
+		}
 		return asHolder(s.journal.pool().changes(ctx, sqlRestart, s.parameters(nil)))
 	}
-	values, isInDoubt := s.parameters(nil), false
-	if s.kind == kindKeyedCall {
-		values["provider_key"] = s.key
-	}
+
+	start, values := s.insertion(s.startStatement())
+	isInDoubt := false
 	err := s.journal.pool().use(ctx, func(db session) error {
-		hasStarted, err := db.changes(ctx, s.startStatement(), values)
+		hasStarted, err := db.changes(ctx, start, values)
 		isInDoubt = isInDoubt || err != nil
 		return asHolder(hasStarted, err)
 	})
@@ -129,14 +144,61 @@ func (s *step) startCall(ctx context.Context) error {
 	return err
 }
 
+// insertion completes a statement that inserts the call's row.
+func (s *step) insertion(insert statement) (statement, object) {
+	values := s.parameters(nil)
+	if s.kind == kindKeyedCall {
+		values["provider_key"] = s.key
+	}
+	if s.parent != nil {
+		insert = withParent(insert)
+		values["parent"] = s.nesting.parent
+		values["payload"] = s.nesting.digest
+	}
+	return insert, values
+}
+
+// mayBeLost reports whether an earlier attempt may have made a call that the journal lacks.
+func (s *step) mayBeLost() bool {
+	if s.request == nil || s.kind == kindTransaction {
+		return false
+	}
+	return s.request.isLost || s.request.isContinued && s.hasCreated && hasKey(s.kind)
+}
+
+// adopt records the call as open since the journal began, so that the rules for open steps apply.
+func (s *step) adopt(ctx context.Context) error {
+	if err := cmp.Or(s.awaitRecordedSteps(ctx), s.chooseKey()); err != nil {
+		return err
+	}
+	insert := sqlAdopt
+	if s.kind != kindKeyedCall {
+		insert = insert.replace(", provider_key", "").replace(", :provider_key", "")
+	}
+	insert, values := s.insertion(insert)
+	values["start"] = values["attempt"]
+	if s.request.decision.step == s.name {
+		values["start"] = s.request.decision.start
+	}
+	if err := asHolder(s.journal.pool().changes(ctx, insert, values)); err != nil {
+		return err
+	}
+	return s.refresh(ctx)
+}
+
 // withdraw removes the intent of a keyless call that was not made.
 func (s *step) withdraw(ctx context.Context) error {
-	if s.request == nil || s.kind != kindCallOnce {
+	if s.kind != kindCallOnce {
+		return nil
+	}
+	if s.request == nil {
+		s.isOpen = false
 		return nil
 	}
 	return persist(ctx, func(ctx context.Context) error {
 		_, err := s.journal.pool().run(ctx, sqlWithdraw, s.parameters(nil))
 		if err == nil {
+			s.isOpen = false
 			s.notePending()
 		}
 		return err

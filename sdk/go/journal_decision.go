@@ -29,7 +29,7 @@ func (s *step) decide(ctx context.Context) (isApplied bool, err error) {
 		switch {
 		case isApplied:
 			r.Decision = "applied"
-		case err == nil:
+		case err == nil && r.Decision == "":
 			r.Decision = "stale"
 		case blockOf(err) != nil:
 			r.Decision = "refused"

@@ -1,13 +1,10 @@
 package oncegate
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -17,36 +14,35 @@ const (
 	smallFieldMax  = 1 << 10
 )
 
-// confidential matches the names of fields that may hold credentials or the request.
-var confidential = regexp.MustCompile(`(?i)api.?key|secret|password|credential|header|cookie|` +
-	`^auth(orization)?$|(request|^req)_?(body|params|data|payload)?$|` +
-	`(token|config|options|client)$`)
-
 // An ErrorRule selects errors for [Attempt.FinalOn]. A rule that panics selects nothing.
 type ErrorRule struct {
 	// describe returns nil unless the error is final.
 	describe func(error) *FinalError
 	// rebuild returns nil unless this rule described the error.
 	rebuild func(*FinalError) error
+	// isFaithful compares an error with what rebuild makes of it. Only rules that copy have it.
+	isFaithful func(original, rebuilt error) bool
 }
 
 // FinalOn returns a view of the attempt whose steps record the selected errors, as they do any
 // [FinalError]. Such a step fails with [ErrFinal] in every attempt, and the handler may run further
 // steps and finish. Select only errors that prove that the step has had no effect.
 func (a *Attempt) FinalOn(rules ...ErrorRule) *Attempt {
-	return &Attempt{a.progress, slices.Concat(a.rules, rules)}
+	view := *a
+	view.rules = slices.Concat(a.rules, rules)
+	return &view
 }
 
 // ErrorIs selects a sentinel error, which [errors.Is] then finds in every attempt. The journal
 // identifies it by its text.
 func ErrorIs(target error) ErrorRule {
 	name := typeName(reflect.TypeOf(target))
-	return ErrorRule{func(err error) *FinalError {
+	return ErrorRule{describe: func(err error) *FinalError {
 		if !errors.Is(err, target) {
 			return nil
 		}
 		return &FinalError{Type: name, Message: target.Error()}
-	}, func(stored *FinalError) error {
+	}, rebuild: func(stored *FinalError) error {
 		if stored.Type != name || stored.Message != target.Error() {
 			return nil
 		}
@@ -59,14 +55,14 @@ func ErrorIs(target error) ErrorRule {
 // and requests. If E is an interface, it finds only a [FinalError].
 func ErrorAs[E error](isFinal func(E) bool) ErrorRule {
 	kind := reflect.TypeFor[E]()
-	return ErrorRule{func(err error) *FinalError {
+	return ErrorRule{describe: func(err error) *FinalError {
 		var found E
 		if !errors.As(err, &found) || isFinal != nil && !isFinal(found) {
 			return nil
 		}
 		value := reflect.ValueOf(found)
 		return &FinalError{Type: typeName(value.Type()), Message: found.Error(), Data: save(value)}
-	}, func(stored *FinalError) error {
+	}, rebuild: func(stored *FinalError) error {
 		if stored.Type != typeName(kind) {
 			return nil
 		}
@@ -80,74 +76,28 @@ func ErrorAs[E error](isFinal func(E) bool) ErrorRule {
 			_ = unmarshal(encoded, field.Addr().Interface()) // It stays zero in every attempt.
 		})
 		return value.Interface().(error)
+	}, isFaithful: func(original, rebuilt error) bool {
+		var found E
+		copied, isSameType := rebuilt.(E)
+		return isSameType && errors.As(original, &found) &&
+			(isFinal == nil || isFinal(copied)) && !losesData(found, copied)
 	}}
 }
 
 // ErrorPolicy selects the errors that a policy for [WithErrorPolicy] turns into a [FinalError].
 func ErrorPolicy(policy func(error) error) ErrorRule {
-	return ErrorRule{func(err error) *FinalError {
+	return ErrorRule{describe: func(err error) *FinalError {
 		final, _ := marked(policy(err)).(*FinalError)
 		return final
-	}, func(*FinalError) error { return nil }}
+	}, rebuild: func(*FinalError) error { return nil }}
 }
 
 // typeName omits the import path, which changes with a library's major version.
 func typeName(kind reflect.Type) string { return strings.TrimPrefix(kind.String(), "*") }
 
-func eachField(value reflect.Value, visit func(string, reflect.Value)) {
-	if value = reflect.Indirect(value); value.Kind() != reflect.Struct {
-		visit("value", value)
-		return
-	}
-	for _, field := range reflect.VisibleFields(value.Type()) {
-		content, err := value.FieldByIndexErr(field.Index)
-		if err == nil && field.IsExported() && !isOmitted(value, field) {
-			visit(field.Name, content)
-		}
-	}
-}
-
-// save returns the fields of an error that have a JSON form and are safe to store.
-func save(value reflect.Value) any {
-	fields := map[string]any{}
-	eachField(value, func(name string, field reflect.Value) {
-		var content any
-		encoded, _ := compact(field.Interface())
-		if !field.IsZero() && unmarshal(encoded, &content) == nil {
-			fields[name] = content
-		}
-	})
-	if redact(fields); len(object(fields).encode()) > storedErrorMax/2 {
-		maps.DeleteFunc(fields, func(name string, content any) bool {
-			return len(object{name: content}.encode()) > smallFieldMax
-		})
-	}
-	return fields
-}
-
-func redact(content any) {
-	switch content := content.(type) {
-	case []any:
-		for _, item := range content {
-			redact(item)
-		}
-	case map[string]any:
-		for name, member := range content {
-			if redact(member); confidential.MatchString(name) {
-				delete(content, name)
-			}
-		}
-	}
-}
-
 // finalForm returns the stored form of an error of the work, or nil if it is not final.
 func (s *step) finalForm(err error) json.RawMessage {
-	final, _ := marked(err).(*FinalError)
-	for _, rule := range s.rules {
-		if final == nil && isConclusive(err) {
-			s.guard(func() { final = rule.describe(err) })
-		}
-	}
+	final := s.judge(err)
 	if final == nil {
 		return nil
 	}
@@ -163,16 +113,38 @@ func (s *step) finalForm(err error) json.RawMessage {
 	return content.encode()
 }
 
-// isConclusive reports whether an error can speak for the whole work. The error of a nested run
-// cannot, and neither can one part of a joined error.
-func isConclusive(err error) bool {
-	var joined interface{ Unwrap() []error }
-	return marked(err) == nil && details(err).Kind == "" && !isCancellation(err) &&
-		!(errors.As(err, &joined) && len(joined.Unwrap()) > 1)
+// judge applies the application's rules to an error of the work.
+func (s *step) judge(err error) (final *FinalError) {
+	if !s.isConclusive(err) {
+		return nil
+	}
+	// What a nested call's rule has made final is for this step's own rules to judge.
+	isExplicit := errors.As(err, &final) && !errors.As(err, new(*rebuiltError))
+	if isExplicit && final != nil && !final.stored {
+		return final
+	}
+
+	for _, rule := range s.rules {
+		var described *FinalError
+		s.guard(func() { described = rule.describe(err) })
+		if described != nil {
+			s.checkCopy(rule, err, described)
+			return described
+		}
+	}
+	return nil
 }
 
-func isCancellation(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+func (s *step) checkCopy(rule ErrorRule, original error, described *FinalError) {
+	if rule.isFaithful == nil {
+		return
+	}
+	isFaithful := false
+	s.guard(func() { isFaithful = rule.isFaithful(original, rule.rebuild(described)) })
+	if !isFaithful {
+		s.warn("unfaithful-error", "the handler gets an incomplete copy of a "+described.Type+
+			"; return an oncegate.FinalError with the data that you need")
+	}
 }
 
 // raise returns the error for a stored form.

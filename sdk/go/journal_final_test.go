@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 )
@@ -60,7 +62,9 @@ func TestFinalErrorKeepsItsFieldsButNoCredentials(t *testing.T) {
 	expect(t, strings.Contains(fmt.Sprint(stored.Data), "sk_1"), false)
 	key, _ := Call(background, attempt, "refund", echoKey, WithKey("own"), WithFallbackKey("other"))
 	expect(t, key, "own")
-	expect(t, attempt.Finish(http.StatusPaymentRequired)+log.String(), "")
+	expect(t, attempt.Finish(http.StatusPaymentRequired), "")
+	expect(t, strings.Contains(log.String(), "incomplete copy"), true) // Body was too large.
+	expect(t, strings.Count(log.String(), "\n"), 1)
 }
 
 func TestRulesSelectOnlyConclusiveErrors(t *testing.T) {
@@ -77,6 +81,8 @@ func TestRulesSelectOnlyConclusiveErrors(t *testing.T) {
 		{ErrorAs(func(e *cardError) bool { return e.Code != "" }), &cardError{}, ErrWork},
 		{ErrorAs(func(error) bool { panic("broken") }), errFunds, ErrWork},
 		{all, NothingSent(errFunds), ErrWork},
+		{all, &net.OpError{Err: os.ErrDeadlineExceeded}, ErrWork},
+		{all, fmt.Errorf("relay: %w", errorf(ErrInProgress, "")), ErrWork},
 		{all, context.DeadlineExceeded, ErrWork},
 		{all, errors.Join(errFunds, errors.New("timeout")), ErrWork},
 		{all, errorf(ErrFinal, "of a nested run"), ErrWork},

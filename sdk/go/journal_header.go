@@ -13,9 +13,12 @@ import (
 const (
 	journalHeader = "Idempotency-Journal"
 
-	markerComplete   = "complete"
-	markerIncomplete = "incomplete"
-	markerBlocked    = "blocked"
+	markerComplete      = "complete"
+	markerIncomplete    = "incomplete"
+	markerBlocked       = "blocked"
+	markerEffects       = "complete; effects"
+	markerNotBegun      = "not-begun"
+	markerWrongDatabase = "wrong-database"
 
 	identifierPattern = `"([ !#-\[\]-~]{1,128})"`
 	parameterPattern  = `; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;", ]+))?`
@@ -28,6 +31,8 @@ var (
 	headerIdentifier = regexp.MustCompile(`^` + identifierPattern + `$`)
 	headerInteger    = regexp.MustCompile(`^[0-9]{1,15}$`)
 	headerFlag       = regexp.MustCompile(`^(\?[01])?$`)
+	headerDatabase   = regexp.MustCompile(`^("[A-Za-z0-9-]{0,128}")?$`)
+	headerNames      = regexp.MustCompile(`^("[ !#-\[\]-~]*")?$`)
 	stepName         = regexp.MustCompile(`^[!#-\[\]-~]{1,128}$`)
 )
 
@@ -44,7 +49,27 @@ type journalRequest struct {
 	finished     int64
 	decision     stepDecision
 	interruption interruption
+
+	isRequired bool
+	// database is the only one in which an attempt of a required journal may run.
+	database string
+	// began and open are what earlier attempts have reported. began is 0 if none has.
+	began int64
+	open  []string
+	// isContinued is set if an earlier attempt may have run.
+	isContinued bool
+	// isLost is set if an operator has accepted a database that may lack steps.
+	isLost           bool
+	storesRejections bool
 }
+
+// needsJournal reports whether the request's journal must exist already.
+func (r *journalRequest) needsJournal() bool {
+	return r.finished > 0 || len(r.open) > 0 || !r.isLost && (r.began != 0 || r.isReleased)
+}
+
+// beginning is the began of a new journal. One that replaces a lost one keeps its provider keys.
+func (r *journalRequest) beginning() int64 { return cmp.Or(r.began, r.since) }
 
 func parseJournalRequest(header string) (*journalRequest, error) {
 	malformed := errorf(ErrJournal, "the %s header is malformed: %.400q", journalHeader, header)
@@ -52,7 +77,7 @@ func parseJournalRequest(header string) (*journalRequest, error) {
 	if item == nil {
 		return nil, malformed
 	}
-	p := &parameters{given: map[string]string{"finished": "0"}}
+	p := &parameters{given: map[string]string{"finished": "0", "began": "0"}}
 	for _, parameter := range headerParameter.FindAllStringSubmatch(item[2], -1) {
 		p.given[parameter[1]] = cmp.Or(parameter[2], "?1")
 	}
@@ -66,6 +91,14 @@ func parseJournalRequest(header string) (*journalRequest, error) {
 		isReleased:  p.flag("released"),
 		wantsReport: p.flag("report"),
 		isVerified:  isVerifying && p.flag("verify"),
+
+		isRequired:       p.flag("required"),
+		database:         p.read("database", headerDatabase),
+		began:            p.integer("began"),
+		open:             strings.Fields(p.read("open", headerNames)),
+		isContinued:      p.flag("continued"),
+		isLost:           p.flag("lost"),
+		storesRejections: p.flag("stores"),
 	}
 	if p.flag("restored") {
 		request.restored = 1
@@ -112,6 +145,7 @@ func (r *journalRequest) newAttempt() (object, error) {
 		"key":          r.key,
 		"digest":       r.digest,
 		"since":        r.since,
+		"began":        r.beginning(),
 		"retention_ms": r.retentionMs,
 		"expires_at":   r.since + r.retentionMs,
 		"restored":     r.restored,

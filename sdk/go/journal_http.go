@@ -2,65 +2,75 @@ package oncegate
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"regexp"
 	"runtime/debug"
+	"strings"
 )
-
-type slotKey struct{}
 
 var undecided = regexp.MustCompile(`(?i)^\s*(retryable|unknown)`)
 
 // Begin begins the attempt of an HTTP request, given a context that derives from the request's.
-// Call it after authentication, inside [Journal.Handler]. If the request has no
-// Idempotency-Journal header, the attempt runs its steps and records nothing.
+// Call it after authentication, inside [Journal.Routes] or [Journal.Handler]. If the request has
+// no Idempotency-Journal header, the attempt runs its steps and records nothing.
 func (j *Journal) Begin(ctx context.Context) (*Attempt, error) {
-	slot, _ := ctx.Value(slotKey{}).(*attemptSlot)
+	slot := valueIn[*attemptSlot](ctx, slotKey{})
 	if slot == nil {
-		return nil, errorf(ErrJournal, "wrap the handler in Journal.Handler, inside any Middleware")
+		return nil, errorf(ErrJournal, "Begin needs the context of a request that has passed "+
+			"Journal.Routes or Journal.Handler, or Middleware.WithJournal if you use Middleware")
 	}
 	return slot.begin(ctx, j)
 }
 
 // Handler finishes a request's attempt when its response begins, and tells oncegate in a header
 // whether the outcome is known. It logs a panic of an attempt, and responds with 500.
-func (j *Journal) Handler(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, original *http.Request) {
-		slot := &attemptSlot{header: original.Header.Values(journalHeader)}
-		r := original.WithContext(context.WithValue(original.Context(), slotKey{}, slot))
-		defer removeUploads(original, r)
-		if slot.header == nil {
-			next.ServeHTTP(w, r)
-			slot.review()
-			return
+// An operation with journal = "required" needs [Journal.Routes] instead.
+func (j *Journal) Handler(next http.Handler) http.Handler { return mount(j.log(), j.serve, next) }
+
+func (j *Journal) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	header := r.Header.Values(journalHeader)
+	slot := valueIn[*attemptSlot](r.Context(), slotKey{})
+	if !slot.serves(header) {
+		slot = newSlot(j, header)
+		slot.grant = GrantFrom(r.Context())
+		slot.isDeclared = slot.grant != nil
+	}
+	slot.serve(w, r, next)
+}
+
+// serve calls the handler with this slot, and marks its response.
+func (s *attemptSlot) serve(w http.ResponseWriter, original *http.Request, next http.Handler) {
+	ctx := context.WithValue(original.Context(), slotKey{}, s)
+	r := original.WithContext(context.WithValue(ctx, ambientKey{}, s))
+	defer removeUploads(original, r)
+	if len(s.header) == 0 {
+		next.ServeHTTP(w, r)
+		s.review()
+		return
+	}
+
+	marking := &markingWriter{ResponseWriter: w, slot: s, request: r}
+	hasReturned := false
+	defer func() {
+		switch {
+		case marking.hasBegun || !s.hasMarker():
+		case hasReturned:
+			marking.endWithoutResponse()
+		case executionFrom(ctx) != nil:
+			s.blame(errPanicked)
+			marking.mark(http.StatusInternalServerError) // Middleware reports the panic.
+		default:
+			s.blame(errPanicked)
+			marking.fail()
+			cause := recover()
+			if cause != nil && cause != http.ErrAbortHandler && !marking.isWrongDatabase() {
+				stack := string(debug.Stack())
+				s.journal.log().Error("oncegate: panic", "cause", cause, "stack", stack)
+			}
 		}
-		marking := &markingWriter{ResponseWriter: w, slot: slot, request: r}
-		hasReturned := false
-		defer func() {
-			if marking.hasBegun || !slot.seal() {
-				return
-			}
-			if hasReturned && r.Context().Err() == nil {
-				marking.mark(http.StatusOK)
-				return
-			}
-			if !hasReturned {
-				slot.blame(panicked{errors.New("the handler panicked")})
-			}
-			marking.mark(http.StatusInternalServerError)
-			if !hasReturned && executionFrom(r.Context()) != nil {
-				return // Middleware reports the panic.
-			}
-			if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
-				j.log().Error("oncegate: panic", "cause", cause, "stack", string(debug.Stack()))
-			}
-			w.Header().Del("Content-Length")
-			w.WriteHeader(http.StatusInternalServerError)
-		}()
-		next.ServeHTTP(marking, r)
-		hasReturned = true
-	})
+	}()
+	s.run(func() { next.ServeHTTP(marking, r) })
+	hasReturned = true
 }
 
 // markingWriter sets the marker just before the response's head is written.
@@ -71,23 +81,65 @@ type markingWriter struct {
 	hasBegun bool
 }
 
+func (w *markingWriter) endWithoutResponse() {
+	switch ctx := w.request.Context(); {
+	case ctx.Err() != nil:
+		w.fail()
+	case !mayRespondLate(ctx):
+		w.mark(http.StatusOK)
+	case w.slot.hasFailed():
+		// This stands unless echo's error handler responds.
+		w.Header().Set(journalHeader, markerIncomplete)
+	}
+}
+
+func (w *markingWriter) fail() {
+	w.Header().Del("Content-Length")
+	w.WriteHeader(http.StatusInternalServerError)
+}
+
 func (w *markingWriter) mark(status int) {
 	if w.hasBegun || status < http.StatusOK {
 		return
 	}
 	w.hasBegun = true
-	// A cancelled handler may have given up between two steps.
-	gaveUp := status >= http.StatusBadRequest && w.request.Context().Err() != nil
-	if gaveUp || undecided.MatchString(w.Header().Get("Idempotency-Outcome")) {
+	if w.slot.seal() && w.isUndecided(status) {
 		status = http.StatusInternalServerError
 	}
-	if marker, _ := w.slot.finish(status); marker != "" {
+	marker, _ := w.slot.finish(status)
+	// A handler that has set its own marker has begun where this slot could not see it.
+	if marker != "" && (marker != markerNotBegun || w.Header()[journalHeader] == nil) {
 		w.Header().Set(journalHeader, marker)
 	}
 }
 
+// isUndecided reports whether the handler may have stopped between two steps.
+func (w *markingWriter) isUndecided(status int) bool {
+	stack := currentStack()
+	if err := w.slot.handler.failure(status, stack); err != nil {
+		w.slot.blame(err)
+		return true
+	}
+	if w.slot.handler.mayHidePanic(status, stack) {
+		warnOnce(w.slot.journal.log(), hiddenPanicAdvice)
+		w.slot.attempt.reporter.warn("hidden-panic")
+		if w.slot.isRequired() {
+			return true
+		}
+	}
+	gaveUp := status >= http.StatusBadRequest && w.request.Context().Err() != nil
+	return gaveUp || undecided.MatchString(w.Header().Get("Idempotency-Outcome"))
+}
+
+func (w *markingWriter) isWrongDatabase() bool {
+	return strings.HasPrefix(w.Header().Get(journalHeader), markerWrongDatabase)
+}
+
 func (w *markingWriter) WriteHeader(status int) {
 	w.mark(status)
+	if w.isWrongDatabase() {
+		status = http.StatusServiceUnavailable
+	}
 	w.ResponseWriter.WriteHeader(status)
 }
 

@@ -3,9 +3,8 @@ package oncegate
 // When the steps of one attempt may start, given that they can run on several goroutines.
 
 import (
+	"cmp"
 	"context"
-	"reflect"
-	"runtime"
 	"time"
 )
 
@@ -17,53 +16,135 @@ const drainPeriod = 5 * time.Second
 
 // enter admits a step, which must then leave.
 func (s *step) enter(ctx context.Context) error {
+	stack := currentStack()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.allowRetry()
+	if err := s.checkPlace(ctx, stack); err != nil {
+		s.fail(err)
+	}
+	if s.failure != nil {
+		return s.failure
+	}
+
+	siblings := s.running
+	if s.parent != nil {
+		s.parent.runningCalls++
+		siblings--
+	}
+	if siblings > 0 {
+		s.hasOverlapped.Store(true)
+	}
+	if s.hasCalls() {
+		s.parents[s] = true
+	}
+	s.visited[s.name] = true
+	s.startsOver = false
+	s.running++
+	s.announce()
+	return nil
+}
+
+// transactionFrames are the functions with which libraries run code in a transaction.
+var transactionFrames = []string{
+	"gorm.io/gorm.(*DB).Transaction",
+	"github.com/jackc/pgx/v5.BeginFunc",
+	"github.com/jackc/pgx/v5.BeginTxFunc",
+}
+
+// checkPlace decides whether the step may run here, and finds its parent. The caller holds mu.
+func (s *step) checkPlace(ctx context.Context, stack callStack) error {
+	outer, _ := ctx.Value(workKey{s.progress}).(*step)
+	depth := stack.workDepth() - s.depth
+	if outer == nil && depth == 1 {
+		outer = s.onlyParent() // The work has passed on the handler's context.
+	}
+
 	switch {
 	case s.hasEnded:
-		s.fail(errorf(ErrJournal, "the attempt has ended; run every step before responding"))
-	case s.running > 0 && (ctx.Value(workKey{s.progress}) != nil || workDepth() > s.depth):
-		s.fail(errorf(ErrJournal, "the step %q is inside another step's work", s.name))
+		return errorf(ErrJournal, "the attempt has ended; run every step before responding")
+	case s.isBeginning:
+		return errorf(ErrJournal, "the step %q must wait until Begin has returned", s.name)
 	case !stepName.MatchString(s.name):
 		const rule = "1 to 128 printable ASCII characters, without spaces, quotes or backslashes"
-		s.fail(errorf(ErrJournal, "the step name %q must have %s", s.name, rule))
+		return errorf(ErrJournal, "the step name %q must have %s", s.name, rule)
 	case s.visited[s.name]:
-		s.fail(errorf(ErrJournal, "the step name %q is used twice", s.name))
-	case s.failure == nil:
-		s.visited[s.name] = true
-		s.running++
-		s.announce()
+		return errorf(ErrJournal, "the step name %q is used twice", s.name)
+	case s.parents[outer] && depth <= 1 && s.kind != kindTransaction:
+		s.parent = outer
+	case s.running > 0 && (outer != nil || depth > 0), outer != nil && outer.hasCalls():
+		return errorf(ErrJournal, "the step %q is inside another step's work; only a running "+
+			"transaction of attempt.WithCalls() may contain calls", s.name)
+	case s.request != nil && stack.has(transactionFrames...):
+		const advice = "a step is inside a transaction that is no step, whose writes a crash can " +
+			"repeat; make that transaction a step of attempt.WithCalls()"
+		if s.isStrict() {
+			return errorf(ErrJournal, "step %q: %s", s.name, advice)
+		}
+		s.warn("foreign-session", advice)
 	}
-	return s.failure
+	return nil
+}
+
+// onlyParent returns a transaction step with calls, if nothing but it and its calls is running.
+func (a *progress) onlyParent() *step {
+	for parent := range a.parents {
+		if a.running == 1+parent.runningCalls {
+			return parent
+		}
+	}
+	return nil
 }
 
 func (s *step) leave(failure error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	defer s.announce()
 	s.running--
-	s.note(func(it *stepReport) {
+	delete(s.parents, s)
+	if s.parent != nil {
+		s.parent.runningCalls--
+	}
+
+	s.note(func(entry *stepReport) {
 		isOwnError := failure != nil && failure != s.failure && blockOf(failure) == nil
-		if it.end(s.stored); isOwnError && it.State != stateFailed {
-			it.errorReport = describeError(failure)
+		if entry.end(s.stored); isOwnError && entry.State != stateFailed {
+			entry.errorReport = describeError(failure)
 		}
 	})
+	if s.stored.isKnown() || s.isOpen {
+		s.ledger.note(s.name, cmp.Or(s.storedKind, s.kind), s.stored)
+	}
+
 	switch {
 	case failure != nil:
-		s.reporter.fail(s.name, failure)
-		isAlone := s.running == 0 && len(s.visited) == 1 && len(s.record.Steps) == 0
-		isRejection := s.isRolledBack && isAlone && s.failure == nil
-		if s.fail(failure); isRejection {
-			s.isRejected, details(failure).isOfStep = true, true
-		}
-	case s.stored.result == nil:
-		s.tally.finalErrors++
-	case s.known == nil && s.kind == kindTransaction,
-		s.known != nil && s.known.Kind == kindTransaction:
-		s.tally.transactions++
-	default:
-		s.tally.calls++
+		s.noteFailure(failure)
+	case s.parent != nil:
+		s.nesting.stored = s.stored
+		s.nested[s.name] = s.nesting
+	case s.hasCalls():
+		s.setCallsVisited(s.name, true)
 	}
-	s.announce()
+}
+
+// noteFailure stops the attempt, which can still recover from a rollback. The caller holds mu.
+func (s *step) noteFailure(failure error) {
+	isFirst := s.failure == nil
+	s.reporter.fail(s.name, failure)
+	s.fail(failure)
+	if isFirst && s.hasCalls() && (s.isRolledBack || s.isConflict) {
+		s.rolledBack = s.name
+	}
+	if isFirst && s.isRolledBack && s.running == 0 && s.mayReject() {
+		s.isRejected = true
+		details(failure).isOfStep = true
+	}
+}
+
+// mayReject reports whether the step's rollback undoes the whole request. The caller holds mu.
+func (s *step) mayReject() bool {
+	return s.kind == kindTransaction && len(s.ledger) == 0 ||
+		s.hasCalls() && s.ledger.hasOnlyFinalErrors()
 }
 
 // announce wakes the waiting steps. The caller holds mu.
@@ -73,27 +154,45 @@ func (a *progress) announce() {
 }
 
 // awaitRecordedSteps holds a new step back, because it may be a recorded one under another name.
-func (a *progress) awaitRecordedSteps(ctx context.Context) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.waiting++
-	defer func() { a.waiting-- }()
-	for a.failure == nil && a.checkAllVisited() != nil {
-		changed := a.changed
-		a.mu.Unlock()
+func (s *step) awaitRecordedSteps(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.countWaiting(1)
+	defer s.countWaiting(-1)
+	for s.failure == nil && s.checkVisited(s.awaits) != nil {
+		changed := s.changed
+		s.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():
 		case <-time.After(visitPeriod):
 		}
-		if a.mu.Lock(); ctx.Err() != nil {
+		if s.mu.Lock(); ctx.Err() != nil {
 			return databaseError(ctx.Err())
 		}
-		if changed == a.changed && a.running == a.waiting {
-			return a.checkAllVisited()
+		if changed == s.changed && s.running <= s.waiting {
+			return s.checkVisited(s.awaits)
 		}
 	}
-	return a.failure
+	if s.failure == nil && s.isFinished && !s.mayReject() {
+		return blocked(s.name, "new", "the journal finished without it")
+	}
+	return s.failure
+}
+
+// countWaiting counts the step, and its parent for as long as any of the parent's calls waits.
+func (s *step) countWaiting(change int) {
+	s.waiting += change
+	if s.parent != nil {
+		s.waiting -= min(s.parent.waitingCalls, 1)
+		s.parent.waitingCalls += change
+		s.waiting += min(s.parent.waitingCalls, 1)
+	}
+}
+
+// awaits exempts the calls that only the work of a transaction step can reach.
+func (s *step) awaits(recorded string) bool {
+	return !s.hasCalls() || !s.visited[s.nested[recorded].parent]
 }
 
 // awaitRunningSteps lets steps record their outcomes, because the next attempt could block on them.
@@ -110,30 +209,21 @@ func (a *progress) awaitRunningSteps() {
 }
 
 func (a *progress) checkAllVisited() error {
+	return a.checkVisited(func(string) bool { return true })
+}
+
+func (a *progress) checkVisited(counts func(name string) bool) error {
 	for _, step := range a.record.Steps {
-		if !a.visited[step.Name] {
+		if !a.visited[step.Name] && counts(step.Name) {
 			return blocked(step.Name, "skipped", "an earlier attempt ran it, but this one has not")
 		}
 	}
 	return nil
 }
 
-// workKey marks the context of an attempt's work.
-type workKey struct{ of *progress }
-
-// asWork marks the stack too, because a nested step may be given the handler's context.
-//
-//go:noinline
-func asWork(work func()) { work() }
-
-// workDepth counts the calls of asWork among the goroutine's innermost frames.
-func workDepth() (depth int) {
-	var callers [128]uintptr
-	entry := reflect.ValueOf(asWork).Pointer()
-	for _, caller := range callers[:runtime.Callers(0, callers[:])] {
-		if function := runtime.FuncForPC(caller - 1); function != nil && function.Entry() == entry {
-			depth++
-		}
-	}
-	return depth
-}
+type (
+	// workKey has the innermost step of one attempt, in the context of its work.
+	workKey struct{ of *progress }
+	// stepKey has the innermost step of any attempt.
+	stepKey struct{}
+)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,9 +36,28 @@ type pool struct {
 	waiting, held atomic.Int64
 }
 
-func (j *Journal) pool() *pool {
-	found, _ := pools.LoadOrStore(j.DB, &pool{db: j.DB})
+func (j *Journal) pool() *pool { return poolOf(j.DB) }
+
+func poolOf(db *sql.DB) *pool {
+	found, _ := pools.LoadOrStore(db, &pool{db: db})
 	return found.(*pool)
+}
+
+const (
+	pqPackage  = "github.com/lib/pq"
+	pgxPackage = "github.com/jackc/pgx/v5/stdlib"
+)
+
+func (p *pool) driverPackage() string {
+	if value := reflect.Indirect(reflect.ValueOf(p.db.Driver())); value.IsValid() {
+		return value.Type().PkgPath()
+	}
+	return ""
+}
+
+// reportsRollbacks is true of the PostgreSQL drivers that check the command tag of a COMMIT.
+func (p *pool) reportsRollbacks() bool {
+	return p.driverPackage() == pqPackage || p.driverPackage() == pgxPackage
 }
 
 // borrow calls use with a connection. Like sql.DB, it passes over those that broke while idle.
@@ -117,10 +137,12 @@ func (p *pool) scan(ctx context.Context, s statement, values object, into any) e
 }
 
 // transact calls work at most once, and rolls back unless work commits.
-func (p *pool) transact(ctx context.Context, work func(*sql.Conn, *sql.Tx) error) error {
+func (p *pool) transact(
+	ctx context.Context, options *sql.TxOptions, work func(*sql.Conn, *sql.Tx) error,
+) error {
 	var outcome error
 	err := p.borrow(ctx, func(conn *sql.Conn) error {
-		tx, err := conn.BeginTx(ctx, nil)
+		tx, err := conn.BeginTx(ctx, options)
 		if err == nil {
 			defer tx.Rollback() // This does nothing after a commit.
 			outcome = work(conn, tx)

@@ -39,13 +39,15 @@ type report struct {
 	// Steps is nil until the attempt has begun.
 	Steps    *[]stepReport `json:"steps,omitempty"`
 	Finished *int          `json:"finished,omitempty"`
+	Began    int64         `json:"began,omitempty"`
 	Omitted  int           `json:"omitted,omitempty"`
 	Step     string        `json:"step,omitempty"`
 	errorReport
-	Reason      string `json:"reason,omitempty"`
-	Decision    string `json:"decision,omitempty"`
-	Verify      bool   `json:"verify,omitempty"`
-	Interrupted bool   `json:"interrupted,omitempty"`
+	Reason      string   `json:"reason,omitempty"`
+	Decision    string   `json:"decision,omitempty"`
+	Verify      bool     `json:"verify,omitempty"`
+	Interrupted bool     `json:"interrupted,omitempty"`
+	Warnings    []string `json:"warnings,omitempty"`
 
 	isWanted, hasDetails bool
 }
@@ -97,7 +99,20 @@ func (s *step) noteStart() {
 	})
 }
 
-func reportedKind(kind string) string { return strings.TrimPrefix(kind, "keyed_") }
+func reportedKind(kind string) string {
+	if kind == kindRead {
+		return kindTransaction
+	}
+	return strings.TrimPrefix(kind, "keyed_")
+}
+
+func (r *reporter) warn(code string) {
+	r.update(func(r *report) {
+		if r.Verify && !slices.Contains(r.Warnings, code) {
+			r.Warnings = append(r.Warnings, code)
+		}
+	})
+}
 
 func (r *report) begin(record *JournalRecord) {
 	steps := []stepReport{}
@@ -105,6 +120,7 @@ func (r *report) begin(record *JournalRecord) {
 		steps = append(steps, record.describe(step))
 	}
 	r.Steps = &steps
+	r.Began = record.began
 }
 
 func (r *JournalRecord) describe(step StepRecord) stepReport {
@@ -180,7 +196,8 @@ func (r *reporter) appendTo(marker string) string {
 		if isComplete(marker) {
 			r.errorReport = errorReport{}
 		}
-		if r.Verify || r.isWanted && !isComplete(marker) {
+		hasRemains := !isComplete(marker) || strings.HasPrefix(marker, markerEffects)
+		if r.Verify || r.isWanted && hasRemains {
 			marker += `; report="` + base64.RawURLEncoding.EncodeToString(r.encode()) + `"`
 		}
 	})

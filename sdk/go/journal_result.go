@@ -17,7 +17,9 @@ func decodeResult[T any](encoded []byte) (value T, err error) {
 	if result, isExec := any(&value).(*sql.Result); isExec && string(encoded) != "null" {
 		*result = &execResult{}
 	}
-	err = unmarshal(encoded, &value)
+	if err = unmarshal(encoded, &value); err == nil {
+		restoreHiddenKeys(&value, encoded)
+	}
 	return value, err
 }
 

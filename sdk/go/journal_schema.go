@@ -3,27 +3,41 @@ package oncegate
 import (
 	"context"
 	"database/sql"
+	"regexp"
 	"slices"
 	"strings"
-	"time"
 )
 
 const (
-	migrationAdvice = "final errors and your own provider keys need these columns " +
-		"(in MySQL, use longtext for text):" + sqlAddColumns
+	migrationAdvice = "final errors, your own provider keys and calls inside a transaction need " +
+		"these columns (in MySQL, use longtext for text):" + sqlAddColumns
+	tablesAdvice   = "call CreateTables, or add the tables of JournalSchema that the database lacks"
 	migrationTries = 3
 )
 
-// CreateTables creates the tables if they are missing. It adds the columns that older tables lack,
-// or logs the statements for that if it cannot. Replicas may call it together.
-func (j *Journal) CreateTables(ctx context.Context) (err error) {
+// CreateTables creates the tables if they are missing. It adds what an older schema lacks, or logs
+// the remedy if it cannot. Replicas may call it together.
+func (j *Journal) CreateTables(ctx context.Context) error {
+	if err := j.createSteps(ctx); err != nil {
+		return err
+	}
+	for _, table := range []string{"oncegate_database", "oncegate_marks"} {
+		if err := j.addTable(ctx, table); err != nil {
+			j.log().Warn("oncegate: a table was not added; take it from JournalSchema",
+				"table", table, "error", err)
+		}
+	}
+	return nil
+}
+
+func (j *Journal) createSteps(ctx context.Context) (err error) {
 	for range migrationTries {
 		var columns []string
-		if columns, err = j.columns(ctx); err != nil {
+		if columns, err = j.columns(ctx, "oncegate_steps"); err != nil {
 			return err
 		}
 		if len(columns) == 0 {
-			return j.createTables(ctx)
+			return j.create(ctx, j.schema())
 		}
 		if err = j.addColumns(ctx, columns); err == nil {
 			return nil
@@ -33,7 +47,7 @@ func (j *Journal) CreateTables(ctx context.Context) (err error) {
 	return nil
 }
 
-func (j *Journal) columns(ctx context.Context) (names []string, err error) {
+func (j *Journal) columns(ctx context.Context, table string) (names []string, err error) {
 	err = j.pool().use(ctx, func(db session) error {
 		d, err := db.dialect(ctx)
 		if err != nil {
@@ -41,16 +55,33 @@ func (j *Journal) columns(ctx context.Context) (names []string, err error) {
 		}
 		var name string
 		list := map[*dialect]statement{postgres: sqlColumns, mysql: sqlColumnsMySQL}[d]
-		return db.each(ctx, list, nil, func() { names = append(names, name) }, &name)
+		collect := func() { names = append(names, name) }
+		return db.each(ctx, list, object{"table": table}, collect, &name)
 	})
 	return names, err
 }
 
-func (j *Journal) createTables(ctx context.Context) error {
+func (j *Journal) schema() string {
 	if j.pool().dialect.Load() == mysql {
-		return j.define(ctx, JournalSchemaMySQL)
+		return JournalSchemaMySQL
 	}
-	return j.define(ctx, string(sqlLockSchema)+";"+JournalSchema)
+	return JournalSchema
+}
+
+func (j *Journal) create(ctx context.Context, script string) error {
+	if j.pool().dialect.Load() == postgres {
+		script = string(sqlLockSchema) + ";" + script
+	}
+	return j.define(ctx, script)
+}
+
+// addTable runs one statement of the schema, because the others would wait for transactions.
+func (j *Journal) addTable(ctx context.Context, table string) error {
+	if columns, err := j.columns(ctx, table); err != nil || len(columns) > 0 {
+		return err
+	}
+	definition := regexp.MustCompile("CREATE TABLE IF NOT EXISTS " + table + "[^;]*")
+	return j.create(ctx, definition.FindString(j.schema()))
 }
 
 func (j *Journal) addColumns(ctx context.Context, existing []string) error {
@@ -71,12 +102,12 @@ func (j *Journal) addColumns(ctx context.Context, existing []string) error {
 
 // define runs a script that changes the schema.
 func (j *Journal) define(ctx context.Context, script string) error {
-	return j.pool().transact(ctx, func(conn *sql.Conn, tx *sql.Tx) error {
+	return j.pool().transact(ctx, nil, func(conn *sql.Conn, tx *sql.Tx) error {
 		db := session{j.pool(), tx}
 		if db.pool.dialect.Load() == mysql && script != JournalSchemaMySQL {
-			defer restore(ctx, conn, "lock_wait_timeout")
+			defer restore(ctx, conn, "SET SESSION lock_wait_timeout = @oncegate_saved")
 			defer tx.Rollback() // The connection cannot be closed during a transaction.
-			if err := db.override(ctx, "lock_wait_timeout", 2*time.Second); err != nil {
+			if _, err := db.run(ctx, sqlLimitLocksMySQL, nil); err != nil {
 				return err
 			}
 		}

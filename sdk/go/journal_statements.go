@@ -24,8 +24,17 @@ CREATE TABLE IF NOT EXISTS oncegate_steps (
     result text,
     provider_key varchar(255),
     error text,
+    parent varchar(128),
+    payload varchar(64),
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+);
+CREATE TABLE IF NOT EXISTS oncegate_database (id integer PRIMARY KEY, token varchar(32) NOT NULL);
+CREATE TABLE IF NOT EXISTS oncegate_marks (
+    mark varchar(300) PRIMARY KEY,
+    attempt varchar(64) NOT NULL,
+    CONSTRAINT oncegate_step_must_not_commit FOREIGN KEY (attempt) REFERENCES oncegate_marks (mark)
+        DEFERRABLE INITIALLY DEFERRED
 );
 `
 
@@ -52,14 +61,26 @@ CREATE TABLE IF NOT EXISTS oncegate_steps (
     result longtext,
     provider_key varchar(255),
     error longtext,
+    parent varchar(128),
+    payload varchar(64),
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+CREATE TABLE IF NOT EXISTS oncegate_database (
+    id integer PRIMARY KEY,
+    token varchar(32) NOT NULL
+) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+CREATE TABLE IF NOT EXISTS oncegate_marks (
+    mark varchar(300) PRIMARY KEY,
+    attempt varchar(64) NOT NULL
 ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 `
 
 const sqlAddColumns = `
 ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
-ALTER TABLE oncegate_steps ADD COLUMN error text;`
+ALTER TABLE oncegate_steps ADD COLUMN error text;
+ALTER TABLE oncegate_steps ADD COLUMN parent varchar(128);
+ALTER TABLE oncegate_steps ADD COLUMN payload varchar(64);`
 
 // The statements of the journal contract, which docs/reference/journal.md explains.
 const (
@@ -203,16 +224,105 @@ WHERE journal_key = :key AND began = :began AND name = :name AND result IS NULL
 	sqlReopen statement = `
 UPDATE oncegate_journals SET state = 'open' WHERE journal_key = :key AND state = 'closed'`
 
+	sqlIdentify statement = `
+SELECT DATABASE_ID`
+
+	sqlEnroll statement = `
+INSERT INTO oncegate_database (id, token) VALUES (1, :attempt) ON CONFLICT DO NOTHING`
+
+	sqlAdopt statement = `
+INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at, provider_key)
+SELECT journal_key, began, :name, :kind, :start, began, :provider_key FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`
+
+	sqlConfirm statement = `
+SELECT kind FROM oncegate_steps
+WHERE journal_key = :key AND began = :began AND name = :name AND started_by = :attempt`
+
+	sqlMark statement = `
+INSERT INTO oncegate_marks (mark, attempt) VALUES (:mark, :attempt) ON CONFLICT DO NOTHING`
+
+	sqlUnmark statement = `
+DELETE FROM oncegate_marks WHERE mark = :mark AND attempt = :attempt`
+
+	sqlFence statement = `
+INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at, result)
+SELECT journal_key, began, :name, 'transaction', holder, NOW_MS, :result FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`
+
+	sqlNested statement = `
+SELECT name, parent, payload FROM oncegate_steps
+WHERE journal_key = :key AND began = :began AND parent IS NOT NULL`
+
+	sqlCountMarks statement = `
+SELECT count(*) FROM oncegate_marks WHERE mark = :mark`
+
 	sqlNow statement = `
 SELECT NOW_MS AS now`
 
 	sqlColumns statement = `
-SELECT attname FROM pg_attribute WHERE attrelid = to_regclass('oncegate_steps')`
+SELECT attname FROM pg_attribute WHERE attrelid = to_regclass(:table)`
 
 	sqlColumnsMySQL statement = `
 SELECT column_name FROM information_schema.columns
-WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'`
+WHERE table_schema = DATABASE() AND table_name = :table`
 
 	sqlLockSchema statement = `
 SELECT pg_advisory_xact_lock(hashtext('oncegate_journals'))`
+)
+
+// The expressions that DATABASE_ID and WRITES stand for.
+const (
+	sqlDatabaseID = `
+(SELECT concat_ws('-', token, (pg_control_system()).system_identifier,
+    (SELECT oid FROM pg_database WHERE datname = current_database()), tableoid,
+    left(pg_walfile_name(pg_current_wal_lsn()), 8))
+FROM oncegate_database WHERE id = 1)`
+
+	sqlDatabaseIDMySQL = `
+(SELECT CONCAT_WS('-', token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
+    LEFT(SHA2(DATABASE(), 256), 8))
+FROM oncegate_database WHERE id = 1)`
+
+	sqlWrites = `
+(SELECT CASE WHEN every(relkind = 'r' AND relam = 2 AND relname <> 'pg_dist_partition')
+    THEN CAST(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
+        + pg_stat_get_xact_tuples_deleted(oid)) AS text) END
+FROM pg_catalog.pg_class
+WHERE relkind IN ('r', 'f') AND relname NOT IN ('oncegate_steps', 'oncegate_marks')
+    AND current_setting('track_counts') = 'on'
+    AND (SELECT pg_relation_size('pg_catalog.pg_class')) <= 2097152)`
+)
+
+// Parts of the statements that open and end a transaction step in PostgreSQL.
+const (
+	sqlProvenKind statement = `
+CASE WHEN WRITES = current_setting('oncegate.writes', true) THEN 'read' ELSE 'transaction' END`
+
+	sqlKindIfDone statement = `
+SELECT kind FROM done`
+
+	// Without a row, this divides by zero, so that a COMMIT in the same round trip is skipped.
+	sqlKindOrFailure statement = `
+SELECT max(kind) FROM done HAVING 1 / count(*) = 1`
+
+	// sqlUnrecorded stands in for a step's first and last statements if there is no journal.
+	sqlUnrecorded statement = `
+SELECT 'transaction'`
+)
+
+// MySQL has these settings only for whole sessions.
+const (
+	// A deadlock ends the transaction. With autocommit, the work's next write would commit alone.
+	sqlLimitMySQL = `
+SET @oncegate_saved = @@session.wait_timeout, @oncegate_autocommit = @@session.autocommit,
+    SESSION wait_timeout = %d, SESSION autocommit = 0`
+
+	sqlRestoreMySQL = `
+SET SESSION wait_timeout = @oncegate_saved, SESSION autocommit = @oncegate_autocommit`
+
+	sqlLimitLocksMySQL = `
+SET @oncegate_saved = @@session.lock_wait_timeout, SESSION lock_wait_timeout = 2`
 )

@@ -1,10 +1,13 @@
 package oncegate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -12,6 +15,7 @@ const (
 	kindKeyedCall   = "keyed_call"
 	kindCallOnce    = "call_once"
 	kindTransaction = "transaction"
+	kindRead        = "read"
 	kindFailed      = "failed"
 )
 
@@ -30,6 +34,23 @@ type step struct {
 	// unrecordable is set if the work's result cannot pass through JSON, or verify interrupts it.
 	unrecordable                       error
 	hasWorked, isRolledBack, isRenewed bool
+	// storedKind is the step's kind in the journal, where that is known.
+	storedKind string
+	// isOpen is set if this attempt has started the call and has not withdrawn it.
+	isOpen bool
+	// isConflict is set if the database rolled the step back for a serialization failure.
+	isConflict bool
+	// callerContext is the context that the step was given.
+	callerContext context.Context
+
+	// parent and nesting are set for a call inside a transaction step.
+	parent  *step
+	nesting nestedCall
+
+	// Other goroutines of the work use these.
+	enclosure
+	isWatched       atomic.Bool
+	hasForeignWrite atomic.Bool
 }
 
 // outcome has the JSON of a result or of a final error. If it has both, the result counts.
@@ -38,7 +59,9 @@ type outcome struct{ result, final []byte }
 func (o outcome) isKnown() bool { return o.result != nil || o.final != nil }
 
 // runStep decodes the recorded outcome, or else the one that execute records.
-func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error)) (T, error) {
+func runStep[T any](
+	ctx context.Context, s *step, execute func(context.Context) (outcome, error),
+) (T, error) {
 	var value T
 	if err := s.enter(ctx); err != nil {
 		return value, err
@@ -49,9 +72,15 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 	}
 	failure := errorf(ErrWork, "%w", panicked{fmt.Errorf("step %q panicked", s.name)})
 	defer func() { s.leave(failure) }()
+	s.callerContext = ctx
+	ctx, stop := s.stepContext(ctx)
+	defer stop()
+
 	err := s.visit(ctx)
 	if err == nil && !s.stored.isKnown() {
-		s.stored, err = execute()
+		if err = s.checkResultType(reflect.TypeFor[T](), s.known == nil); err == nil {
+			s.stored, err = execute(ctx)
+		}
 	}
 	if err == nil {
 		err = s.crashAt("after")
@@ -61,6 +90,8 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 	case s.stored.result == nil:
 		if err = s.raise(s.stored.final); details(err).Kind == ErrFinal {
 			failure = nil
+			s.hasRaisedFinalError.Store(true)
+			details(err).enclosing = s.parent
 			return value, err
 		}
 	default:
@@ -74,8 +105,11 @@ func runStep[T any](ctx context.Context, s *step, execute func() (outcome, error
 
 // visit finds the recorded outcome, which stays unknown if the work may run.
 func (s *step) visit(ctx context.Context) error {
-	s.adopt(s.record)
+	s.takeFrom(s.record)
 	if err := s.crashAt("before"); err != nil {
+		return err
+	}
+	if err := cmp.Or(s.digestPayload(), s.loadCalls(ctx)); err != nil {
 		return err
 	}
 	if s.known != nil && !s.stored.isKnown() {
@@ -84,14 +118,20 @@ func (s *step) visit(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := s.matchEarlierCall(); err != nil {
+		return err
+	}
+	if s.known == nil && !s.stored.isKnown() && s.mayBeLost() {
+		if err := s.adopt(ctx); err != nil {
+			return err
+		}
+	}
+
 	isDecided, err := s.decide(ctx)
 	switch {
 	case isDecided || err != nil || s.stored.isKnown():
 	case s.known == nil:
-		repeatsRejection := s.kind == kindTransaction && len(s.record.Steps) == 0
-		if err = s.awaitRecordedSteps(ctx); err == nil && s.isFinished && !repeatsRejection {
-			err = blocked(s.name, "new", "the journal finished without it")
-		}
+		err = s.awaitRecordedSteps(ctx)
 	case !s.keepsItsKey():
 		err = blocked(s.name, "unrepeatable", "it may have taken effect, and cannot be repeated")
 	case s.known.Age.Milliseconds() >= s.request.providerMs/10*9:
@@ -105,19 +145,27 @@ func (s *step) keepsItsKey() bool {
 	return hasKey(s.known.Kind) && hasKey(s.kind) && s.known.ProviderKey != ""
 }
 
-func (s *step) adopt(record *JournalRecord) {
-	s.known, s.stored = record.step(s.name), record.outcome(s.name)
-	if s.startedBy = record.starts[s.name]; s.known == nil {
-		s.notePending()
-	} else {
-		s.note(func(it *stepReport) { *it = record.describe(*s.known) })
+func (s *step) takeFrom(record *JournalRecord) {
+	s.known = record.step(s.name)
+	s.stored = record.outcome(s.name)
+	s.startedBy = record.starts[s.name]
+	if s.known != nil {
+		s.storedKind = s.known.Kind
+		s.note(func(entry *stepReport) { *entry = record.describe(*s.known) })
+		return
 	}
+	s.note(func(entry *stepReport) {
+		// A call keeps its outcome when its transaction runs a second time in this attempt.
+		if entry.State == stateOpen || entry.State == statePending {
+			*entry = s.pending()
+		}
+	})
 }
 
 func (s *step) refresh(ctx context.Context) error {
 	record, err := s.reload(ctx)
 	if err == nil {
-		s.adopt(record)
+		s.takeFrom(record)
 	}
 	return err
 }
@@ -135,15 +183,27 @@ func perform[T any](
 	if s.hasWorked = true; s.isInterruptedAt("error") {
 		return nil, errInjected
 	}
-	asWork(func() { value, err = work(context.WithValue(ctx, workKey{s.progress}, true)) })
+	s.doWork(ctx, func(ctx context.Context) { value, err = work(ctx) })
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkResponse(value); err != nil {
 		return nil, err
 	}
 	if s.unrecordable = s.crashAt("inside"); s.unrecordable != nil {
 		return nil, nil
 	}
+	// Only the value shows what an interface holds. A call's result is too valuable to refuse now.
+	s.unrecordable = s.checkResultType(reflect.TypeOf(value), s.kind == kindTransaction)
+	if s.unrecordable != nil {
+		return nil, nil
+	}
+
 	stored := storedForm(&value)
 	if result, err = marshal(stored); err == nil {
+		result, err = saveHiddenKeys(stored, result)
+	}
+	if err == nil {
 		_, err = decodeResult[T](result)
 	}
 	if err != nil {
@@ -153,6 +213,20 @@ func perform[T any](
 		s.warnOnce("a result is recorded without the unexported field " + field)
 	}
 	return result, nil
+}
+
+// doWork marks the work's context and its stack, because it may pass on another context.
+func (s *step) doWork(ctx context.Context, work func(context.Context)) {
+	ctx = context.WithValue(ctx, workKey{s.progress}, s)
+	ctx = context.WithValue(ctx, stepKey{}, s)
+	ctx = context.WithValue(ctx, ambientKey{}, s.slot)
+	asWork(func() {
+		if s.kind == kindTransaction && s.db != nil {
+			s.watchWrites(func() { work(ctx) })
+		} else {
+			work(ctx)
+		}
+	})
 }
 
 // storeError records a final error, and returns the outcome that counts.
@@ -209,8 +283,16 @@ func (s *step) failed(err error) error {
 // warnings holds the messages that were logged. They depend on the code, and never on a request.
 var warnings sync.Map
 
-func (s *step) warnOnce(message string) {
+func warnOnce(log *slog.Logger, message string, attributes ...any) {
 	if _, isRepeated := warnings.LoadOrStore(message, true); !isRepeated {
-		s.journal.log().Warn("oncegate: "+message, "step", s.name)
+		log.Warn("oncegate: "+message, attributes...)
 	}
+}
+
+func (s *step) warnOnce(message string) { warnOnce(s.journal.log(), message, "step", s.name) }
+
+// warn also gives the code to "oncegate verify", in every attempt to which it applies.
+func (s *step) warn(code, message string) {
+	s.reporter.warn(code)
+	s.warnOnce(message)
 }

@@ -61,8 +61,9 @@ func TestHandlerThatGivesUpDoesNotTryToFinish(t *testing.T) {
 		recorder := httptest.NewRecorder()
 		journal.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			slot := r.Context().Value(slotKey{}).(*attemptSlot)
-			state := &progress{journal: journal, header: slot.header, record: record}
-			slot.fill(&Attempt{progress: state})
+			attempt := newAttempt(r.Context(), journal, slot)
+			attempt.record = record
+			slot.fill(attempt)
 			if cancel(); status != 0 {
 				w.WriteHeader(status)
 			}

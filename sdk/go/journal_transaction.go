@@ -1,51 +1,200 @@
 package oncegate
 
+// The rules of a transaction step, whichever library carries its statements.
+
 import (
 	"cmp"
 	"context"
-	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 )
 
-// Transaction is a step that commits its statements together with its result. The work must use
-// only the given transaction, and must not commit it or roll it back.
-func Transaction[T any](
-	ctx context.Context, attempt *Attempt, name string,
-	work func(context.Context, *sql.Tx) (T, error),
-) (T, error) {
-	s := &step{Attempt: attempt, name: name, kind: kindTransaction}
-	return runStep[T](ctx, s, func() (outcome, error) {
-		t := &transaction{step: s, work: func(tx *sql.Tx) ([]byte, error) {
-			return perform(ctx, s, func(ctx context.Context) (T, error) { return work(ctx, tx) })
-		}}
-		return t.run(ctx)
-	})
+const (
+	defaultIdleTimeout = 10 * time.Second
+	// idleTimeoutWithCalls allows for the time that a provider takes.
+	idleTimeoutWithCalls = 2 * time.Minute
+)
+
+var (
+	// errNotRecorded means that a step's last statement changed no row, so nothing was committed.
+	errNotRecorded = errors.New("the transaction could not record its result")
+	errEndedByWork = errors.New("the work has ended the step's transaction")
+)
+
+// txConnection carries one transaction.
+type txConnection interface {
+	// start runs the first statement, if there is one, and reports whether it found its row.
+	start(ctx context.Context, first statement) (bool, error)
+	// commit records the result and commits. It returns the kind with which the step is stored.
+	commit(ctx context.Context) (kind string, err error)
+	// rollback succeeds only if it has undone everything.
+	rollback(ctx context.Context) error
 }
 
 type transaction struct {
 	*step
-	work   func(*sql.Tx) ([]byte, error)
-	result []byte
+	dialect   *dialect
+	idle      time.Duration
+	arguments object
+	// provesReads is set if PostgreSQL is asked whether the work has written anything.
+	provesReads bool
+	result      []byte
 	// refusal is an error of the commit, or one of the work after a successful rollback.
 	refusal error
 }
 
-func (t *transaction) run(ctx context.Context) (outcome, error) {
-	err := t.journal.pool().transact(ctx, func(conn *sql.Conn, tx *sql.Tx) error {
-		if t.request == nil {
-			return t.execute(ctx, tx)
+// runTransaction runs a step. Its function carry calls execute, and then frees its connection.
+func runTransaction[T any](
+	ctx context.Context, attempt *Attempt, name string,
+	carry func(context.Context, *transaction) error,
+) (T, error) {
+	s := &step{Attempt: attempt, name: name, kind: kindTransaction}
+	return runStep[T](ctx, s, func(ctx context.Context) (outcome, error) {
+		t := &transaction{step: s}
+		if err := t.prepare(); err != nil {
+			return outcome{}, err
 		}
-		return t.startLimited(ctx, conn, tx)
-	})
-	if err == nil {
+		if err := carry(ctx, t); err != nil {
+			return t.conclude(ctx, err)
+		}
 		return outcome{result: t.result}, nil
+	})
+}
+
+func (t *transaction) prepare() error {
+	if t.request == nil {
+		return nil
+	}
+	t.idle = cmp.Or(t.journal.IdleTimeout, defaultIdleTimeout)
+	if t.idle < time.Millisecond {
+		return errorf(ErrJournal, "IdleTimeout must be at least a millisecond")
+	}
+	if t.hasCalls() {
+		t.idle = max(t.idle, idleTimeoutWithCalls)
+	}
+	t.dialect = t.journal.pool().dialect.Load()
+	t.arguments = t.parameters(object{
+		"idle_ms": fmt.Sprint(t.idle.Milliseconds()),
+		"mark":    fmt.Sprintf("%s %d %s", t.request.key, t.record.began, t.name),
+	})
+	t.provesReads = t.dialect == postgres && !t.request.storesRejections && !t.hasEffects()
+	return nil
+}
+
+func (t *transaction) hasEffects() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.ledger.hasEffects()
+}
+
+// firstStatement takes the fence, or sets the mark of a step that takes its fence last.
+func (t *transaction) firstStatement() statement {
+	var first statement
+	switch {
+	case t.request == nil:
+		return ""
+	case t.hasCalls():
+		first = sqlMark
+	case !t.isFinished:
+		first = t.startStatement()
+	}
+	if t.dialect == mysql {
+		return first
+	}
+	return withLimit(first, t.provesReads)
+}
+
+// lastStatement records the result in PostgreSQL, and names its row "done".
+func (t *transaction) lastStatement() statement {
+	// One of the step's own calls may have made the proof needless.
+	provesReads := t.provesReads && !t.hasEffects()
+	if t.hasCalls() {
+		return fenceAsDone(provesReads)
+	}
+	return recordAsDone(provesReads)
+}
+
+func (t *transaction) execute(
+	ctx context.Context, conn txConnection, work func() ([]byte, error),
+) error {
+	hasStarted, err := conn.start(ctx, t.firstStatement())
+	if err == nil && !hasStarted && t.hasCalls() {
+		return t.blockAsCommitted()
+	}
+	if err := asHolder(hasStarted, err); err != nil {
+		return err
+	}
+	if t.hasCalls() && t.dialect == mysql {
+		// MySQL cannot refuse a commit by the work, so a superseded attempt must not get that far.
+		if _, err := t.reload(ctx); err != nil {
+			return err
+		}
+	}
+
+	t.result, err = work()
+	unsettled := cmp.Or(t.endCalls(), t.foreignWrite())
+	if err != nil || unsettled != nil {
+		return t.undo(ctx, conn, err, unsettled)
+	}
+	if t.unrecordable != nil {
+		return t.unrecordable
+	}
+	if err := t.checkCalls(false); err != nil {
+		return err
+	}
+	if t.isFinished {
+		return blocked(t.name, "new", "the request was rejected, but the step would now succeed")
+	}
+
+	if t.request != nil {
+		t.arguments["result"] = string(t.result)
+	}
+	t.storedKind, err = conn.commit(ctx)
+	return err
+}
+
+// undo rolls back. The application's rules see the work's error only if nothing else is wrong.
+func (t *transaction) undo(ctx context.Context, conn txConnection, ofWork, other error) error {
+	notUndone := conn.rollback(ctx)
+	switch {
+	case notUndone == errEndedByWork && t.hasCalls():
+		return notUndone
+	case other != nil:
+		return other
+	case notUndone == nil:
+		t.refusal = ofWork
+		t.isRolledBack = !isCancellation(ofWork) && !errors.Is(ofWork, ErrJournal) &&
+			(details(ofWork).Kind == "" || details(ofWork).enclosing == t.step)
+	}
+	return t.failed(ofWork)
+}
+
+// conclude follows a failure, once the transaction has given up its connection and its locks.
+func (t *transaction) conclude(ctx context.Context, err error) (outcome, error) {
+	if err == errNotRecorded || err == errEndedByWork {
+		return outcome{}, t.explain(ctx, err)
+	}
+	if t.hasCalls() && t.dialect == mysql && t.refusal != nil {
+		if err := t.checkNoMarkIsLeft(ctx); err != nil {
+			t.isRolledBack = false
+			return outcome{}, err
+		}
+	}
+	if t.hasCalls() && t.hasWorked && details(err).Kind == ErrJournal {
+		// PostgreSQL often finds a conflict only at the end, and has then rolled back.
+		t.isConflict = sqlState(err) == serializationFailure
 	}
 	if t.refusal == nil {
 		return outcome{}, err
 	}
+
 	final := t.finalForm(t.refusal)
 	if final == nil {
+		return outcome{}, err
+	}
+	if err := t.checkCalls(true); err != nil {
+		t.isRolledBack = false
 		return outcome{}, err
 	}
 	if t.isFinished {
@@ -59,50 +208,33 @@ func (t *transaction) run(ctx context.Context) (outcome, error) {
 	return stored, notStored
 }
 
-// startLimited starts and executes the step. The database ends it if this process freezes.
-func (t *transaction) startLimited(ctx context.Context, conn *sql.Conn, tx *sql.Tx) (err error) {
-	db, idle := session{t.journal.pool(), tx}, cmp.Or(t.journal.IdleTimeout, 10*time.Second)
-	start, limit := t.startStatement(), object{"idle_ms": fmt.Sprint(idle.Milliseconds())}
-	switch {
-	case idle < time.Millisecond:
-		err = errorf(ErrJournal, "IdleTimeout must be at least a millisecond")
-	case db.pool.dialect.Load() == mysql:
-		defer restore(ctx, conn, "wait_timeout")
-		defer tx.Rollback() // The limit lasts as long as the transaction.
-		err = db.override(ctx, "wait_timeout", idle)
-	case t.isFinished:
-		_, err = db.run(ctx, sqlLimit, limit)
-	default:
-		start = withLimit(start)
+// explain tells an attempt that has lost its journal from work that has ended its transaction.
+func (t *transaction) explain(ctx context.Context, err error) error {
+	if !t.hasCalls() || t.request == nil {
+		const advice = "step %q: %w; the work must not commit, roll back or ignore a deadlock"
+		return errorf(ErrJournal, advice, t.name, err)
 	}
-	if err == nil && !t.isFinished {
-		err = asHolder(db.changes(ctx, start, t.parameters(limit)))
-	}
-	if err != nil {
-		return err
-	}
-	return t.execute(ctx, tx)
-}
-
-func (t *transaction) execute(ctx context.Context, tx *sql.Tx) (err error) {
-	t.result, err = t.work(tx)
-	switch {
-	case err != nil:
-		// The rollback fails if the connection was lost, or if the work ended the transaction.
-		if tx.Rollback() == nil {
-			t.refusal, t.isRolledBack = err, !isCancellation(err) && details(err).Kind == ""
-		}
-		return t.failed(err)
-	case t.unrecordable != nil:
-		return t.unrecordable
-	case t.isFinished:
-		return blocked(t.name, "new", "the request was rejected, but the step would now succeed")
-	case t.request != nil:
-		db, values := session{t.journal.pool(), tx}, object{"result": string(t.result)}
-		if err := asHolder(db.changes(ctx, sqlRecord, t.parameters(values))); err != nil {
+	if err == errNotRecorded {
+		if _, err := t.reload(ctx); err != nil {
 			return err
 		}
+		if t.checkDatabase(ctx) != nil {
+			return asHolder(false, nil)
+		}
 	}
-	t.refusal = tx.Commit()
-	return databaseError(t.refusal)
+	return t.blockAsCommitted()
+}
+
+// checkNoMarkIsLeft finds a commit by the work, which MySQL cannot refuse.
+func (t *transaction) checkNoMarkIsLeft(ctx context.Context) error {
+	var marks int
+	if err := t.journal.pool().scan(ctx, sqlCountMarks, t.arguments, &marks); marks == 0 {
+		return err
+	}
+	return t.blockAsCommitted()
+}
+
+func (t *transaction) blockAsCommitted() error {
+	const reason = "its work has ended the transaction, so some of its writes may be committed"
+	return blocked(t.name, "committed", reason)
 }

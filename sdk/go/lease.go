@@ -124,9 +124,6 @@ func (l *lease) report(path string, outcome object) (decision, error) {
 // finishAttempt ends a worker's attempt, if it began one. An error means an unknown outcome.
 func (l *lease) finishAttempt(status int) (err error) {
 	l.marker, err = l.grant.slot.finish(status)
-	if isComplete(l.marker) {
-		l.marker = markerComplete // A worker's outcome is stored with 200, so it is never released.
-	}
 	return err
 }
 

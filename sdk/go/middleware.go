@@ -35,26 +35,90 @@ type Middleware struct {
 // Handler protects next. A protected request's context has its [Grant]. It ends at its deadline or
 // when the grant is lost, but not when the client disconnects.
 func (m Middleware) Handler(next http.Handler) http.Handler {
-	if m.Client == nil || m.Caller == nil {
+	return (&JournaledMiddleware{middleware: m}).Handler(next)
+}
+
+// WithJournal declares that the handlers of these routes keep a journal, which operations with
+// journal = "required" demand. It takes the place of [Journal.Handler]. It panics if there is no
+// route, or if one is not written as in the policy.
+func (m Middleware) WithJournal(journal *Journal, routes ...string) *JournaledMiddleware {
+	return &JournaledMiddleware{middleware: m, journal: journal, routes: parseRoutes(routes)}
+}
+
+// JournaledMiddleware is the result of [Middleware.WithJournal].
+type JournaledMiddleware struct {
+	middleware Middleware
+	journal    *Journal
+	routes     routeList
+}
+
+// Handler protects next as [Middleware.Handler] does, and lets it call [Journal.Begin].
+func (m *JournaledMiddleware) Handler(next http.Handler) http.Handler {
+	if m.middleware.Client == nil || m.middleware.Caller == nil {
 		panic("oncegate: Middleware needs a Client and a Caller")
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, original *http.Request) {
-		// An outer Journal.Handler has read a header that the client may have forged.
-		r := original.Clone(context.WithValue(original.Context(), slotKey{}, nil))
-		defer removeUploads(original, r)
-		r.Header.Del("Idempotency-Fence")
-		r.Header.Del("Idempotency-Attempt")
-		switch r.Method {
-		case http.MethodPost, http.MethodPatch:
-			m.protect(w, r, next)
-			return
-		case http.MethodPut, http.MethodDelete:
-			if r.Header["Idempotency-Key"] != nil {
-				w.Header().Set("Idempotency-Status", "ignored")
-			}
+	return mount(m.middleware.Client.protocol.log, m.serve, next)
+}
+
+func (m *JournaledMiddleware) serve(w http.ResponseWriter, sent *http.Request, next http.Handler) {
+	// An outer wrapper of the journal has read a header that the client may have forged.
+	outer, _ := sent.Context().Value(slotKey{}).(*attemptSlot)
+	r := sent.Clone(context.WithValue(sent.Context(), slotKey{}, (*attemptSlot)(nil)))
+	defer removeUploads(sent, r)
+	r.Header.Del("Idempotency-Fence")
+	r.Header.Del("Idempotency-Attempt")
+	next = m.withSlot(outer, next)
+
+	switch r.Method {
+	case http.MethodPost, http.MethodPatch:
+		m.middleware.protect(w, r, m.declared(r), next)
+		return
+	case http.MethodPut, http.MethodDelete:
+		if r.Header["Idempotency-Key"] != nil {
+			w.Header().Set("Idempotency-Status", "ignored")
 		}
-		r.Header.Del(journalHeader)
-		next.ServeHTTP(w, r)
+	}
+	r.Header.Del(journalHeader)
+	next.ServeHTTP(w, r)
+}
+
+// declared returns the journal that the request's handler keeps, or nil.
+func (m *JournaledMiddleware) declared(r *http.Request) *Journal {
+	if m.journal == nil {
+		return nil
+	}
+	whole, _, _ := strings.Cut(r.RequestURI, "?")
+	if m.routes.match(r.Method, sentPath(r.URL)) || whole != "" && m.routes.match(r.Method, whole) {
+		return m.journal
+	}
+	return nil
+}
+
+// withSlot gives next the journal that the cluster has confirmed, in place of the outer one.
+func (m *JournaledMiddleware) withSlot(outer *attemptSlot, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		slot := newSlot(m.journal, r.Header.Values(journalHeader))
+		slot.grant = GrantFrom(r.Context())
+		slot.isDeclared = slot.grant != nil
+
+		if outer != nil && outer.isDeclared && outer.isRequired() {
+			if !slot.isRequired() || !outer.delegate() {
+				warnOnce(outer.journal.log(), "Middleware cannot continue a gateway's required "+
+					"journal; give both the same cluster and tenant, and call Begin inside it")
+				WriteNothingSent(w, r)
+				return
+			}
+			slot.journal = outer.journal
+			slot.isDeclared = true
+		}
+		if slot.journal != nil {
+			slot.serve(w, r, next)
+			return
+		}
+
+		own := r.WithContext(context.WithValue(r.Context(), ambientKey{}, slot))
+		defer removeUploads(r, own)
+		next.ServeHTTP(w, own)
 	})
 }
 
@@ -65,7 +129,9 @@ func removeUploads(original, copied *http.Request) {
 	}
 }
 
-func (m Middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
+func (m Middleware) protect(
+	w http.ResponseWriter, r *http.Request, declared *Journal, next http.Handler,
+) {
 	body, err := peekBody(r)
 	if err != nil && !errors.Is(err, errBodyConsumed) {
 		status := http.StatusBadRequest
@@ -83,7 +149,9 @@ func (m Middleware) protect(w http.ResponseWriter, r *http.Request, next http.Ha
 	var held *lease
 	var decided decision
 	if err == nil {
-		held, decided, err = m.claim(r, caller, body).acquire(r.Context())
+		c := m.claim(r, caller, body)
+		declared.declareIn(r.Context(), c)
+		held, decided, err = c.acquire(r.Context())
 	}
 	if r.Header.Del(journalHeader); decided.Journal != "" {
 		r.Header.Set(journalHeader, decided.Journal)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 )
 
@@ -51,6 +52,10 @@ func toBytes(text string) string {
 func (r *response) send(w http.ResponseWriter) {
 	w.Header()["Content-Type"] = nil // Keeps net/http from guessing one.
 	r.Headers.setOn(w.Header())
+	if _, isOfGin := w.(ginWriter); isOfGin && len(r.Body) <= bodyMax {
+		// The client must have the whole response even if inGinChain then aborts the connection.
+		w.Header().Set("Content-Length", strconv.Itoa(len(r.Body)))
+	}
 	w.WriteHeader(r.Status)
 	_, _ = w.Write(r.Body) // The client may have left.
 }

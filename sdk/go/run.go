@@ -37,6 +37,12 @@ func WithErrorPolicy(policy func(error) error) Option {
 	return func(j *job) { j.policy = policy }
 }
 
+// WithJournal declares that the work keeps this journal, which an operation with
+// journal = "required" demands. The work still calls [Journal.BeginWork].
+func WithJournal(journal *Journal) Option {
+	return func(j *job) { j.journal = journal }
+}
+
 // Outcome is the result of a key.
 type Outcome[T any] struct {
 	Value T
@@ -68,6 +74,8 @@ func Execute[K Key, T any](
 	work func(context.Context, *Grant) (T, error), options ...Option,
 ) (Outcome[T], error) {
 	j := newJob(client.protocol, operation, options)
+	slot := &attemptSlot{journal: j.journal, isDeclared: true, isWorker: true}
+	ctx = context.WithValue(ctx, ambientKey{}, slot)
 	held, decided, err := j.begin(ctx, keyText(key), payload)
 	if err != nil {
 		return Outcome[T]{}, err
@@ -76,9 +84,10 @@ func Execute[K Key, T any](
 		value, err := replay[T](decided)
 		return Outcome[T]{value, true}, err
 	}
-	held.grant.slot = &attemptSlot{}
+	held.grant.slot = slot
+	slot.grant = held.grant
 	if decided.Journal != "" {
-		held.grant.slot.header = []string{decided.Journal}
+		slot.setHeader([]string{decided.Journal})
 	}
 	isClassified := false
 	defer func() {
@@ -86,7 +95,8 @@ func Execute[K Key, T any](
 			held.reportUnknown()
 		}
 	}()
-	value, err := work(ctx, held.grant)
+	var value T
+	slot.run(func() { value, err = work(ctx, held.grant) })
 	if err != nil {
 		held.grant.slot.blame(err)
 		err = classify(err, j.policy)
@@ -104,7 +114,8 @@ func Execute[K Key, T any](
 // job is a claim for a function call.
 type job struct {
 	claim
-	policy func(error) error
+	policy  func(error) error
+	journal *Journal
 }
 
 func newJob(p protocol, operation string, options []Option) *job {
@@ -124,6 +135,7 @@ func (j *job) begin(ctx context.Context, key string, payload any) (*lease, decis
 		return nil, decision{}, errorf(ErrRejected, "invalid payload: %w", err)
 	}
 	j.content["payload"] = encoded
+	j.journal.declareIn(ctx, j.claim)
 	forms, err := keyForms(key)
 	for _, form := range forms {
 		c := j.claim

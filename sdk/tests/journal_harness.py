@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import ssl
 import subprocess
 import sys
@@ -25,6 +26,7 @@ from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
 HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention={DAY}; provider={DAY}'
+PREFIX = "/.oncegate/journal/v1/required/attempt/of"
 CHARGE, RECEIPT, SAVE = ("call", "charge"), ("call_once", "receipt"), ("transaction", "save")
 STEPS = [CHARGE, RECEIPT, SAVE]
 REFUND = ("call", "refund")
@@ -66,6 +68,7 @@ COMPACT_VARIANTS = [
     "typescript-mysql2-mysql",
     # Go
     "go-gorm-mysql",
+    "go-pgx-postgresql",
     # Java
     "java-spring-mysql",
     "java-template-postgresql",
@@ -103,7 +106,9 @@ def background(function: Callable[..., Any], *args: object, **kwargs: object) ->
 
 def _planned(kind: str, name: str, options: dict[str, Any] | None = None) -> dict[str, Any]:
     step: dict[str, Any] = {"kind": kind, "name": name} | (options or {})
-    return step | {"undo": [_planned(*it) for it in step["undo"]]} if "undo" in step else step
+    for member in {"undo", "calls"} & step.keys():
+        step[member] = [_planned(*inner) for inner in step[member]]
+    return step
 
 
 class Run:
@@ -262,10 +267,11 @@ class Request(Payment):
     def __init__(self, app: Any, control: Control) -> None:
         super().__init__(control)
         self.app, self.url = app, app.url
+        self.path = "/plain/pay"
 
     def post(self, header: str | bool | None = None) -> httpx.Response:
         headers = {} if header is False else {"idempotency-journal": header or self.header()}
-        return fetch("POST", f"{self.url}/plain/pay", json={"id": self.id}, headers=headers)
+        return fetch("POST", self.url + self.path, json={"id": self.id}, headers=headers)
 
     def send(self, header: str | bool | None = None, **run: Any) -> str | None:
         """Makes an attempt, and returns its marker."""
@@ -299,6 +305,33 @@ class Request(Payment):
         return self.app.admin(action, **{"journal": self.id} | arguments)
 
 
+class RequiredRequest(Request):
+    """Plays the gateway for an operation whose journal is required."""
+
+    def __init__(self, app: Any, control: Control) -> None:
+        super().__init__(app, control)
+        self.path = PREFIX + self.path
+        self.pin = ""
+
+    def header(self, later: int = 0, digest: str = "a41b", extra: str = "") -> str:
+        return super().header(later, digest, f'; required; database="{self.pin}"{extra}')
+
+    def repin(self) -> "RequiredRequest":
+        """Pins the database that refuses the current pin."""
+        refusal = self.send()
+        named = re.fullmatch(r'wrong-database; database="([A-Za-z0-9-]{1,128})"', refusal or "")
+        assert named, (refusal, self.response.text)
+        self.pin = named[1]
+        return self
+
+    def marked(self, start: str) -> str:
+        return f'{start}; database="{self.pin}"'
+
+    def finish(self, header: str | None = None) -> None:
+        assert self.send(header) == self.marked("complete")
+        self.assert_paid_once(self.app.database, self.response)
+
+
 def marker(response: httpx.Response) -> str | None:
     return response.headers.get("idempotency-journal")
 
@@ -319,6 +352,11 @@ def decoded(value: str | None) -> dict[str, Any]:
 
 def blocked(step: str) -> str:
     return f'blocked; step="{step}"'
+
+
+def needs_database(app: Any, *schemes: str) -> None:
+    if not app.database.startswith(schemes):
+        pytest.skip(f"needs {' or '.join(schemes)}")
 
 
 def needs_server(app: Any) -> None:

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -21,10 +22,7 @@ import (
 	"oncegate"
 )
 
-var (
-	background = context.Background()
-	since      = time.Now().UnixMilli()
-)
+var since = time.Now().UnixMilli()
 
 func expect(t *testing.T, got, want any) {
 	if t.Helper(); got != want {
@@ -40,14 +38,16 @@ func newJournal(t *testing.T, poolSize int) *oncegate.Journal {
 
 func needsOneDialect(t *testing.T) {
 	if dialect == "mysql" {
-		t.Skip("the pool is the same for every database")
+		t.Skip("PostgreSQL is enough for this test")
 	}
 }
 
 func begin(t *testing.T, j *oncegate.Journal, more ...string) (*oncegate.Attempt, error) {
-	const header = `%q; since=%d; digest="d"; retention=9999; provider=9999`
-	line := fmt.Sprintf(header, t.Name(), since) + strings.Join(more, "")
-	return j.BeginHeader(background, []string{line})
+	return j.BeginHeader(background, []string{headerFor(t.Name()) + strings.Join(more, "")})
+}
+
+func headerFor(key string) string {
+	return fmt.Sprintf(`%q; since=%d; digest="d"; retention=9999; provider=9999`, key, since)
 }
 
 func number(db *sql.DB, query string) (value int) {
@@ -78,6 +78,7 @@ func TestConstraintIsTheDriversErrorInEveryAttempt(t *testing.T) {
 	expect(t, number(j.DB, "SELECT count(*) FROM seats"), 0)
 	if dialect == "mysql" {
 		expect(t, number(j.DB, "SELECT @@session.wait_timeout = @@global.wait_timeout"), 1)
+		expect(t, number(j.DB, "SELECT @@session.autocommit"), 1)
 	}
 }
 
@@ -207,6 +208,7 @@ var (
 type report struct {
 	Finished        int
 	Error, Decision string
+	Warnings        []string
 	Steps           []struct{ State, Start string }
 }
 
@@ -241,4 +243,36 @@ func TestResultThatWasNotCommittedIsNotReported(t *testing.T) {
 	it := reportOf(attempt)
 	expect(t, it.Finished, 0)
 	expect(t, it.Steps[0].State, "pending")
+}
+
+func TestStepWithCallsIsRefusedInTheJournalsLimitedPool(t *testing.T) {
+	attempt := must(begin(t, newJournal(t, 2))).WithCalls()
+	_, err := oncegate.Transaction(background, attempt, "save",
+		func(context.Context, *sql.Tx) (int, error) { panic("the work ran") })
+	expect(t, strings.Contains(err.Error(), "WithDB"), true)
+}
+
+// A lyingDriver reports a rollback as a commit, as a driver that ignores the command tag does.
+type (
+	lyingDriver struct{}
+	lyingConn   struct{ driver.Conn }
+	lyingTx     struct{ driver.Tx }
+)
+
+func (lyingDriver) Open(source string) (driver.Conn, error) {
+	conn, err := pq.Open(source)
+	return lyingConn{conn}, err
+}
+
+func (c lyingConn) Begin() (driver.Tx, error) { return lyingTx{must(c.Conn.Begin())}, nil }
+func (tx lyingTx) Commit() error              { return tx.Rollback() }
+
+func TestCommitOfAnUnknownDriverIsConfirmed(t *testing.T) {
+	needsOneDialect(t)
+	sql.Register("lying", lyingDriver{})
+	attempt := must(begin(t, newJournal(t, 1))).WithDB(must(sql.Open("lying", dataSource())), nil)
+	_, err := oncegate.Transaction(background, attempt, "save",
+		func(context.Context, *sql.Tx) (int, error) { return 1, nil })
+	expect(t, strings.Contains(fmt.Sprint(err), "has rolled back"), true)
+	expect(t, attempt.Finish(201), "incomplete")
 }

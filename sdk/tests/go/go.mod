@@ -1,30 +1,73 @@
 module driver
 
-go 1.22
+go 1.26.0
 
 require (
-	github.com/go-sql-driver/mysql v1.5.0
-	github.com/jinzhu/gorm v1.9.6
-	github.com/jinzhu/inflection v1.0.0
-	github.com/lib/pq v1.10.7
-	oncegate v0.0.0
+	github.com/gin-gonic/gin v1.13.0
+	github.com/go-sql-driver/mysql v1.11.0
+	github.com/jackc/pgx/v5 v5.13.0
+	github.com/labstack/echo/v5 v5.4.7
+	github.com/lib/pq v1.12.3
+	github.com/stripe/stripe-go/v84 v84.4.1
+	golang.org/x/sync v0.25.0
+	gorm.io/driver/mysql v1.6.0
+	gorm.io/driver/postgres v1.6.3
+	gorm.io/gorm v1.31.2
 )
 
-replace oncegate => ../../go
+require (
+	filippo.io/edwards25519 v1.2.0 // indirect
+	github.com/bytedance/gopkg v0.1.3 // indirect
+	github.com/bytedance/sonic v1.15.0 // indirect
+	github.com/bytedance/sonic/loader v0.5.0 // indirect
+	github.com/cloudwego/base64x v0.1.6 // indirect
+	github.com/gabriel-vasile/mimetype v1.4.13 // indirect
+	github.com/gin-contrib/sse v1.1.0 // indirect
+	github.com/go-playground/locales v0.14.1 // indirect
+	github.com/go-playground/universal-translator v0.18.1 // indirect
+	github.com/go-playground/validator/v10 v10.30.3 // indirect
+	github.com/goccy/go-json v0.10.6 // indirect
+	github.com/goccy/go-yaml v1.19.2 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.3 // indirect
+	github.com/jinzhu/inflection v1.0.0 // indirect
+	github.com/jinzhu/now v1.1.5 // indirect
+	github.com/json-iterator/go v1.1.12 // indirect
+	github.com/klauspost/cpuid/v2 v2.3.0 // indirect
+	github.com/leodido/go-urn v1.4.0 // indirect
+	github.com/mattn/go-isatty v0.0.22 // indirect
+	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
+	github.com/modern-go/reflect2 v1.0.2 // indirect
+	github.com/pelletier/go-toml/v2 v2.2.4 // indirect
+	github.com/quic-go/qpack v0.6.0 // indirect
+	github.com/quic-go/quic-go v0.60.0 // indirect
+	github.com/twitchyliquid64/golang-asm v0.15.1 // indirect
+	github.com/ugorji/go/codec v1.3.1 // indirect
+	go.mongodb.org/mongo-driver/v2 v2.5.0 // indirect
+	golang.org/x/arch v0.25.0 // indirect
+	golang.org/x/crypto v0.60.0 // indirect
+	golang.org/x/net v0.64.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
+	golang.org/x/time v0.15.0 // indirect
+	google.golang.org/protobuf v1.36.11 // indirect
+)
 
-// Debian's packages.
+require oncegate v0.0.0
+
+require oncegate/onceecho v0.0.0
+
+require oncegate/oncegin v0.0.0
+
+require oncegate/oncegorm v0.0.0
+
+require oncegate/oncepgx v0.0.0
+
 replace (
-	github.com/go-sql-driver/mysql => /usr/share/gocode/src/github.com/go-sql-driver/mysql
-	github.com/jinzhu/gorm => /usr/share/gocode/src/github.com/jinzhu/gorm
-	github.com/jinzhu/inflection => /usr/share/gocode/src/github.com/jinzhu/inflection
-	github.com/lib/pq => /usr/share/gocode/src/github.com/lib/pq
-)
-
-// Only GORM's own tests and its other dialects need these.
-exclude (
-	github.com/denisenkom/go-mssqldb v0.0.0-20191124224453-732737034ffd
-	github.com/erikstmartin/go-testdb v0.0.0-20160219214506-8d10e4a1bae5
-	github.com/jinzhu/now v1.0.1
-	github.com/mattn/go-sqlite3 v1.14.0
-	golang.org/x/crypto v0.0.0-20191205180655-e7c4368fe9dd
+	oncegate => ../../go
+	oncegate/onceecho => ../../go/onceecho
+	oncegate/oncegin => ../../go/oncegin
+	oncegate/oncegorm => ../../go/oncegorm
+	oncegate/oncepgx => ../../go/oncepgx
 )

@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"encoding/json"
 	"errors"
 	"net"
@@ -17,20 +16,28 @@ import (
 	"oncegate"
 )
 
-var journal oncegate.Journal
+var (
+	journal       *oncegate.Journal
+	transact      transactor
+	workerOptions []oncegate.Option
+)
 
 type plan struct {
 	ID, Run                         string
 	Steps                           []step
 	Status, Reject                  int
 	Catch, Throw, Together, Details bool
+	StartOver                       bool `json:"start_over"`
 }
 
 type step struct {
-	Kind, Name string
-	Key        *string
-	Final      any
-	Undo       []step
+	Kind, Name            string
+	Key                   *string
+	Final                 any
+	Undo, Calls           []step
+	SQL                   []string
+	Payload               any
+	Swallow, Catch, Retry bool
 }
 
 type declined struct{ Code string }
@@ -67,8 +74,10 @@ func planOf(id string) plan {
 	return p
 }
 
-func (p plan) step(ctx context.Context, attempt *oncegate.Attempt, it step) (any, error) {
-	message := object{"run": p.Run, "name": it.Name}
+func (p plan) step(
+	ctx context.Context, attempt *oncegate.Attempt, next step, results *sync.Map,
+) (any, error) {
+	message := object{"run": p.Run, "name": next.Name}
 	effect := func(context.Context) (any, error) {
 		result, err := control("/effect", message)
 		if string(result) == `"unrecordable"` {
@@ -76,49 +85,70 @@ func (p plan) step(ctx context.Context, attempt *oncegate.Attempt, it step) (any
 		}
 		return result, err
 	}
-	switch it.Final {
+	switch next.Final {
 	case "all":
 		attempt = attempt.FinalOn(oncegate.ErrorAs[*declined](nil), oncegate.ErrorAs[error](nil))
 	case true:
 		attempt = attempt.FinalOn(oncegate.ErrorAs[*declined](nil))
 	}
-	switch it.Kind {
+	if next.Payload != nil {
+		attempt = attempt.WithPayload(next.Payload)
+	}
+	switch next.Kind {
 	case "call":
 		var options []oncegate.CallOption
-		if it.Key != nil {
-			options = append(options, oncegate.WithKey(*it.Key))
+		if next.Key != nil {
+			options = append(options, oncegate.WithKey(*next.Key))
 		}
 		call := func(ctx context.Context, key string) (any, error) {
 			message["key"] = key
 			return effect(ctx)
 		}
-		return oncegate.Call(ctx, attempt, it.Name, call, options...)
+		return oncegate.Call(ctx, attempt, next.Name, call, options...)
 	case "call_once":
-		return oncegate.CallOnce(ctx, attempt, it.Name, effect)
+		return oncegate.CallOnce(ctx, attempt, next.Name, effect)
 	}
-	save := func(ctx context.Context, tx *sql.Tx) (any, error) {
-		if err := (payment{p.ID, p.Run}).insert(ctx, tx); err != nil {
+
+	if next.Calls != nil {
+		attempt = attempt.WithCalls()
+	}
+	if next.SQL == nil {
+		next.SQL = []string{payment{p.ID, p.Run}.statement()}
+	}
+	save := func(ctx context.Context, exec func(string) error) (any, error) {
+		for _, text := range next.SQL {
+			if err := exec(text); err != nil && !next.Swallow {
+				return nil, err
+			}
+		}
+		inner := plan{ID: p.ID, Run: p.Run}
+		ambient := oncegate.CurrentAttempt(ctx)
+		if err := inner.inOrder(ctx, ambient, next.Calls, results); err != nil {
 			return nil, err
 		}
 		return effect(ctx)
 	}
-	return oncegate.Transaction(ctx, attempt, it.Name, save)
+	result, err := transact(ctx, attempt, next, save)
+	if err != nil && next.Retry {
+		return transact(ctx, attempt, next, save)
+	}
+	return result, err
 }
 
 func (p plan) inOrder(
 	ctx context.Context, attempt *oncegate.Attempt, steps []step, results *sync.Map,
 ) error {
-	for _, it := range steps {
-		point := object{"run": p.Run, "point": "before:" + it.Name}
+	for _, next := range steps {
+		point := object{"run": p.Run, "point": "before:" + next.Name}
 		if _, err := control("/at", point); err != nil {
 			return err
 		}
-		result, err := p.step(ctx, attempt, it)
-		if refusal := new(declined); it.Undo != nil && errors.As(err, &refusal) {
-			results.Store(it.Name, object{"declined": refusal.Code})
-			return p.inOrder(ctx, attempt, it.Undo, results)
+		result, err := p.step(ctx, attempt, next, results)
+		if refusal := new(declined); next.Undo != nil && errors.As(err, &refusal) {
+			results.Store(next.Name, object{"declined": refusal.Code})
+			return p.inOrder(ctx, attempt, next.Undo, results)
 		}
-		if results.Store(it.Name, result); err != nil && !p.Catch {
+		if results.Store(next.Name, result); err != nil && !p.Catch && !next.Catch {
 			return err
 		}
 	}
@@ -132,14 +162,17 @@ func (p plan) follow(ctx context.Context, attempt *oncegate.Attempt) (results ob
 	var shared sync.Map
 	if p.Together {
 		ended := make(chan error)
-		for _, it := range p.Steps {
-			go func() { ended <- p.inOrder(ctx, attempt, []step{it}, &shared) }()
+		for _, next := range p.Steps {
+			go func() { ended <- p.inOrder(ctx, attempt, []step{next}, &shared) }()
 		}
 		for range p.Steps {
 			err = errors.Join(err, <-ended)
 		}
 	} else {
 		err = p.inOrder(ctx, attempt, p.Steps, &shared)
+	}
+	if err == nil && p.StartOver {
+		err = attempt.StartOver()
 	}
 	if err != nil {
 		return nil, err
@@ -188,7 +221,7 @@ func payAsWorker(w http.ResponseWriter, r *http.Request) {
 				return nil, err
 			}
 			return p.follow(ctx, attempt)
-		})
+		}, workerOptions...)
 	respond(w, http.StatusOK, results, err)
 }
 
@@ -217,18 +250,24 @@ func administer(w http.ResponseWriter, r *http.Request) {
 }
 
 func serveJournal() {
-	journal.DB = openPool(20)
+	journal, transact = openAdapter(os.Getenv("ADAPTER"), 20)
 	journal.IdleTimeout = must(time.ParseDuration(os.Getenv("IDLE_SECONDS") + "s"))
 	must(0, journal.CreateTables(context.Background()))
 	endpoints := []string{os.Getenv("ONCEGATE_URL")}
 	client = must(oncegate.New(oncegate.Config{Endpoints: endpoints, APIKey: "dev"}))
 	alice := func(*http.Request) string { return "alice" }
-	plain := journal.Handler(http.HandlerFunc(pay))
-	http.Handle("POST /plain/", plain)
-	http.Handle("POST /guarded/", oncegate.Middleware{Client: client, Caller: alice}.Handler(plain))
+	protect := oncegate.Middleware{Client: client, Caller: alice}
+	guarded := protect.Handler(journal.Handler(http.HandlerFunc(pay)))
+	if os.Getenv("DECLARE_JOURNAL") == "1" {
+		guarded = protect.WithJournal(journal, "POST /guarded/pay").Handler(http.HandlerFunc(pay))
+		workerOptions = append(workerOptions, oncegate.WithJournal(journal))
+	}
+	http.HandleFunc("POST /plain/", pay)
+	http.Handle("POST /guarded/", guarded)
 	http.HandleFunc("POST /worker/pay", payAsWorker)
 	http.HandleFunc("POST /admin", administer)
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	listener := must(net.Listen("tcp", "127.0.0.1:"+os.Getenv("PORT")))
 	emit(listener.Addr().(*net.TCPAddr).Port)
-	panic(http.Serve(listener, nil))
+	routed := journal.Routes(http.DefaultServeMux, "POST /plain/pay", "POST /guarded/pay")
+	panic(http.Serve(listener, routed))
 }

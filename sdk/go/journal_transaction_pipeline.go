@@ -1,0 +1,89 @@
+package oncegate
+
+// Transaction steps through a PostgreSQL library that can send statements together.
+
+import (
+	"cmp"
+	"context"
+)
+
+// A Pipeline is a PostgreSQL connection of a library other than database/sql. Only adapters, such
+// as oncepgx, implement it.
+type Pipeline interface {
+	// Send runs the statements in one round trip, and skips those that follow a failure. For each
+	// one that succeeds, it returns the text in its only row and column, or "" if it has no row.
+	Send(ctx context.Context, statements []string, arguments [][]any) ([]string, error)
+	// IsIdle reports whether the connection is alive and outside a transaction.
+	IsIdle() bool
+	// Release returns the connection to its pool, or closes it if it is not idle.
+	Release()
+}
+
+// PipelinedTransaction is [Transaction] for adapters, and adds two round trips to those of the
+// work. It calls acquire only if the work must run. The statement begin opens the transaction.
+func PipelinedTransaction[T any, P Pipeline](
+	ctx context.Context, attempt *Attempt, name, begin string,
+	acquire func(context.Context) (P, error), work func(context.Context, P) (T, error),
+) (T, error) {
+	view := *attempt
+	view.isAdapted = true
+	return runTransaction[T](ctx, &view, name, func(ctx context.Context, t *transaction) error {
+		pipeline, err := acquire(ctx)
+		if err != nil {
+			return databaseError(err)
+		}
+		defer pipeline.Release()
+
+		carrier := &pipelineConnection{t: t, pipeline: pipeline, begin: begin}
+		defer carrier.rollback(ctx) // This sends nothing once the transaction has ended.
+		return t.execute(ctx, carrier, func() ([]byte, error) {
+			return perform(ctx, t.step, func(ctx context.Context) (T, error) {
+				return work(ctx, pipeline)
+			})
+		})
+	})
+}
+
+type pipelineConnection struct {
+	t        *transaction
+	pipeline Pipeline
+	begin    string
+}
+
+func (c *pipelineConnection) start(ctx context.Context, first statement) (bool, error) {
+	text, arguments := postgres.bind(cmp.Or(first, sqlUnrecorded), c.t.arguments)
+	rows, err := c.pipeline.Send(ctx, []string{c.begin, text}, [][]any{nil, arguments})
+	return err == nil && rows[1] != "", databaseError(err)
+}
+
+func (c *pipelineConnection) commit(ctx context.Context) (string, error) {
+	if c.pipeline.IsIdle() {
+		return "", errEndedByWork
+	}
+	// The COMMIT runs only if the statement before it succeeds, so it is never a silent rollback.
+	last := sqlUnrecorded
+	if c.t.request != nil {
+		last = c.t.lastStatement() + sqlKindOrFailure
+	}
+	text, arguments := postgres.bind(last, c.t.arguments)
+	rows, err := c.pipeline.Send(ctx, []string{text, "COMMIT"}, [][]any{arguments, nil})
+	switch {
+	case err == nil:
+		return rows[0], nil
+	case len(rows) > 0:
+		c.t.refusal = err
+	case sqlState(err) == divisionByZero:
+		return "", errNotRecorded
+	}
+	return "", databaseError(err)
+}
+
+func (c *pipelineConnection) rollback(ctx context.Context) error {
+	if c.pipeline.IsIdle() {
+		return errEndedByWork
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), repeatPeriod)
+	defer cancel()
+	_, err := c.pipeline.Send(ctx, []string{"ROLLBACK"}, [][]any{nil})
+	return err
+}

@@ -1,0 +1,166 @@
+package oncegate
+
+// Programs that predate oncegin and onceecho put our net/http handlers into their framework's chain
+// with its generic adapter. Those adapters break the rules of net/http, which this file corrects.
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	ginPackage     = "github.com/gin-gonic/gin"
+	ginChainFrame  = ginPackage + ".(*Context).Next"
+	ginEngineFrame = ginPackage + ".(*Engine).handleHTTPRequest"
+	// lateResponsePeriod is how long echo's error handler may take to respond.
+	lateResponsePeriod = 5 * time.Second
+)
+
+// ginWriter is the part of gin.ResponseWriter that net/http lacks.
+type ginWriter interface {
+	http.ResponseWriter
+	Status() int
+	Written() bool
+	WriteHeaderNow()
+}
+
+// layer is one of our handlers, which may call next.
+type layer func(w http.ResponseWriter, r *http.Request, next http.Handler)
+
+// mount returns the layer as a handler. A generic adapter calls it anew inside each request, which
+// is how it is recognized.
+func mount(log *slog.Logger, serve layer, next http.Handler) http.Handler {
+	stack := currentStack()
+	isInEcho := stack.has("github.com/labstack/echo/v4.(*Echo).ServeHTTP",
+		"github.com/labstack/echo/v5.(*Echo).ServeHTTP")
+	// Inlining changes the package in a closure's name, but keeps this part.
+	isWrapped := func(name string) bool { return strings.Contains(name, ".WrapMiddleware.") }
+
+	switch {
+	case stack.has(ginChainFrame):
+		warnOnce(log, "in a gin chain, use oncegin in place of an adapter that calls c.Next")
+		serve = inGinChain(serve)
+	case isInEcho && slices.ContainsFunc(stack, isWrapped):
+		warnOnce(log, "use onceecho, or wrap the whole server, in place of echo.WrapMiddleware")
+		serve = inEchoChain(serve)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serve(w, r, next) })
+}
+
+// inGinChain corrects an adapter that ignores our writer, and that does not call c.Abort.
+func inGinChain(serve layer) layer {
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		own, isOfGin := w.(ginWriter)
+		if !isOfGin {
+			serve(w, r, next)
+			return
+		}
+
+		downstream, divert, undo := splitGinWriter(own)
+		defer undo()
+		hasContinued := false
+		serve(downstream, r, http.HandlerFunc(func(inner http.ResponseWriter, r *http.Request) {
+			hasContinued = true
+			divert(inner)
+			next.ServeHTTP(inner, r)
+			if !own.Written() && own.Status() != http.StatusOK {
+				inner.WriteHeader(own.Status()) // gin holds back the status of c.Status.
+			}
+			// The handler may have left an error in c.Errors, for an outer middleware.
+			if running := executionFrom(r.Context()); running != nil && running.status == 0 {
+				running.handler.observe(errors.New("the handler has not responded"))
+			}
+		}))
+		if !hasContinued {
+			// The client has its response. Only a panic keeps gin from running the handler.
+			_ = http.NewResponseController(downstream).Flush()
+			panic(http.ErrAbortHandler)
+		}
+	}
+}
+
+// splitGinWriter returns a copy of gin's writer that leads to the client. The handlers hold the
+// original, which divert points at another writer until undo is called. A writer that another
+// middleware has wrapped is left alone.
+func splitGinWriter(own ginWriter) (_ ginWriter, divert func(http.ResponseWriter), undo func()) {
+	original := reflect.Indirect(reflect.ValueOf(own))
+	var target reflect.Value
+	if original.Type().PkgPath() == ginPackage && original.Kind() == reflect.Struct {
+		target = original.FieldByName("ResponseWriter")
+	}
+	if !target.CanSet() {
+		return own, func(http.ResponseWriter) {}, func() {}
+	}
+
+	copied := reflect.New(original.Type())
+	copied.Elem().Set(original)
+	divert = func(inner http.ResponseWriter) { target.Set(reflect.ValueOf(inner)) }
+	undo = func() { original.Set(copied.Elem()) }
+	return copied.Interface().(ginWriter), divert, undo
+}
+
+// wasBypassed reports whether gin's handlers have responded past the writer that they were given.
+func wasBypassed(w http.ResponseWriter) bool {
+	own, isOfGin := w.(ginWriter)
+	return isOfGin && own.Written()
+}
+
+type lateKey struct{}
+
+// inEchoChain corrects echo.WrapMiddleware, which hides a handler's error. echo writes the response
+// for that error to our writer, but only after the layer has returned.
+func inEchoChain(serve layer) layer {
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		own := r.WithContext(context.WithValue(r.Context(), lateKey{}, true))
+		defer removeUploads(r, own)
+		serve(w, own, next)
+	}
+}
+
+func mayRespondLate(ctx context.Context) bool { return ctx.Value(lateKey{}) != nil }
+
+// lateResponse is an execution's wait for echo's error handler.
+type lateResponse struct {
+	once    sync.Once
+	release func()
+}
+
+// awaitLateResponse keeps the grant after the handler has returned without a response.
+func (e *execution) awaitLateResponse(release func()) {
+	e.handler.observe(errors.New("the handler returned an error"))
+	e.late = &lateResponse{release: release}
+	time.AfterFunc(lateResponsePeriod, func() {
+		e.late.once.Do(func() {
+			defer release()
+			_, err := e.lease.report("/complete", object{})
+			const advice = "oncegate: a handler under echo.WrapMiddleware has not responded, " +
+				"so its outcome is unknown; end it with c.NoContent"
+			e.client.protocol.log.Error(advice, "error", err)
+		})
+	})
+}
+
+// finishIfLate completes the key with a late response, whose end nothing announces. echo writes a
+// body in one piece, apart from the declaration of an XML document.
+func (e *execution) finishIfLate() {
+	if e.late == nil {
+		return
+	}
+	content := strings.TrimSpace(string(e.body))
+	if e.written.Get("Content-Type") != "" && (content == "" || strings.HasSuffix(content, "?>")) {
+		return
+	}
+	e.late.once.Do(func() {
+		defer e.late.release()
+		if e.rest == nil {
+			e.finish(true)
+		}
+	})
+}

@@ -1,0 +1,81 @@
+// Package oncegin connects oncegate's journal and middleware to gin.
+package oncegin
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/gin-gonic/gin"
+
+	"oncegate"
+)
+
+// requestContextKey is where oncegate looks for the request's context if it is given gin's.
+const requestContextKey = "oncegate.context"
+
+// Begin begins the request's attempt, which the handlers get from [oncegate.CurrentAttempt]. Put it
+// after authentication and gin.Recovery, in a server that [oncegate.Journal.Routes] wraps.
+func Begin(journal *oncegate.Journal) gin.HandlerFunc {
+	return func(c *gin.Context) {
+		if _, err := journal.Begin(c.Request.Context()); err != nil {
+			_ = c.AbortWithError(http.StatusServiceUnavailable, err)
+			return
+		}
+		observeNext(c)
+	}
+}
+
+// observeNext runs the rest of the chain, and reports an error that no handler has responded to.
+func observeNext(c *gin.Context) {
+	c.Set(requestContextKey, c.Request.Context())
+	earlier := len(c.Errors)
+	_ = oncegate.Observe(c.Request.Context(), func() error {
+		c.Next()
+		hasResponded := c.Writer.Written() || c.Writer.Status() != http.StatusOK && !c.IsAborted()
+		if len(c.Errors) == earlier || hasResponded {
+			return nil
+		}
+		return c.Errors.Last().Err
+	})
+}
+
+// Middleware is an [oncegate.Middleware], with or without a journal.
+type Middleware interface {
+	Handler(next http.Handler) http.Handler
+}
+
+type contextKey struct{}
+
+// Context returns gin's context of a request, for the function [oncegate.Middleware.Caller].
+func Context(r *http.Request) *gin.Context {
+	c, _ := r.Context().Value(contextKey{}).(*gin.Context)
+	return c
+}
+
+// Protect runs the rest of the chain once for each idempotency key. Put it after authentication and
+// gin.Recovery, and before any middleware that turns c.Errors into responses.
+func Protect(middleware Middleware) gin.HandlerFunc {
+	protected := middleware.Handler(http.HandlerFunc(continueChain))
+	return func(c *gin.Context) {
+		request := c.Request
+		defer func() { c.Request = request }()
+		ctx := context.WithValue(request.Context(), contextKey{}, c)
+		protected.ServeHTTP(c.Writer, request.WithContext(ctx))
+		c.Abort() // After a replay, gin would otherwise run the handler.
+	}
+}
+
+func continueChain(w http.ResponseWriter, r *http.Request) {
+	c := Context(r)
+	c.Request = r
+	outer := c.Writer
+	if _, isUnprotected := w.(gin.ResponseWriter); isUnprotected {
+		observeNext(c)
+		return
+	}
+
+	c.Writer = &writer{ResponseWriter: outer, target: w, status: outer.Status(), size: unwritten}
+	defer func() { c.Writer = outer }()
+	observeNext(c)
+	c.Writer.WriteHeaderNow()
+}
