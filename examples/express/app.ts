@@ -3,7 +3,8 @@
 import { eq } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import express from "express";
-import { drizzleAdapter, isConstraintViolation, Journal } from "oncegate/journal";
+import { FinalError } from "oncegate";
+import { drizzleAdapter, isConstraintViolation, Journal, withJournal } from "oncegate/journal";
 import pg from "pg";
 import Stripe from "stripe";
 
@@ -17,11 +18,11 @@ const stripe = new Stripe(setting("STRIPE_API_KEY"), {
   timeout: 10_000,
   telemetry: false,
 });
+const { StripeCardError, StripeInvalidRequestError } = Stripe.errors;
 const pool = new pg.Pool({ connectionString: setting("DATABASE_URL") }).on("error", console.error);
 await pool.query(TABLES);
 
 const db = drizzle(pool);
-const { StripeCardError, StripeInvalidRequestError } = Stripe.errors;
 const journal = new Journal(drizzleAdapter(db));
 await journal.createTables();
 
@@ -48,28 +49,30 @@ app.post("/payments", async (req, res) => {
     return res.status(409).json({ error: "The order is paid, or is being paid." });
   }
 
-  let intent: { id: string };
+  let intent: string;
   try {
-    intent = await attempt.call("charge", (key) => charge(order, key), { finalOn: isRefusal });
+    intent = await attempt.call("charge", (key) => charge(order, key));
   } catch (error) {
-    if (!isRefusal(error)) throw error;
+    if (!(error instanceof FinalError)) throw error;
     await free();
-    return res.status(402).json({ error: error.message, code: error.code });
+    attempt.startOver();
+    return res.status(402).json(error.data);
   }
 
   try {
     const [payment] = await attempt.transaction(
       "save",
-      (tx) => tx.insert(payments).values({ reference, cents, seat, charge: intent.id }).returning(),
+      (tx) => tx.insert(payments).values({ reference, cents, seat, charge: intent }).returning(),
       { finalOn: isConstraintViolation },
     );
     return res.status(201).json(payment);
   } catch (error) {
     if (!isConstraintViolation(error)) throw error;
     await attempt.call("refund", (idempotencyKey) =>
-      stripe.refunds.create({ payment_intent: intent.id }, { idempotencyKey }),
+      stripe.refunds.create({ payment_intent: intent }, { idempotencyKey }),
     );
     await free();
+    attempt.startOver();
     return res.status(409).json({ error: "The seat is taken, so the charge was refunded." });
   }
 });
@@ -80,9 +83,34 @@ app.get("/payments", async (req, res) => {
   return res.json(await db.select().from(payments).where(eq(payments.reference, reference)));
 });
 
-app.listen(Number(setting("PORT")), "127.0.0.1");
+const server = app.listen(Number(setting("PORT")), "127.0.0.1");
+withJournal(server, { routes: ["POST /payments"] });
 
-function charge(order: Order, idempotencyKey: string): Promise<Stripe.PaymentIntent> {
+async function charge(order: Order, key: string): Promise<string> {
+  const intent = await confirm(order, key).catch((error: unknown) => {
+    if (error instanceof StripeCardError || error instanceof StripeInvalidRequestError) {
+      throw new FinalError("declined", { data: { error: error.message } });
+    }
+    throw error; // A timeout or a rejected API key says nothing about an earlier attempt's call.
+  });
+  if (intent.status === "requires_action") {
+    const data = { intent: intent.id, client_secret: intent.client_secret };
+    throw new FinalError("3-D Secure", { data });
+  }
+  // With any other status, the money may still move, so the step must stay open.
+  if (intent.status !== "succeeded") throw new Error(`${intent.id} is ${intent.status}`);
+  return intent.id;
+}
+
+async function confirm(order: Order, idempotencyKey: string): Promise<Stripe.PaymentIntent> {
+  if (order.intent) {
+    const intent = await stripe.paymentIntents.retrieve(order.intent);
+    if (intent.amount !== order.cents || intent.metadata.order !== order.reference) {
+      throw new FinalError("mismatch", { data: { error: "That payment is for another order." } });
+    }
+    return stripe.paymentIntents.confirm(intent.id, {}, { idempotencyKey });
+  }
+
   return stripe.paymentIntents.create(
     {
       amount: order.cents,
@@ -90,19 +118,12 @@ function charge(order: Order, idempotencyKey: string): Promise<Stripe.PaymentInt
       payment_method: order.card,
       metadata: { order: order.reference },
       confirm: true,
-      error_on_requires_action: true,
-      automatic_payment_methods: { enabled: true, allow_redirects: "never" },
+      allowed_payment_method_types: ["card"],
+      // After 3-D Secure, no money moves until this handler confirms again.
+      confirmation_method: "manual",
     },
     { idempotencyKey },
   );
-}
-
-/** Any other error, such as a rejected API key, says nothing about an earlier attempt's call. */
-function isRefusal(error: unknown): error is Error & { code?: string } {
-  if (error instanceof StripeInvalidRequestError) {
-    return ["resource_missing", "amount_too_small", "amount_too_large"].includes(error.code ?? "");
-  }
-  return error instanceof StripeCardError;
 }
 
 function setting(name: string): string {

@@ -28,6 +28,8 @@ export interface Order {
   cents: number;
   card: string;
   seat?: string;
+  /** The payment intent whose 3-D Secure challenge the customer has passed. */
+  intent?: string;
 }
 
 export function isName(value: unknown): value is string {
@@ -35,8 +37,9 @@ export function isName(value: unknown): value is string {
 }
 
 export function parseOrder(body: unknown): Order | undefined {
-  const { reference, cents, card, seat } = Object(body) as Order;
-  const hasNames = isName(reference) && isName(card) && (seat === undefined || isName(seat));
+  const { reference, cents, card, seat, intent } = Object(body) as Order;
+  const optional = [seat, intent].filter((value) => value !== undefined);
+  const hasNames = [reference, card, ...optional].every(isName);
   const hasAmount = Number.isInteger(cents) && cents > 0 && cents < 2 ** 31;
-  return hasNames && hasAmount ? { reference, cents, card, seat } : undefined;
+  return hasNames && hasAmount ? { reference, cents, card, seat, intent } : undefined;
 }

@@ -19,6 +19,7 @@ PYTHON = {"python": with_httpx, "asyncio": with_asyncio, "python-urllib3": with_
 WRAPPERS = ["python", "asyncio", "typescript-fetch", "typescript-chromium"]
 LIBRARIES = [*WRAPPERS, "typescript-axios", "typescript-ky"]
 wrappers = pytest.mark.parametrize("client", WRAPPERS)
+fetches = pytest.mark.parametrize("client", ["typescript-fetch", "typescript-chromium"])
 libraries = pytest.mark.parametrize("client", LIBRARIES)
 everyone = pytest.mark.parametrize("client", [*LIBRARIES, "python-urllib3"])
 PAID = {"status": 201, "text": "paid"}
@@ -144,6 +145,40 @@ def test_first_refusal_is_returned(client: str, pay: Pay, front: Front) -> None:
     result = pay()
     assert (result["status"], "unknown" in result) == (401, "chromium" in client)
     assert front.statuses == [400, 401]
+
+
+@fetches
+def test_verified_caller_refreshes_under_the_same_key(pay: Pay, front: Front, api: Api) -> None:
+    expired = {"authorization": "Bearer expired"}
+    assert pay(headers=expired, refreshed="Bearer alice") == PAID
+    assert front.keys == [front.keys[0]] * 2
+
+    front.faults = ["lose", "expire"]
+    assert (pay(refreshed="Bearer alice"), api.executions) == (PAID, 2)
+
+    front.statuses.clear()
+    assert pay(headers=expired, refreshed="Bearer revoked")["status"] == 401
+    assert front.statuses == [401, 401]
+
+
+@fetches
+def test_unverified_caller_refreshes_only_an_unused_key(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = [(401, [], "expired")]
+    assert pay(refreshed="Bearer alice") == PAID
+
+    front.faults = ["cut", (401, [], "expired")]
+    assert pay(refreshed="Bearer bob") == {"unknown": front.keys[-1], "status": 401}
+    assert api.executions == 2
+
+
+@fetches
+def test_sign_in_page_is_no_outcome(pay: Pay, front: Front) -> None:
+    sign_in = [(302, [("location", "/login")], ""), (200, [("content-type", "text/html")], "")]
+    front.faults = ["cut", *sign_in]
+    assert pay() == {"unknown": front.keys[0], "status": 200}
+
+    front.faults = [*sign_in]
+    assert "unknown" in pay()
 
 
 @wrappers

@@ -6,11 +6,13 @@ import runpy
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from databases import Servers, query
-from harness import APP, HERE, TIMEOUT
+from databases import Relay, Servers, query
+from harness import APP, EXHAUSTIVE, HERE, TIMEOUT, Cluster
+from journal_harness import CHARGE, SAVE, Application, Control, RequiredRequest, create_database
 
 EXAMPLES = HERE.parent.parent / "examples"
 RELEASE = "b39db48f"
@@ -28,7 +30,8 @@ FOR EACH ROW WHEN (NEW.run = 'deferred') EXECUTE FUNCTION refuse()
 
 def node(*arguments: str) -> None:
     command = ["node", "--test-reporter=spec", *arguments]
-    subprocess.run(command, cwd=APP, check=True, timeout=TIMEOUT)
+    env = os.environ | {"VECTORS": str(HERE / "vectors")}
+    subprocess.run(command, cwd=APP, env=env, check=True, timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize("kind", LIBRARIES)
@@ -49,6 +52,43 @@ def test_steps(databases: Servers) -> None:
             provider.shutdown()
 
 
+def test_default_settings_work_behind_pgbouncer(databases: Servers) -> None:
+    url = databases.create("postgresql")
+    query(url, "CREATE TABLE payments (id text, run text)")
+    names = LIBRARIES["postgresql"] if EXHAUSTIVE else ["pg", "postgres", "postgres3"]
+    node("pooler-checks.js", databases.pooler(url), *names)
+
+
+def test_servers_and_frameworks(databases: Servers, cluster: Cluster) -> None:
+    node("server-checks.js", databases.create("postgresql"), cluster.endpoints[0])
+
+
+def test_temporary_failures_and_stored_errors(databases: Servers) -> None:
+    node("failure-checks.js", databases.create("postgresql"))
+
+
+def test_a_payment_takes_ten_round_trips_or_eight_as_one_transaction(
+    databases: Servers, control: Control
+) -> None:
+    database = create_database(databases, "typescript")
+    three_steps = [("transaction", "reserve"), CHARGE, SAVE]
+    writes = ["INSERT INTO payments VALUES ('', '')"] * 2
+    single = [(*SAVE, {"sql": writes, "calls": [(*CHARGE, {"payload": 1200})]})]
+    with (
+        closing(Relay()) as relay,
+        closing(Application("typescript", relay.in_front_of(database), control)) as app,
+    ):
+
+        def count(steps: object) -> int:
+            request = RequiredRequest(app, control).repin()
+            before = relay.round_trips
+            assert request.send(steps=steps) == request.marked("complete")
+            return relay.round_trips - before
+
+        # The first payment may open a connection.
+        assert [min(count(steps), count(steps)) for steps in (three_steps, single)] == [10, 8]
+
+
 def test_prepared_statements(url: str) -> None:
     node("prepared-checks.js", url)
 
@@ -67,13 +107,14 @@ def test_the_express_example_survives_its_crashes() -> None:
     env = os.environ | {"PYTHONPATH": str(EXAMPLES / "payments")}
     output = subprocess.check_output([*demo, env["ONCEGATE_BINARY"]], env=env, text=True)
     counts = re.findall(r"Charges: (\d+). Rows: (\d+). Refunds: (\d+)", output)
-    assert counts == [("1", "1", "0"), ("1", "1", "0"), ("1", "0", "1")]
+    assert counts == [("1", "1", "0")] * 3 + [("1", "0", "1")]
 
 
 def test_the_readme_shows_the_code_of_the_example() -> None:
     readme = (HERE.parent / "typescript/README.md").read_text()
     blocks = re.findall(r"```ts\n(.*?)```", readme.partition("## Journal")[2], re.DOTALL)
-    source = (EXAMPLES / "express/app.ts").read_text()
+    names = ["app.ts", "nest-interceptors.ts", "checkout.ts"]
+    source = "".join((APP / name).read_text() for name in names)
     assert blocks and [it for it in "\n".join(blocks).split("\n\n") if it not in source] == []
 
 

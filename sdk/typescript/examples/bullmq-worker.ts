@@ -8,10 +8,11 @@ import {
   IndeterminateError,
   InProgressError,
   KeyReusedError,
-  NothingSent,
   NotReplayableError,
   UnavailableError,
 } from "oncegate";
+import { Journal } from "oncegate/journal";
+import pg from "pg";
 
 interface Transfer {
   id: number;
@@ -20,26 +21,32 @@ interface Transfer {
 
 const { ONCEGATE_URLS = "", ONCEGATE_API_KEY = "", PROVIDER_URL = "", REDIS_URL } = process.env;
 const client = new Client(ONCEGATE_URLS.split(","), { apiKey: ONCEGATE_API_KEY });
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on("error", console.error);
+const journal = new Journal(pool);
+await journal.createTables();
 
-async function transfer(amount: number, signal: AbortSignal): Promise<string> {
-  const body = JSON.stringify({ amount });
-  const response = await fetch(PROVIDER_URL, { method: "POST", body, signal, redirect: "error" });
+/** The provider deduplicates by the key, so the call can be repeated after any other error. */
+async function transfer(amount: number, key: string, signal: AbortSignal): Promise<string> {
+  const response = await fetch(PROVIDER_URL, {
+    method: "POST",
+    headers: { "Idempotency-Key": key },
+    body: JSON.stringify({ amount }),
+    signal,
+    redirect: "error",
+  });
   if (response.status === 402) throw new FinalError(await response.text(), { type: "Declined" });
-  if (response.status === 429) throw new NothingSent("rate limited");
   if (!response.ok) throw new Error(`the provider responded with ${response.status}`);
   return response.text();
-}
-
-/** Unlike a timeout or a reset connection, this proves that no money moved. */
-function isRefused(error: unknown): boolean {
-  return (error as { cause?: { code?: string } }).cause?.code === "ECONNREFUSED";
 }
 
 async function handle(job: Job<Transfer>, token?: string): Promise<string | null> {
   const { id, amount } = job.data;
   try {
-    const work = (grant: Grant): Promise<string> => transfer(amount, grant.signal);
-    return await client.run("transfers", id, { amount }, work, { releaseOn: isRefused });
+    const work = async (grant: Grant): Promise<string> => {
+      const attempt = await journal.begin(grant);
+      return attempt.call("transfer", (key) => transfer(amount, key, grant.signal));
+    };
+    return await client.run("transfers", id, { amount }, work, { journal });
   } catch (error) {
     if (error instanceof NotReplayableError) return null;
     if (error instanceof InProgressError || error instanceof UnavailableError) {
@@ -50,10 +57,17 @@ async function handle(job: Job<Transfer>, token?: string): Promise<string | null
     if ([FinalError, KeyReusedError, IndeterminateError].some((kind) => error instanceof kind)) {
       throw new UnrecoverableError((error as Error).message);
     }
-    // Another attempt is always safe: if the work may have run, it is indeterminate.
+    // Another attempt is always safe, because it continues the journal.
     throw error;
   }
 }
 
 const worker = new Worker("transfers", handle, { connection: { url: REDIS_URL }, concurrency: 8 });
-process.once("SIGTERM", () => void worker.close().then(() => client.close()));
+
+async function drain(): Promise<void> {
+  await worker.close(); // This waits for the running jobs.
+  await client.close();
+  await pool.end();
+}
+
+process.once("SIGTERM", () => void drain());

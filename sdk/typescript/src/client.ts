@@ -12,6 +12,7 @@ import type { Grant } from "./lease.js";
 import { Pacer } from "./pacer.js";
 import { drain, type Protocol } from "./protocol.js";
 import { Recovery } from "./recovery.js";
+import { declaredOnce } from "./scope.js";
 import { BATCH_ITEMS_MAX, batched, direct } from "./transport.js";
 
 export interface ClientOptions {
@@ -155,8 +156,9 @@ export class Client {
     const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
     while (outcomes.length < items.length) {
       const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
+      const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
       const runs = chunk.map(({ key, payload }) =>
-        runJob(protocol, operation, key, payload, (grant) => work(grant, payload), options),
+        runJob(protocol, operation, key, payload, (grant) => work(grant, payload), shared),
       );
       outcomes.push(...(await Promise.allSettled(runs)));
     }

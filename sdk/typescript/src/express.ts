@@ -14,8 +14,19 @@ import {
   UnavailableError,
   UNSENT_RESPONSE,
 } from "./errors.js";
-import { JOURNAL, type Lease } from "./lease.js";
+import type { Lease } from "./lease.js";
 import { type Protocol, withLease } from "./protocol.js";
+import { Routes } from "./routes.js";
+import {
+  ambient,
+  checkDeclared,
+  declare,
+  type DeclaredJournal,
+  JOURNAL,
+  NOT_BEGUN,
+  scopeOf,
+  seal,
+} from "./scope.js";
 
 type Caller = string | number | null | undefined;
 
@@ -25,6 +36,10 @@ export interface IdempotencyOptions {
    * not reach later handlers, so it must rely only on verified credentials.
    */
   caller: (req: Request, res: Response) => Caller | Promise<Caller>;
+  /** The journal of the handlers of `routes`. `journal = "required"` needs both. */
+  journal?: DeclaredJournal;
+  /** Whole paths, such as `"POST /api/orders/{id}/pay"`, whose handlers begin an attempt. */
+  routes?: readonly string[];
 }
 
 interface Rendered {
@@ -45,13 +60,20 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   if (typeof options?.caller !== "function") {
     throw new TypeError("idempotency() needs a caller function that names the authenticated user");
   }
+  const { caller, journal } = options;
+  checkDeclared(journal);
+  if (options.routes && !journal) throw new TypeError("routes needs the option journal");
+  const routes = journal && new Routes(options.routes);
+
   const protocol: Protocol = { ...client.protocol, prefix: "/http" };
   return (req, res, next) => {
     delete req.headers["idempotency-fence"];
     delete req.headers["idempotency-attempt"];
     delete req.headers[JOURNAL];
+    scopeOf(res).header = undefined;
     if (["POST", "PATCH"].includes(req.method)) {
-      protect(protocol, options, req, res, next).catch(next);
+      const declared = routes?.has(req.method, req.originalUrl) ? journal : undefined;
+      protect(protocol, { caller, journal: declared }, req, res, next).catch(next);
       return;
     }
     if (["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers) {
@@ -74,7 +96,7 @@ export function releaseUnsent(error: unknown, _: Request, res: Response, next: N
 
 async function protect(
   protocol: Protocol,
-  { caller }: IdempotencyOptions,
+  { caller, journal }: IdempotencyOptions,
   req: Request,
   res: Response,
   next: NextFunction,
@@ -87,7 +109,8 @@ async function protect(
     target: req.originalUrl,
   };
   const { headers, body } = await peekRequest(req);
-  const content = JSON.stringify({ headers, body_base64: encode(body) });
+  const journal_database = journal && (await declare(journal));
+  const content = JSON.stringify({ headers, body_base64: encode(body), journal_database });
   const tag = createHash("sha256")
     .update(req.get("idempotency-key") ?? body)
     .digest("base64");
@@ -104,8 +127,14 @@ async function protect(
   if ("result" in done) return;
   if (done.other.state === "respond") return respond(res, done.other.response);
   setHeaders(res, done.other.headers);
-  if (done.other.journal) req.headers[JOURNAL] = done.other.journal;
-  next();
+  proceed(req, res, next, done.other.journal);
+}
+
+/** Calls the handlers with the journal header that the cluster has sent. */
+function proceed(req: Request, res: Response, next: NextFunction, header?: string): void {
+  if (!header) return next();
+  req.headers[JOURNAL] = header;
+  ambient.enter(Object.assign(scopeOf(res), { header }), next);
 }
 
 /** Runs the handlers and withholds their response until it is durable. */
@@ -118,11 +147,12 @@ async function execute(
   // Node.js discards the unread body when the client disconnects.
   if (!req.socket.readable) return lease.release();
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));
-  if (lease.grant.journal) req.headers[JOURNAL] = lease.grant.journal;
   res.locals.grant = lease.grant;
   const held = holdResponse(res, lease.grant.signal);
-  next();
+  proceed(req, res, next, lease.grant.journal);
   const own = await held.response;
+  const isNotBegun = seal(scopeOf(res)) && !res.hasHeader(JOURNAL);
+
   // After an attempt has begun, only its journal knows whether anything was sent.
   const isUnsent = res.getHeader("idempotency-outcome") === RETRYABLE && !res.hasHeader(JOURNAL);
   if (own?.status === 503 && isUnsent) {
@@ -131,7 +161,7 @@ async function execute(
   }
   const response = own && {
     status: own.status,
-    headers: own.headers,
+    headers: isNotBegun ? [...own.headers, [JOURNAL, NOT_BEGUN]] : own.headers,
     body_base64: encode(own.body),
   };
   const decision = await lease

@@ -2,6 +2,7 @@
 
 import { FinalError, isConsumed, NothingSent } from "./errors.js";
 import { jsonForm, toBase64 } from "./json.js";
+import { redact } from "./redaction.js";
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
@@ -72,8 +73,8 @@ export function responses(error: unknown): object[] {
   const type = error instanceof FinalError ? String(error.type) : (classes[0] ?? "Error");
   const details =
     error instanceof FinalError
-      ? { data: orNull(error.data), attributes: Object.fromEntries(own.filter(isAttribute)) }
-      : { data: Object.fromEntries(own) };
+      ? { data: orNull(error.data), attributes: redact(error, own.filter(isAttribute)) }
+      : { data: redact(Object(error) as object, own) };
   const short = { message: [...message].slice(0, SHORT_MESSAGE).join(""), data: null };
   return [{ message, ...details }, short].map((rest) => {
     const body_base64 = toBase64(`${MARKER}${JSON.stringify({ type, ...rest, classes })}\n`);

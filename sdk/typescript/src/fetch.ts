@@ -7,8 +7,16 @@ export interface FetchOptions {
   attemptTimeoutMs?: number;
   /** The header that carries the key. The default is `Idempotency-Key`. */
   header?: string;
-  /** Makes the key of a call that has none. The default is 128 random bits in hexadecimal. */
+  /**
+   * Makes the key of a call that has none. The default is 128 random bits in hexadecimal. Inside a
+   * journal's step, the key is derived from the step instead, unless this always returns one key.
+   */
   newKey?: () => string;
+  /**
+   * Renews the caller's credential after a 401, and returns any headers that carry it. The request
+   * is then sent again under its key. This is called at most once, and only if that is safe.
+   */
+  refresh?: () => Promise<RequestInit["headers"] | void>;
   /** Sends each attempt. The default is the global `fetch`. */
   fetch?: typeof fetch;
 }
@@ -30,6 +38,7 @@ export class OutcomeUnknownError extends Error {
 
 type Input = Parameters<typeof fetch>[0];
 type Send = (signal: AbortSignal) => Promise<Response>;
+type Renew = () => Promise<void>;
 
 /** What one attempt shows. A refusal says nothing about the other attempts. */
 interface Verdict {
@@ -39,6 +48,7 @@ interface Verdict {
 
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
+const SIGN_IN = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)\b|[?&](redirect_uri|SAMLRequest)=/i;
 const TIMER_MAX_MS = 2 ** 31 - 1;
 const UNRESOLVED_MAX = 10_000;
 const IS_BROWSER = "document" in globalThis || "importScripts" in globalThis;
@@ -54,22 +64,45 @@ const clones = new WeakMap<Response, Response>();
  */
 export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
   const { deadlineMs = 120_000, attemptTimeoutMs = 40_000, header = "Idempotency-Key" } = options;
-  const { fetch: send = fetch, newKey = randomKey } = options;
+  const { fetch: send = fetch, newKey = randomKey, refresh } = options;
   if (!(deadlineMs > 0 && attemptTimeoutMs > 0)) {
     throw new RangeError("deadlineMs and attemptTimeoutMs must be positive");
   }
   return async (input, init) => {
     const given = input instanceof Request ? input : undefined;
-    if (!/^(POST|PATCH)$/i.test(init?.method ?? given?.method ?? "")) return send(input, init);
+    const method = (init?.method ?? given?.method ?? "").toUpperCase();
+    if (method !== "POST" && method !== "PATCH") return send(input, init);
+
+    // This precedes any await, so that every attempt numbers its requests in the same order.
+    const ownKey =
+      new Headers(init?.headers ?? given?.headers).get(header) ??
+      keyInStep(method, input instanceof Request ? input.url : String(input), newKey);
+
     const signal = init?.signal === undefined ? given?.signal : init.signal;
     const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal);
     const { url, headers, ...rest } = await call.within(deadlineMs, () => freeze(input, init));
-    const ownKey = headers.get(header);
     const key = ownKey ?? newKey();
     headers.set(header, key);
     const resend: Send = (signal) => send(given ?? url, { ...rest, headers, signal });
-    return call.run(resend, key, ownKey !== null);
+    const renew = async (): Promise<void> => {
+      const renewed = new Headers((await refresh?.()) ?? {});
+      renewed.forEach((value, name) => headers.set(name, value));
+      headers.set(header, key);
+    };
+    return call.run(resend, key, ownKey !== undefined, refresh && renew);
   };
+}
+
+/** Returns a key that is the same in every attempt, if the caller is the work of a step. */
+function keyInStep(method: string, url: string, newKey: () => string): string | undefined {
+  type Derive = (method: string, url: string) => string | undefined;
+  const derive = Reflect.get(globalThis, Symbol.for("oncegate.requestKey")) as Derive | undefined;
+  const derived = derive?.(method, url);
+  if (derived === undefined) return undefined;
+
+  // `newKey: () => key` names a key as explicitly as the header does.
+  const chosen = newKey();
+  return chosen === newKey() ? chosen : derived;
 }
 
 /** Encodes the body once, because a stream can be read only once and a form's boundary varies. */
@@ -96,7 +129,7 @@ class Call {
     private readonly signal?: AbortSignal | null,
   ) {}
 
-  async run(send: Send, key: string, isOwnKey: boolean): Promise<Response> {
+  async run(send: Send, key: string, isOwnKey: boolean, renew?: Renew): Promise<Response> {
     let mayHaveRun = false;
     let response: Response | undefined;
     let cause: unknown;
@@ -116,6 +149,23 @@ class Call {
         return response;
       }
       mayHaveRun ||= verdict.kind === "unknown" || unresolved.has(key);
+
+      // Unless oncegate verifies callers, it may take a new credential for another one's, and
+      // execute the key again.
+      const isUnused = !mayHaveRun && !isOwnKey;
+      if (renew && verdict !== LOST && response?.status === 401) {
+        if (!isUnused && !isUnauthenticated(response)) break;
+        try {
+          await this.within(this.deadline - performance.now(), renew);
+        } catch (error) {
+          if (!mayHaveRun) throw error;
+          cause = error;
+          break;
+        }
+        renew = undefined;
+        continue;
+      }
+
       if (!verdict.isRetryable || performance.now() + pauseMs >= this.deadline) break;
       await this.within(pauseMs, () => new Promise(() => {})).catch(() => {});
       if (this.signal?.aborted) break;
@@ -168,9 +218,19 @@ class Call {
   }
 }
 
-function classify({ status, headers, redirected }: Response): Verdict {
+function classify({ status, headers, redirected, url }: Response): Verdict {
   const problem = headers.get("idempotency-problem")?.split(/; */);
   const isStored = headers.has("idempotent-replayed") || headers.has("idempotency-expires");
+
+  if (!problem && !isStored && status < 400) {
+    // A redirect that oncegate has not stored says nothing about the other attempts.
+    if (status >= 300) return { kind: "refusal", isRetryable: false };
+
+    // A followed one hides its headers, so only the address tells a sign-in page from a receipt.
+    const isPage = redirected && /^text\/html/i.test(headers.get("content-type") ?? "");
+    if (isPage && SIGN_IN.test(url)) return { kind: "unknown", isRetryable: false };
+  }
+
   if (problem ? problem.includes("executed=yes") : isStored || status < 400) {
     return { kind: "outcome", isRetryable: false };
   }
@@ -182,6 +242,11 @@ function classify({ status, headers, redirected }: Response): Verdict {
   const mayHideAnAttempt =
     redirected || (IS_BROWSER && (isRetryable || (problem && [401, 403].includes(status))));
   return { kind: isRefused && !mayHideAnAttempt ? "refusal" : "unknown", isRetryable };
+}
+
+/** Whether oncegate itself has checked the credential. */
+function isUnauthenticated({ headers }: Response): boolean {
+  return /^unauthenticated\b/.test(headers.get("idempotency-problem") ?? "");
 }
 
 function retryAfterMs({ headers }: Response): number {

@@ -10,9 +10,19 @@ import {
 import { checkPolicy, classify, MARKER, type Policy, rebuild, responses } from "./failures.js";
 import { fromBase64, jsonForm } from "./json.js";
 import { type Key, spellings } from "./keys.js";
-import { type AttemptSlot, attemptSlots, type Grant, type Lease } from "./lease.js";
+import type { Grant, Lease } from "./lease.js";
 import { stringify } from "./payload.js";
 import { type Protocol, withLease } from "./protocol.js";
+import {
+  ambient,
+  checkDeclared,
+  declare,
+  type DeclaredJournal,
+  jobScopes,
+  NOT_BEGUN,
+  type Scope,
+  seal,
+} from "./scope.js";
 
 /** Durations are milliseconds, or text such as "2m". They override the operation's settings. */
 export interface RunOptions extends Policy {
@@ -20,6 +30,8 @@ export interface RunOptions extends Policy {
   retention?: number | string;
   onUnknown?: "fail_closed";
   subAccount?: string[];
+  /** The journal in which the work begins its attempt. `journal = "required"` needs it. */
+  journal?: DeclaredJournal;
 }
 
 /** Converts results. The first caller, like a replay, gets the result of `decode`. */
@@ -61,17 +73,22 @@ export async function runJob(
   options: JobOptions,
 ): Promise<Outcome<unknown>> {
   checkPolicy(options);
+  checkDeclared(options.journal);
   const { serializer = UNCHANGED } = options;
   if (typeof serializer.encode !== "function" || typeof serializer.decode !== "function") {
     throw new TypeError("a serializer needs the methods encode and decode");
   }
-  const content = stringify({
+  let content = stringify({
     payload: payload ?? null,
     lease: duration(options.lease),
     retention: duration(options.retention),
     on_unknown: options.onUnknown,
   });
   if (content === "{}") throw new TypeError("the payload has no JSON form");
+  if (options.journal) {
+    const database = JSON.stringify(await declare(options.journal));
+    content = `{"journal_database":${database},${content.slice(1)}`;
+  }
   // The work's errors are settled, so that they cannot be mistaken for errors of the claim.
   const claim = (key: Key): Promise<Done> =>
     withLease(
@@ -121,25 +138,25 @@ async function runWork(
   work: (grant: Grant) => unknown,
   policy: Policy,
 ): Promise<unknown> {
-  const slot: AttemptSlot = {};
-  attemptSlots.set(lease.grant, slot);
+  const scope: Scope = { header: lease.grant.journal };
+  jobScopes.set(lease.grant, scope);
   let outcome: unknown;
   let effect: "result" | ReturnType<typeof classify> = "result";
   try {
-    outcome = await work(lease.grant);
+    outcome = await ambient.enter(scope, () => work(lease.grant));
   } catch (error) {
     [outcome, effect] = [error, classify(error, policy)];
   }
-  attemptSlots.delete(lease.grant);
+  jobScopes.delete(lease.grant);
   const isKnown = effect === "result" || effect === "final";
-  const ending = slot.attempt?.end(isKnown ? 200 : 500, effect === "final", outcome);
+  const ending = scope.attempt?.end(isKnown ? 200 : 500, effect === "final", outcome);
   const { marker, failure } = ending ? await ending : {};
-  lease.marker = marker;
+  lease.marker = seal(scope) ? NOT_BEGUN : marker;
   if (isKnown && failure) [outcome, effect] = [failure, "unknown"];
   if (effect === "result") return outcome;
   if (effect === "final") await store(lease, responses(outcome), outcome);
   // Once an attempt has begun, another of its steps may have had an effect.
-  else await (effect === "release" && !slot.attempt ? lease.release() : lease.reportUnknown());
+  else await (effect === "release" && !scope.attempt ? lease.release() : lease.reportUnknown());
   throw outcome;
 }
 

@@ -2,38 +2,52 @@
 
 import type { ServerResponse } from "node:http";
 
-import { holdResponse } from "./buffering.js";
 import type { ErrorClass } from "./failures.js";
 import type { Adapter } from "./journal/adapter.js";
-import { type Connection, pgAdapter, type Pool } from "./journal/adapters/drivers.js";
+import { type Connection, pgAdapter, type Pool } from "./journal/adapters/pg.js";
+import { findAttempt, noteIfUntracked } from "./journal/ambient.js";
 import { Attempt, type Settings } from "./journal/attempt.js";
+import { currentScope, marksNotBegun } from "./journal/context.js";
 import { Database, type Loaded, type StepKind } from "./journal/database.js";
-import { JournalError } from "./journal/errors.js";
-import { checkRules } from "./journal/final.js";
+import { JournalError, warn } from "./journal/errors.js";
 import { identify, providerKey } from "./journal/header.js";
+import { mark } from "./journal/server.js";
 import * as sql from "./journal/statements.js";
+import { checkRules } from "./journal/step.js";
 import { createTables } from "./journal/tables.js";
 import { encodeResult } from "./journal/values.js";
 import type { Json } from "./json.js";
-import { attemptSlots, type Grant, JOURNAL } from "./lease.js";
+import type { Grant } from "./lease.js";
+import { isRequired, jobScopes, JOURNAL, type Scope, scopeOf } from "./scope.js";
 
 export type { Adapter, Attempt, Connection, Pool };
-export { mysql2Adapter, postgresAdapter } from "./journal/adapters/drivers.js";
 export { drizzleAdapter } from "./journal/adapters/drizzle.js";
 export { knexAdapter } from "./journal/adapters/knex.js";
+export { mysql2Adapter } from "./journal/adapters/mysql2.js";
+export { postgresAdapter } from "./journal/adapters/postgres.js";
 export { prismaAdapter } from "./journal/adapters/prisma.js";
 export { typeormAdapter } from "./journal/adapters/typeorm.js";
-export type { CallOptions } from "./journal/attempt.js";
 export { type Dialect, schema } from "./journal/dialect.js";
 export { BlockedError, JournalError, SupersededError } from "./journal/errors.js";
-export type { StepOptions } from "./journal/final.js";
+export { type ServerOptions, withJournal } from "./journal/server.js";
 export { isConstraintViolation } from "./journal/sqlstate.js";
 export { SCHEMA } from "./journal/statements.js";
+export type {
+  CallOnceOptions,
+  CallOptions,
+  StepOptions,
+  TransactionOptions,
+} from "./journal/step.js";
 
 export interface JournalOptions {
   /**
+   * A second pool or adapter for the same database, which transactions `withCalls` need. It records
+   * their calls while they hold the first pool's connections. A few connections are enough.
+   */
+  callPool?: Pool<unknown> | Adapter<unknown>;
+  /**
    * How long a transaction step may pause between statements before the database ends it, so that
-   * another attempt can take over; 10 s by default.
+   * another attempt can take over; 10 s by default. A step with calls gets at least two minutes.
    */
   idleTimeoutMs?: number;
   /** How long a statement waits for a pool that makes no progress at all; 5 s by default. */
@@ -53,7 +67,7 @@ export interface JournalRecord {
   /** In the order in which they started. Without `result` or `error`, the outcome is unknown. */
   steps: {
     name: string;
-    kind: StepKind;
+    kind: Exclude<StepKind, "read">;
     ageMs: number;
     providerKey?: string;
     result?: Json;
@@ -61,7 +75,14 @@ export interface JournalRecord {
   }[];
 }
 
-const begun = new WeakSet<ServerResponse>();
+/**
+ * Returns the attempt of the request or job in which the caller runs. It throws if that has a
+ * journal but has not begun. Anywhere else, it returns an attempt that records nothing, and whose
+ * transactions use `journal`. An HTTP server needs `withJournal` or the idempotency middleware.
+ */
+export function currentAttempt<C = unknown>(journal?: Journal<C>): Attempt<C> {
+  return findAttempt<C>() ?? journal?.unrecorded() ?? new Attempt({});
+}
 
 /**
  * Records a handler's steps, so that its request can run again after a crash without repeating an
@@ -70,7 +91,7 @@ const begun = new WeakSet<ServerResponse>();
  */
 export class Journal<C = Connection> {
   readonly #database: Database<C>;
-  readonly #settings: Settings;
+  readonly #settings: Settings<C>;
 
   /** Takes a `Pool` of `pg`, or an adapter such as `prismaAdapter(prisma)`. */
   constructor(source: Pool<C> | Adapter<C>, options: JournalOptions = {}) {
@@ -82,7 +103,14 @@ export class Journal<C = Connection> {
     }
     checkRules({ errorClasses });
     this.#database = new Database(adapterOf(source), idleTimeoutMs, poolTimeoutMs);
-    this.#settings = { errorClasses, reportDetails: options.reportDetails === true };
+
+    const { callPool, reportDetails } = options;
+    const callDatabase =
+      callPool && new Database(adapterOf(callPool), idleTimeoutMs, poolTimeoutMs);
+    if (callDatabase && (callPool === source || callDatabase.dialect !== this.#database.dialect)) {
+      throw new TypeError("callPool must be a second pool for the journal's database");
+    }
+    this.#settings = { database: this.#database, callDatabase, errorClasses, reportDetails };
   }
 
   /**
@@ -92,11 +120,11 @@ export class Journal<C = Connection> {
    */
   async begin(target: ServerResponse | Grant): Promise<Attempt<C>> {
     if ("req" in target) return this.#beginResponse(target);
-    const slot = attemptSlots.get(target);
-    if (!slot || slot.attempt) {
+    const scope = jobScopes.get(target);
+    if (!scope || scope.attempt) {
       throw new JournalError("begin takes a response or the grant of running work, and only once");
     }
-    return (slot.attempt = this.#attempt(target.journal)).begin();
+    return this.#attempt(scope, target.journal).begin();
   }
 
   /**
@@ -104,14 +132,32 @@ export class Journal<C = Connection> {
    * Node.js responses. Every response then needs the header that `finish` returns, or the
    * `marker` of the error that this throws.
    */
-  beginHeader(header: string | null | undefined): Promise<Attempt<C>> {
-    const attempt = this.#attempt(header ?? undefined);
+  async beginHeader(header: string | null | undefined): Promise<Attempt<C>> {
+    const value = header ?? undefined;
+    const current = currentScope();
+    const scope = value !== undefined && current?.header === value ? current : undefined;
+    // Otherwise, an error page could say that this attempt has not begun.
+    if (!scope && isRequired(value) && marksNotBegun()) {
+      throw new JournalError("beginHeader must run in its request's asynchronous context");
+    }
+
+    const attempt = this.#attempt(scope ?? {}, value);
     return attempt.begin().catch(async (error: JournalError) => {
       throw Object.assign(error, { marker: await attempt.finish(500) });
     });
   }
 
-  /** Creates the tables, or adds the columns that they lack. Replicas may call it together. */
+  /** @internal */
+  unrecorded(): Attempt<C> {
+    return new Attempt(this.#settings);
+  }
+
+  /** Returns the identity to which a required journal's requests are pinned. */
+  databaseId(): Promise<string> {
+    return this.#database.identify();
+  }
+
+  /** Creates the tables and columns that are missing. Replicas may call it together. */
   createTables(): Promise<void> {
     return createTables(this.#database);
   }
@@ -133,7 +179,7 @@ export class Journal<C = Connection> {
     if (!found) return undefined;
     const steps = [...found.steps].map(([name, { kind, ageMs, result, error, sentKey }]) => ({
       name,
-      kind,
+      kind: kind === "read" ? "transaction" : kind,
       ageMs,
       providerKey: kind === "call" ? providerKey(key, found.began, name) : sentKey,
       result: result === null ? undefined : (JSON.parse(result) as Json),
@@ -150,7 +196,8 @@ export class Journal<C = Connection> {
     const isHeader = request.startsWith('"');
     const values = isHeader ? identify(request) : await this.#existing(request);
     for (const statement of isHeader ? [sql.CREATE, sql.REPLACE, sql.CLOSE] : [sql.CLOSE]) {
-      await this.#database.count(statement, values);
+      // An operator can close a journal after a failover too.
+      await this.#database.count(statement, { ...values, pin: undefined });
     }
   }
 
@@ -161,7 +208,8 @@ export class Journal<C = Connection> {
 
   /** Records the result of a blocked step that took effect. The journal must be closed. */
   async resolve(request: string, step: string, result: unknown): Promise<void> {
-    await this.#repair(request, sql.RECORD, step, encodeResult(result, step));
+    const text = encodeResult(result, step, (_, warning) => warn(warning));
+    await this.#repair(request, sql.RECORD, step, text);
   }
 
   /**
@@ -172,19 +220,28 @@ export class Journal<C = Connection> {
     await this.#repair(request, sql.DISCARD, step);
   }
 
-  #attempt(header?: string): Attempt<C> {
-    return new Attempt(this.#database, this.#settings, header);
+  #attempt(scope: Scope, header?: string): Attempt<C> {
+    if (scope.isSealed) throw new JournalError("the request already has a response");
+    const attempt = new Attempt(this.#settings, header);
+    scope.attempt = attempt;
+    return attempt;
   }
 
   #beginResponse(res: ServerResponse): Promise<Attempt<C>> {
-    if (res.headersSent || begun.has(res)) {
+    const scope = scopeOf(res);
+    if (res.headersSent || scope.attempt) {
       throw new JournalError("the request already has an attempt or a response");
     }
-    begun.add(res);
-    const header = res.req.headers[JOURNAL]?.toString();
-    const attempt = this.#attempt(header);
-    if (header !== undefined) mark(res, attempt).catch((error: Error) => res.destroy(error));
-    else res.once?.("finish", () => attempt.review(res.statusCode));
+
+    // Middleware that removes the header must not switch a required journal off.
+    const header = isRequired(scope.header) ? scope.header : res.req.headers[JOURNAL]?.toString();
+    const attempt = this.#attempt(scope, header);
+    if (header === undefined) {
+      res.once?.("finish", () => attempt.review(res.statusCode));
+    } else {
+      const marked = mark(res, attempt).catch((error: Error) => res.destroy(error));
+      noteIfUntracked(scope, marked);
+    }
     return attempt.begin();
   }
 
@@ -214,13 +271,4 @@ function adapterOf<C>(source: Pool<C> | Adapter<C>): Adapter<C> {
 
 function keyOf(request: string): string {
   return request.startsWith('"') ? identify(request).key : request;
-}
-
-/** Withholds the response, whether a handler or an error page writes it, to add the marker. */
-async function mark(res: ServerResponse, attempt: Pick<Attempt, "finish">): Promise<void> {
-  const held = holdResponse(res);
-  const { status = 500, headers = [] } = (await held.response) ?? {};
-  const isUndecided = /^\s*(retryable|unknown)/i.test(String(res.getHeader("idempotency-outcome")));
-  const marker = (await attempt.finish(isUndecided ? 500 : status)) ?? "incomplete";
-  held.forward([...headers.filter(([name]) => name !== JOURNAL), [JOURNAL, marker]]);
 }

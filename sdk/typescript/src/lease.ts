@@ -19,21 +19,6 @@ export interface Grant {
   readonly journal?: string;
 }
 
-export const JOURNAL = "idempotency-journal";
-
-/** An attempt's marker, and the reason if that is not `complete`. Both need a journal. */
-export interface Ending {
-  marker?: string;
-  failure?: Error;
-}
-
-export interface AttemptSlot {
-  attempt?: { end(status: number, isRejection?: boolean, thrown?: unknown): Promise<Ending> };
-}
-
-/** Where running work leaves the attempt that it began, for the client to finish. */
-export const attemptSlots = new WeakMap<Grant, AttemptSlot>();
-
 interface Time {
   monotonic: number;
   wall: number;

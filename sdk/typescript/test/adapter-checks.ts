@@ -23,7 +23,8 @@ async function rowsOf({ id }: { id: string }): Promise<number> {
 }
 
 function begin(it: Library, header = newHeader(), options = {}): Promise<Attempt<unknown>> {
-  return new Journal(it.source, { poolTimeoutMs: 60_000, ...options }).beginHeader(header);
+  const defaults = { poolTimeoutMs: 60_000, callPool: observer.source };
+  return new Journal(it.source, { ...defaults, ...options }).beginHeader(header);
 }
 
 async function violationIsFinal(it: Library): Promise<void> {
@@ -152,10 +153,105 @@ async function moreRequestsThanConnectionsFinish(it: Library): Promise<void> {
   };
   await Promise.all(Array.from({ length: 2 * POOL_SIZE }, pay));
   assert.equal(await rowsOf({ id }), 2 * POOL_SIZE);
-  if (!isMysql) return;
-  const limit = "SELECT 1 FROM DUAL WHERE @@SESSION.wait_timeout <> @@GLOBAL.wait_timeout";
-  assert.equal((await (it.source as oncegate.Adapter<unknown>).query(limit, [])).rows.length, 0);
 }
+
+/** Each victim has two more writes: one that is queued already, and one that it sends later. */
+async function deadlockCommitsNothing(library: Library): Promise<void> {
+  for (const join of ["all", "allSettled"]) {
+    const accounts = [newRow(), newRow()];
+    for (const account of accounts) await library.insert(library.root, account);
+    const locked = [gate(), gate()];
+
+    const transfer = async (from: number): Promise<boolean> => {
+      const { id } = newRow();
+      const header = newHeader();
+      let late: Promise<unknown> | undefined;
+      const work = async (db: unknown): Promise<void> => {
+        const lock = async ({ run }: { run: string }): Promise<unknown> =>
+          library.raw(db, `UPDATE payments SET id = 'locked' WHERE run = '${run}'`);
+        const book = async (): Promise<unknown> => library.insert(db, { id, run: randomUUID() });
+        await lock(accounts[from]);
+        locked[from].open();
+        await locked[1 - from].opened;
+
+        const writes = [lock(accounts[1 - from]), book()];
+        late = Promise.allSettled(writes).then(book);
+        await (join === "all" ? Promise.all([...writes, late]) : late);
+      };
+      const run = async (): Promise<void> => (await begin(library, header)).transaction("t", work);
+
+      const [first] = await Promise.allSettled([run()]);
+      await Promise.allSettled([late]);
+      await run();
+      assert.equal(await rowsOf({ id }), 2);
+      return first.status === "rejected";
+    };
+    assert.deepEqual((await Promise.all([0, 1].map(transfer))).sort(), [false, true]);
+  }
+}
+
+async function rollbackKeepsTheCalls(library: Library): Promise<void> {
+  const header = newHeader();
+  const row = newRow();
+  let charges = 0;
+  const checkout = async (last: string): Promise<unknown> => {
+    const work = async (db: unknown): Promise<void> => {
+      await library.insert(db, row);
+      await oncegate.currentAttempt().callOnce("charge", () => ++charges, { payload: 10n });
+      await library.raw(db, last);
+    };
+    const attempt = await begin(library, header);
+    await attempt.transaction("checkout", work, { withCalls: true });
+    return attempt.finish(201);
+  };
+
+  const duplicate = "INSERT INTO payments VALUES ('', 'taken')";
+  await assert.rejects(checkout(duplicate), isConstraintViolation);
+  await assert.rejects(checkout("COMMIT"), /must not end/);
+  assert.equal(await rowsOf(row), 0);
+  assert.deepEqual([await checkout("SELECT 1"), charges, await rowsOf(row)], ["complete", 1, 1]);
+}
+
+async function isolationIsTheHandlers(library: Library): Promise<void> {
+  const adapter = library.source as oncegate.Adapter<unknown>;
+  for (const isolation of ["read committed", "repeatable read"] as const) {
+    const row = newRow();
+    const count = async (db: unknown): Promise<number> =>
+      (await adapter.query(`SELECT id FROM payments WHERE run = '${row.run}'`, [], db)).rows.length;
+    const hasRead = gate();
+    const inserted = hasRead.opened.then(() => observer.insert(observer.root, row));
+    const work = async (db: unknown): Promise<number> => {
+      await count(db);
+      hasRead.open();
+      await inserted;
+      return count(db);
+    };
+    const seen = await (await begin(library)).transaction("read", work, { isolation });
+    assert.equal(seen, Number(isolation === "read committed"));
+  }
+}
+
+async function prismaTimeoutRollsBack(library: Library): Promise<void> {
+  const row = newRow();
+  const source = oncegate.prismaAdapter(library.root as never, { timeout: 1000 });
+  const stalled = (await begin({ ...library, source })).transaction("save", async (db) => {
+    await library.insert(db, row);
+    await gate().opened;
+  });
+  await assert.rejects(stalled, /timeout of 1000 ms/);
+  assert.equal(await rowsOf(row), 0);
+}
+
+async function sessionsAreRestored(library: Library): Promise<void> {
+  const adapter = library.source as oncegate.Adapter<unknown>;
+  const changed = `
+    SELECT 1 FROM DUAL WHERE @@SESSION.wait_timeout <> @@GLOBAL.wait_timeout
+      OR NOT @@autocommit OR @@transaction_read_only`;
+  const sessions = Array.from({ length: POOL_SIZE }, () => adapter.query(changed, []));
+  assert.deepEqual((await Promise.all(sessions)).flatMap(({ rows }) => rows), []);
+}
+
+const unlessMysql = isMysql ? [] : names;
 
 /** Each check, and the libraries to which it does not apply. */
 const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
@@ -168,6 +264,11 @@ const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
   [starvedPoolFailsAndLosesNoOutcome, []],
   [busyPoolDoesNotFail, []],
   [moreRequestsThanConnectionsFinish, []],
+  [deadlockCommitsNothing, unlessMysql],
+  [rollbackKeepsTheCalls, []],
+  [isolationIsTheHandlers, ["pg"]],
+  [prismaTimeoutRollsBack, names.filter((name) => !isMysql || name !== "prisma")],
+  [sessionsAreRestored, unlessMysql],
 ];
 
 const libraries: Library[] = [];

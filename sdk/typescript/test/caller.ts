@@ -16,13 +16,17 @@ interface Command {
   header?: string;
   /** The call is aborted when this URL responds. */
   abort?: string;
+  /** The credential that the option `refresh` returns. */
+  refreshed?: string;
 }
 
 /** Chromium gets only this function's text, and has its own `wrapper`. */
 async function call(command: Command, library?: typeof fetch): Promise<object> {
   const { url, method, headers, header, deadline = 60, timeout = 60 } = command;
   const options = { header, deadlineMs: deadline * 1000, attemptTimeoutMs: timeout * 1000 };
-  const send = library ?? wrapper.idempotentFetch(options);
+  const authorization = command.refreshed;
+  const refresh = authorization ? async () => ({ authorization }) : undefined;
+  const send = library ?? wrapper.idempotentFetch({ ...options, refresh });
   const [form, file] = [new FormData(), new Blob(["order é"])];
   form.set("invoice", file);
   const bodies = { form, stream: file.stream(), request: form, text: "order é" };

@@ -6,9 +6,9 @@ import type { AddressInfo } from "node:net";
 import { text as readText } from "node:stream/consumers";
 
 import express from "express";
-import { Client, NothingSent } from "oncegate";
+import { Client, type Grant, NothingSent } from "oncegate";
 import { idempotency } from "oncegate/express";
-import { type Attempt, Journal } from "oncegate/journal";
+import { type Attempt, currentAttempt, Journal, withJournal } from "oncegate/journal";
 
 import { open } from "./libraries.js";
 
@@ -18,6 +18,13 @@ interface Step {
   key?: string;
   final?: boolean | "all";
   undo?: Step[];
+  sql?: string[];
+  swallow?: boolean;
+  raw?: boolean;
+  calls?: Step[];
+  payload?: unknown;
+  catch?: boolean;
+  retry?: boolean;
 }
 
 interface Plan {
@@ -29,6 +36,7 @@ interface Plan {
   reject?: number;
   together?: boolean;
   details?: boolean;
+  start_over?: boolean;
 }
 
 interface Command {
@@ -46,8 +54,12 @@ class Declined extends Error {
 
 const { ADAPTER, DATABASE_URL, CONTROL_URL, ONCEGATE_URL, IDLE_SECONDS } = process.env;
 const library = await open(ADAPTER || "pg", String(DATABASE_URL), 20);
-const journal = new Journal(library.source, { idleTimeoutMs: 1000 * Number(IDLE_SECONDS) });
-const detailed = new Journal(library.source, { reportDetails: true });
+const { source: callPool } = await open(ADAPTER || "pg", String(DATABASE_URL), 4);
+const idleTimeoutMs = 1000 * Number(IDLE_SECONDS);
+const journal = new Journal(library.source, { callPool, idleTimeoutMs });
+const detailed = new Journal(library.source, { callPool, reportDetails: true });
+const routes = ["POST /plain/pay", "POST /guarded/pay"];
+const declared = process.env.DECLARE_JOURNAL === "1" ? { journal, routes } : {};
 const client = new Client(String(ONCEGATE_URL), { apiKey: "dev" });
 
 /** `fetch` would take much of the tests' time. */
@@ -60,30 +72,52 @@ async function control<T>(path: string, body: object): Promise<T> {
   return JSON.parse(text) as T;
 }
 
-function perform(id: string, run: string, step: Step, attempt: Attempt<unknown>): Promise<unknown> {
-  const { kind, name, key, final } = step;
-  const finalOn = final === "all" ? () => true : final ? [Declined] : undefined;
-  const effect = async (key?: string): Promise<unknown> => {
-    const result = await control("/effect", { run, name, key });
-    return result === "unrecordable" ? Symbol() : result;
-  };
-  if (kind === "call") return attempt.call(name, effect, { key, finalOn });
-  if (kind === "call_once") return attempt.callOnce(name, effect, { finalOn });
-  const save = async (db: unknown): Promise<unknown> => {
-    await library.insert(db, { id, run });
-    return effect();
-  };
-  return attempt.transaction(name, save, { finalOn });
+async function write(db: unknown, statements: string[], swallow = false): Promise<void> {
+  const sent = statements.map(async (text) => await library.raw(db, text));
+  await (swallow ? Promise.allSettled(sent) : Promise.all(sent));
 }
 
 async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promise<object> {
   const { run } = plan;
   const results: Record<string, unknown> = {};
+
+  async function perform(step: Step, attempt: Attempt<unknown>): Promise<unknown> {
+    const { kind, name, key, final, payload, calls } = step;
+    const finalOn = final === "all" ? () => true : final ? [Declined] : undefined;
+    const effect = async (key?: string): Promise<unknown> => {
+      const call = { run, name, key };
+      if (step.raw) {
+        return fetch(`${CONTROL_URL}/effect`, { method: "POST", body: JSON.stringify(call) });
+      }
+      const result = await control("/effect", call);
+      return result === "unrecordable" ? Symbol() : result;
+    };
+    if (kind !== "transaction") {
+      const result = await (kind === "call"
+        ? attempt.call(name, effect, { key, finalOn, payload })
+        : attempt.callOnce(name, effect, { finalOn, payload }));
+      return step.raw ? (result as Response).status : result;
+    }
+
+    const save = async (db: unknown): Promise<unknown> => {
+      await (step.sql ? write(db, step.sql, step.swallow) : library.insert(db, { id, run }));
+      for (const call of calls ?? []) {
+        await control("/at", { run, point: `before:${call.name}` });
+        const result = perform(call, currentAttempt());
+        results[call.name] = await (call.catch ? result.catch(() => null) : result);
+      }
+      return effect();
+    };
+    const transact = (): Promise<unknown> =>
+      attempt.transaction(name, save, { finalOn, withCalls: calls !== undefined });
+    return step.retry ? transact().catch(transact) : transact();
+  }
+
   async function inOrder(steps: Step[]): Promise<void> {
     for (const step of steps) {
       await control("/at", { run, point: `before:${step.name}` });
       try {
-        results[step.name] = await perform(id, run, step, attempt);
+        results[step.name] = await perform(step, attempt);
       } catch (error) {
         if (step.undo && error instanceof Declined) {
           results[step.name] = { declined: error.code };
@@ -97,15 +131,16 @@ async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promis
   const branches = (plan.together ? plan.steps.map((it) => [it]) : [plan.steps]).map(inOrder);
   await Promise.allSettled(branches);
   await Promise.all(branches);
+  if (plan.start_over) attempt.startOver();
   await control("/at", { run, point: "end" });
   if (plan.throw) throw new Error("planned");
   return results;
 }
 
 const app = express();
-app.use("/guarded", idempotency(client, { caller: () => "alice" }));
+app.use("/guarded", idempotency(client, { caller: () => "alice", ...declared }));
 app.use(express.json());
-app.post(["/plain/pay", "/guarded/pay"], async (req, res) => {
+app.post(["/plain/pay", "/plain/unlisted", "/guarded/pay"], async (req, res) => {
   const { id } = req.body as { id: string };
   const plan = await control<Plan>("/plan", { id });
   if (plan.reject) return void res.sendStatus(plan.reject);
@@ -114,10 +149,9 @@ app.post(["/plain/pay", "/guarded/pay"], async (req, res) => {
 });
 app.post("/worker/pay", async (req, res) => {
   const { id } = req.body as { id: string };
-  const results = await client.run("resumed", id, id, async (grant) =>
-    follow(id, await control<Plan>("/plan", { id }), await journal.begin(grant)),
-  );
-  res.json(results);
+  const work = async (grant: Grant): Promise<object> =>
+    follow(id, await control<Plan>("/plan", { id }), await journal.begin(grant));
+  res.json(await client.run("resumed", id, id, work, { journal: declared.journal }));
 });
 app.post("/admin", async (req, res) => {
   const command = req.body as Command;
@@ -125,6 +159,6 @@ app.post("/admin", async (req, res) => {
 });
 
 await journal.createTables();
-const server = app.listen(0, "127.0.0.1");
+const server = withJournal(app.listen(Number(process.env.PORT ?? 0), "127.0.0.1"), { routes });
 await once(server, "listening");
 console.log(String((server.address() as AddressInfo).port));

@@ -14,6 +14,7 @@ type Row = { id: string; run: string };
 export interface Library<T = unknown> {
   source: journal.Pool<T> | journal.Adapter<T>;
   insert(db: T, row: Row): PromiseLike<unknown>;
+  raw(db: T, text: string): PromiseLike<unknown>;
   /** The client that is outside any transaction. */
   root: unknown;
   /** Holds a connection while `work` runs, as the application would. */
@@ -44,6 +45,7 @@ const pg: Opener = async (url, max) => {
     root,
     insert: (db, { id, run }) =>
       (db satisfies PoolClient).query("INSERT INTO payments VALUES ($1, $2)", [id, run]),
+    raw: (db, text) => db.query(text),
     hold: (work) => root.connect().then((it) => work(it).finally(() => it.release())),
     close: () => root.end(),
   });
@@ -55,6 +57,7 @@ const mysql2: Opener = async (uri, connectionLimit) => {
     root,
     insert: (db, { id, run }) =>
       (db satisfies PoolConnection).execute("INSERT INTO payments VALUES (?, ?)", [id, run]),
+    raw: (db, text) => db.query(text),
     hold: (work) => root.getConnection().then((it) => work(it).finally(() => it.release())),
     close: () => root.end(),
   });
@@ -66,6 +69,7 @@ const postgres: Opener = async (url, max) => {
   return library(journal.postgresAdapter(root), {
     root,
     insert: (sql, row) => (sql satisfies TransactionSql)`INSERT INTO payments ${sql(row)}`,
+    raw: (db, text) => db.unsafe(text),
     hold: (work) => root.begin(work),
     close: () => root.end(),
   });
@@ -76,6 +80,7 @@ const postgres3: Opener = async (url, max) => {
   return library(journal.postgresAdapter(root), {
     root,
     insert: (sql, row) => sql`INSERT INTO payments ${sql(row)}`,
+    raw: (db, text) => db.unsafe(text),
     hold: (work) => root.begin(work),
     close: () => root.end({ timeout: 0 }),
   });
@@ -88,6 +93,7 @@ const knex: Opener = async (connection, max) => {
   return library(journal.knexAdapter(root), {
     root,
     insert: (trx, row) => (trx satisfies Knex.Transaction)("payments").insert(row),
+    raw: (db, text) => db.raw(text),
     hold: (work) => root.transaction(work),
     close: () => root.destroy(),
   });
@@ -104,6 +110,7 @@ const typeorm: Opener = async (url, poolSize) => {
   return library(adapter, {
     root: source.manager,
     insert: (manager, row) => (manager satisfies EntityManager).insert(payments, row),
+    raw: (db, text) => db.query(text),
     hold: (work) => source.transaction(work),
     close: () => source.destroy(),
   });
@@ -117,6 +124,7 @@ const prisma: Opener = async (url, max) => {
   return library(journal.prismaAdapter(root), {
     root,
     insert: (tx, data) => (tx satisfies Prisma.TransactionClient).payments.create({ data }),
+    raw: (db, text) => db.$executeRawUnsafe(text),
     hold: (work) => root.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
     close: () => root.$disconnect(),
   });
@@ -131,6 +139,7 @@ const prismaMysql: Opener = async (url, max) => {
   return library(journal.prismaAdapter(root), {
     root,
     insert: (tx, row) => tx.payments.create({ data: tx.$copy(row) }),
+    raw: (db, text) => db.$executeRawUnsafe(text),
     hold: (work) => root.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
     close: () => root.$disconnect(),
   });
@@ -145,6 +154,7 @@ const drizzle: Opener = async (url, max) => {
   return library(journal.drizzleAdapter(root), {
     root,
     insert: (tx, row) => tx.insert(payments).values(row).then(() => tx.query.payments.findFirst()),
+    raw: (db, text) => db.execute(text),
     hold: (work) => root.transaction(work),
     close: () => root.$client.end(),
   });
@@ -158,6 +168,7 @@ const drizzleMysql: Opener = async (uri, connectionLimit) => {
   return library(journal.drizzleAdapter(root), {
     root,
     insert: (tx, row) => tx.insert(payments).values(row),
+    raw: (db, text) => db.execute(text),
     hold: (work) => root.transaction(work),
     close: () => root.$client.promise().end(),
   });
@@ -170,6 +181,7 @@ const drizzleJs: Opener = async (url, max) => {
   return library(journal.drizzleAdapter(root), {
     root,
     insert: (tx, row) => tx.insert(payments).values(row),
+    raw: (db, text) => db.execute(text),
     hold: (work) => root.transaction(work),
     close: () => root.$client.end(),
   });

@@ -26,7 +26,7 @@ async function pay(header = newHeader()): Promise<number | null> {
 }
 
 test("each statement is prepared once", async () => {
-  assert.deepEqual([await pay(), await pay()], [5, 5]);
+  assert.deepEqual([await pay(), await pay()], [6, 6]);
 });
 
 test("nothing is prepared if the process ID is a pooler's", async () => {
@@ -53,7 +53,24 @@ test("a transaction that meets a reset is left to the next attempt", async () =>
   await pay();
   const header = newHeader();
   const attempt = await journal.beginHeader(header);
+  await attempt.call("charge", (key) => key);
   await pool.query("DISCARD ALL");
   await assert.rejects(attempt.transaction("save", (db) => db.query("SELECT 1")), /prepared/);
   assert.deepEqual([await attempt.finish(400), await pay(header)], ["incomplete", 0]);
+});
+
+test("a pipelined client gets its statements one by one", async (context) => {
+  const pipelined = new pg.Pool({ ...pool.options, pipeline: true });
+  context.after(() => pipelined.end());
+  journal = new Journal(pipelined);
+  await pay();
+});
+
+test("a commit that travels with its record still depends on it", async () => {
+  const attempt = await journal.beginHeader(newHeader());
+  const saved = attempt.transaction("save", async (db) => {
+    await db.query("ROLLBACK; BEGIN; INSERT INTO payments VALUES (1)");
+  });
+  await assert.rejects(saved, /rolled back/);
+  assert.equal((await pool.query("TABLE payments")).rowCount, 0);
 });

@@ -1,6 +1,7 @@
 /** Results, final errors and concurrent steps, with PostgreSQL and Stripe's library. */
 
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { after, test } from "node:test";
@@ -27,7 +28,8 @@ after(() => pool.end());
 const never = (): never => assert.fail("the work ran again");
 
 function charge(payment_method: string): Promise<Stripe.Response<Stripe.PaymentIntent>> {
-  return stripe.paymentIntents.create({ amount: 1200, currency: "eur", payment_method });
+  const metadata = { order: randomUUID() };
+  return stripe.paymentIntents.create({ amount: 1200, currency: "eur", payment_method, metadata });
 }
 
 /** Checks a call without a journal, in a first attempt and in a replay. Returns what is stored. */
@@ -68,7 +70,7 @@ test("a Stripe error keeps its fields, and the class that the step names", async
     const check = (step: Promise<unknown>): Promise<unknown> =>
       Promise.all([assert.rejects(step, kind), assert.rejects(step, fields)]);
     const warnings = await warningsOf(() => everywhere(decline, check, options));
-    assert.equal(warnings.includes("add StripeCardError to errorClasses"), kind === FinalError);
+    assert.equal(warnings.includes("throw a FinalError"), kind !== StripeCardError, warnings);
   }
   assert.ok(!Object.hasOwn(Error, Symbol.hasInstance));
 });

@@ -6,20 +6,23 @@ export class Activity {
   /** The steps that have been reached and have no outcome yet. */
   readonly running = new Set<string>();
   readonly #listeners = new Set<() => void>();
-  #waiting = 0;
+  /** For each step that is held, the steps that wait with it. */
+  readonly #waiting = new Set<string[]>();
 
   /** Reports that a step was reached or has ended. */
   notify(): void {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Holds a running step until `isReady`, or until the other steps have been quiet for 1 s. */
-  async until(isReady: () => boolean): Promise<void> {
-    this.#waiting++;
+  /** Holds running steps until `isReady`, or until the other steps have been quiet for 1 s. */
+  async until(held: string[], isReady: () => boolean): Promise<void> {
+    this.#waiting.add(held);
     while (!isReady()) {
-      if (!(await this.#change(QUIET_MS)) && this.running.size <= this.#waiting) break;
+      if (await this.#change(QUIET_MS)) continue;
+      const waiting = new Set([...this.#waiting].flat());
+      if (this.running.size <= waiting.size) break;
     }
-    this.#waiting--;
+    this.#waiting.delete(held);
   }
 
   /** Waits until no step is running, for at most `limitMs`. */

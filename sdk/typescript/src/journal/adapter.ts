@@ -16,8 +16,43 @@ export interface Adapter<T> {
    * the application's. The placeholders are `$1`, `$2`, … in order, or `?` in MySQL.
    */
   query(text: string, values: (string | null)[], transaction?: T): Promise<Result>;
-  /** Calls `work` once in a new transaction. Commits if it resolves, and otherwise rolls back. */
+  /**
+   * Calls `work` once in a new transaction. Commits if it resolves, and otherwise rolls back. In
+   * MySQL, it must keep the connection until then, because `work` restores the session's settings.
+   */
   transaction(work: (transaction: T) => Promise<void>): Promise<unknown>;
   /** Counts the application's finished uses of the pool, to tell a busy pool from a starved one. */
   progress?(): number;
+  /**
+   * Whether the application runs code around each commit, which may have effects.
+   * @internal
+   */
+  hasCommitHooks?(): boolean;
+  /**
+   * A limit on the whole transaction, which the journal enforces in the library's place.
+   * @internal
+   */
+  readonly workTimeoutMs?: number;
 }
+
+export interface Statement {
+  text: string;
+  values: (string | null)[];
+}
+
+/** The results of a batch's statements up to its first error. Their columns may lack names. */
+export interface Replies {
+  results: (Result & { command?: string })[];
+  error?: unknown;
+}
+
+/** Saves two round trips in each transaction. */
+export interface Batching<T> {
+  /** Like the adapter's, but sends `BEGIN` with the first statement of the adapter's `query`. */
+  transaction(work: (transaction: T) => Promise<void>): Promise<unknown>;
+  /** Sends these statements and `COMMIT`. None runs after an error. */
+  commit(statements: Statement[], transaction: T): Promise<Replies>;
+}
+
+/** As a member of an adapter, this would bypass the changes in an application's copy of that. */
+export const batchings = new WeakMap<object, Batching<unknown>>();

@@ -1,47 +1,45 @@
-/** The steps of one attempt, and its marker. */
+/** Runs the steps of one attempt. */
 
 import { randomUUID } from "node:crypto";
+import { setImmediate } from "node:timers/promises";
 
 import { consume, isConsumed, NothingSent } from "../errors.js";
-import { classesOf, type ErrorClass } from "../failures.js";
+import type { ErrorClass } from "../failures.js";
 import type { Jsonified } from "../json.js";
-import type { Ending } from "../lease.js";
-import { Activity } from "./activity.js";
-import type { Connection } from "./adapters/drivers.js";
-import { currentStep, insideStep } from "./context.js";
-import { CommitError, type Database, type Run } from "./database.js";
-import { blocked, BlockedError, JournalError, STEP_NAME, warn } from "./errors.js";
-import { checkRules, decodeError, encodeError, isFinal, type StepOptions } from "./final.js";
-import { identify, type Identity } from "./header.js";
-import { type Intent, type Outcome, Recorder } from "./recorder.js";
-import { Report } from "./report.js";
-import { isMissingColumn } from "./sqlstate.js";
-import * as sql from "./statements.js";
+import type { Ending } from "../scope.js";
+import type { Connection } from "./adapters/pg.js";
+import { currentWork, insideWork, originatingWork } from "./context.js";
+import { CommitError, type Database, type Statements } from "./database.js";
+import { blocked, JournalError, warn } from "./errors.js";
+import { decodeError, encodeError } from "./final.js";
+import { identify } from "./header.js";
+import { openJournal } from "./opening.js";
+import { Progress } from "./progress.js";
+import { checkNotSkipped, Recorder } from "./recorder.js";
+import { isConflict, isMissingColumn } from "./sqlstate.js";
+import {
+  type CallOnceOptions,
+  type CallOptions,
+  checkStep,
+  nest,
+  type Outcome,
+  type Step,
+  type TransactionOptions,
+} from "./step.js";
+import { causesOf, checkResponse, isFinal } from "./temporary.js";
+import { commitUnrecorded, RecordedTransaction } from "./transaction.js";
 import { decode, encodeResult } from "./values.js";
+import { Work } from "./work.js";
 
-/** The statuses below 500 after which a client sends its request again. */
-const TRANSIENT = [307, 308, 401, 407, 408, 421, 425, 429];
-const PROVIDER_KEY = /^[ -~]{1,255}$/;
-/** How long a response waits for running steps, so that the next attempt finds their outcomes. */
-const DRAIN_MS = 5000;
-
-export interface CallOptions extends StepOptions {
-  /** The provider's key, instead of a derived one. A call that has started keeps its first key. */
-  key?: string;
-  /** The provider's key only for a request without a journal. */
-  fallbackKey?: string;
+/** What a journal passes on to its attempts. Unrecorded calls need none of it. */
+export interface Settings<C> {
+  database?: Database<C>;
+  callDatabase?: Statements;
+  errorClasses?: readonly ErrorClass[];
+  reportDetails?: boolean;
 }
 
-/** What a journal passes on to its attempts. */
-export interface Settings {
-  errorClasses: readonly ErrorClass[];
-  reportDetails: boolean;
-}
-
-type Step = Intent & StepOptions;
-
-/** The first step's transaction was rolled back, so the handler may still reject the request. */
-class Rejection extends JournalError {}
+type Perform = (step: Step) => Promise<Outcome>;
 
 /**
  * One execution of a request. A step returns the JSON form of its recorded result, and independent
@@ -49,23 +47,15 @@ class Rejection extends JournalError {}
  * other and cannot finish.
  */
 export class Attempt<C = Connection> {
-  readonly #database: Database<C>;
-  readonly #errorClasses: readonly ErrorClass[];
-  readonly #header?: string;
-  readonly #report: Report;
-  readonly #activity = new Activity();
-  readonly #outcomes = { calls: 0, transactions: 0, errors: 0 };
-  #own?: Identity;
-  #recorder?: Recorder;
-  #failure?: JournalError;
-  #ending?: Promise<Ending>;
+  readonly #settings: Settings<C>;
+  readonly #progress: Progress;
+  /** What the work of each running step has thrown, and the final errors of the ended ones. */
+  readonly #thrown = new Map<string, unknown>();
 
   /** @internal */
-  constructor(database: Database<C>, { errorClasses, reportDetails }: Settings, header?: string) {
-    this.#database = database;
-    this.#errorClasses = errorClasses;
-    this.#header = header;
-    this.#report = new Report(reportDetails);
+  constructor(settings: Settings<C>, header?: string) {
+    this.#settings = settings;
+    this.#progress = new Progress(header, settings.reportDetails === true);
   }
 
   /**
@@ -77,14 +67,14 @@ export class Attempt<C = Connection> {
     work: (key: string) => T | Promise<T>,
     options: CallOptions = {},
   ): Promise<Jsonified<T>> {
-    const { key, fallbackKey } = options;
-    return this.#step({ name, kind: "call", key }, options, (step) => {
-      if (this.#recorder && fallbackKey !== undefined && key === undefined) {
+    const { finalOn, errorClasses, payload, key, fallbackKey } = options;
+    return this.#step({ name, kind: "call", finalOn, errorClasses, payload, key }, (step) => {
+      const { recorder } = this.#progress;
+      if (recorder && fallbackKey !== undefined && key === undefined) {
         warn("the journal replaces fallbackKey with its own key; to send yours, pass it as `key`");
       }
-      const sent = this.#recorder?.providerKey(name) ?? key ?? fallbackKey ?? randomUUID();
-      const isUnsendable = this.#own?.verify?.isAt("unsendable", name);
-      return this.#call(step, () => work(isUnsendable ? `${sent}\nx` : sent));
+      const sent = recorder?.providerKey(name) ?? key ?? fallbackKey ?? randomUUID();
+      return this.#call(this.#newWork(step, sent), () => work(sent));
     });
   }
 
@@ -95,9 +85,12 @@ export class Attempt<C = Connection> {
   callOnce<T>(
     name: string,
     work: () => T | Promise<T>,
-    options: StepOptions = {},
+    options: CallOnceOptions = {},
   ): Promise<Jsonified<T>> {
-    return this.#step({ name, kind: "call_once" }, options, (step) => this.#call(step, work));
+    const { finalOn, errorClasses, payload } = options;
+    return this.#step({ name, kind: "call_once", finalOn, errorClasses, payload }, (step) =>
+      this.#call(this.#newWork(step), work),
+    );
   }
 
   /**
@@ -107,9 +100,30 @@ export class Attempt<C = Connection> {
   transaction<T>(
     name: string,
     work: (db: C) => T | Promise<T>,
-    options: StepOptions = {},
+    options: TransactionOptions = {},
   ): Promise<Jsonified<T>> {
-    return this.#step({ name, kind: "transaction" }, options, (step) => this.#transact(step, work));
+    const { finalOn, errorClasses, withCalls, isolation } = options;
+    const wanted: Step = { name, kind: "transaction", finalOn, errorClasses, withCalls, isolation };
+    return this.#step(wanted, (step) => this.#transact(this.#newWork(step), work));
+  }
+
+  /**
+   * Declares that nothing remains of this request's steps, because they had no effect or have been
+   * undone. If the response releases the key, the next request starts afresh. A later step
+   * withdraws the declaration, and it throws while a step is open or running.
+   */
+  startOver(): void {
+    const { activity, recorder, failure, rolledBack, ending } = this.#progress;
+    if (ending) throw new JournalError("the attempt has ended; call startOver before responding");
+
+    const work = currentWork();
+    const enclosing = work?.attempt === this && work.step.withCalls ? work.step.name : undefined;
+    const unfinished = [...activity.running, ...(recorder?.openSteps ?? [])];
+    const open = unfinished.find((name) => name !== enclosing);
+    if (open) throw new JournalError(`the request cannot start over while "${open}" is open`);
+    if (failure && !rolledBack) throw failure;
+
+    this.#progress.startsOver = true;
   }
 
   /**
@@ -122,240 +136,258 @@ export class Attempt<C = Connection> {
 
   /** @internal */
   async begin(): Promise<this> {
-    if (this.#header === undefined) return this;
+    const progress = this.#progress;
+    const { database, callDatabase } = this.#settings;
+    if (progress.header === undefined || !database) return this;
     try {
-      this.#own = identify(this.#header);
-      this.#recorder = await Recorder.open(this.#database, this.#own);
+      progress.own = identify(progress.header);
+      const journal = await openJournal(database, progress.own);
+      progress.recorder = new Recorder(database, callDatabase ?? database, progress.own, journal);
       return this;
     } catch (error) {
-      throw this.#fail(error as JournalError);
+      throw progress.fail(error as JournalError);
     }
   }
 
   /** @internal */
   end(status: number, isRejection = status >= 400, thrown?: unknown): Promise<Ending> {
-    return (this.#ending ??= this.#end(status, isRejection, thrown));
+    return this.#progress.end(status, isRejection, thrown);
   }
 
-  /**
-   * Logs why this response would not finish a request that has a journal.
-   * @internal
-   */
-  review(status: number, isRejection = status >= 400): void {
-    const obstacle = isFinalStatus(status) && this.#obstacle(isRejection);
-    if (!obstacle) return;
-    warn(`with on_unknown = "resume", this request would not finish: ${obstacle.message}`);
+  /** @internal */
+  review(status: number): void {
+    this.#progress.review(status, status >= 400);
   }
 
-  async #end(status: number, isRejection: boolean, thrown: unknown): Promise<Ending> {
-    if (this.#header === undefined) {
-      this.review(status, isRejection);
-      return {};
-    }
-    try {
-      const obstacle = this.#obstacle(isRejection);
-      if (obstacle) throw obstacle;
-      if (!isFinalStatus(status)) throw new JournalError("the handler has failed");
-      if (!this.#recorder) throw new JournalError("the attempt has not begun; await it");
-      await this.#recorder.finish();
-      const late = this.#obstacle(isRejection);
-      if (late) throw late;
-      const marker = this.#hasEffects(status) ? "complete; effects" : "complete";
-      return { marker: this.#own?.verify ? this.#withReport(marker) : marker };
-    } catch (error) {
-      await this.#activity.drain(DRAIN_MS);
-      const isHandlers = !this.#failure && !isFinalStatus(status);
-      const failure = this.#fail(error as JournalError);
-      return { marker: this.#withReport(failure.marker, isHandlers ? thrown : failure), failure };
-    }
-  }
-
-  #withReport(marker: string, failure?: unknown): string {
-    if (!this.#own?.report && !this.#own?.verify) return marker;
-    return `${marker}; report="${this.#report.encode(this.#recorder, this.#own.verify, failure)}"`;
-  }
-
-  #obstacle(isRejection: boolean): JournalError | undefined {
-    if (this.#failure && !(isRejection && this.#failure instanceof Rejection)) return this.#failure;
-    const [name] = this.#activity.running;
-    return name ? new JournalError(`the step "${name}" is still running; await it`) : undefined;
-  }
-
-  #hasEffects(status: number): boolean {
-    const { calls, transactions, errors } = this.#outcomes;
-    const isDecline = status === 402 && (calls === 0 || (calls === 1 && errors === 0));
-    return status >= 300 && calls + transactions > 0 && !isDecline;
-  }
-
-  /** Keeps and returns the failure that decides the marker. */
-  #fail(error: JournalError): JournalError {
-    const isWorse = error instanceof BlockedError && !(this.#failure instanceof BlockedError);
-    return (this.#failure = isWorse ? error : (this.#failure ?? error));
-  }
-
-  async #step<T>(
-    intent: Intent,
-    options: StepOptions,
-    perform: (step: Step) => Promise<Outcome>,
-  ): Promise<T> {
-    let final: Error;
+  async #step<T>(wanted: Step, perform: Perform): Promise<T> {
+    const progress = this.#progress;
+    const { activity, recorder, report, own } = progress;
+    const { name } = wanted;
+    let final: Error | undefined;
     let step: Step | undefined;
     try {
-      step = this.#admit(intent, options);
-      this.#own?.verify?.reach("before", step.name);
-      const outcome = this.#recorder?.visit(step.name) ?? (await this.#run(step, perform));
-      this.#own?.verify?.reach("after", step.name);
+      step = this.#admit(wanted);
+      activity.running.add(name);
+      own?.verify?.reach("before", name);
+      if (step.withCalls) await recorder?.loadNested(step);
+
+      const outcome = recorder?.visit(step) ?? (await this.#run(step, perform));
+      own?.verify?.reach("after", name);
+      step.parent?.calls.set(name, "result" in outcome ? "finished" : "failed");
       if ("result" in outcome) {
-        this.#outcomes[step.kind === "transaction" ? "transactions" : "calls"]++;
+        progress.hasResult = true;
         return decode(outcome.result) as T;
       }
-      this.#outcomes.errors++;
       final = decodeError(outcome.error, step, outcome.isReplay ?? false);
     } catch (cause) {
       // A step that sent nothing says nothing about the request's other steps.
       consume(cause);
-      if (step) this.#report.errors.set(step.name, cause);
-      const isOwn = cause instanceof JournalError;
-      this.#fail(isOwn ? cause : new JournalError(describe(intent.name, cause), { cause }));
+      if (step) report.errors.set(name, cause);
+      progress.failStep(name, cause);
       throw cause;
     } finally {
-      this.#activity.running.delete(intent.name);
-      this.#activity.notify();
+      if (step) {
+        this.#thrown.set(name, final);
+        activity.running.delete(name);
+      }
+      activity.notify();
     }
     throw final;
   }
 
-  #admit(intent: Intent, { finalOn, errorClasses = [] }: StepOptions): Step {
-    if (this.#failure) throw this.#failure;
-    if (this.#ending) {
+  #admit(wanted: Step): Step {
+    const progress = this.#progress;
+    const { name } = wanted;
+    if (wanted.withCalls) progress.forgetRollback(name);
+    if (progress.failure) throw progress.failure;
+    if (progress.ending) {
       throw new JournalError("the attempt has ended; run every step before responding");
     }
-    const { name, key } = intent;
-    const subject = `the step name ${JSON.stringify(name)}`;
-    if (typeof name !== "string" || !STEP_NAME.test(name)) {
-      const rule = "1 to 128 printable ASCII characters, without spaces, quotes or backslashes";
-      throw new JournalError(`${subject} must have ${rule}`);
+    if (progress.header !== undefined && !progress.recorder) {
+      throw new JournalError("the attempt has not begun; await it");
     }
-    if (this.#report.reached.has(name)) throw new JournalError(`${subject} is used twice`);
-    const outer = currentStep();
-    if (outer?.attempt === this) {
-      throw new JournalError(`the step "${name}" is inside "${outer.name}"; run it afterwards`);
+
+    checkStep(wanted);
+    if (progress.report.reached.has(name)) {
+      throw new JournalError(`the step name "${name}" is used twice`);
     }
-    if (key !== undefined && (typeof key !== "string" || !PROVIDER_KEY.test(key))) {
-      throw new JournalError(`the key of "${name}" must have 1 to 255 printable ASCII characters`);
-    }
-    checkRules({ finalOn, errorClasses });
-    this.#report.reached.set(name, intent.kind);
-    return { ...intent, finalOn, errorClasses: [...errorClasses, ...this.#errorClasses] };
+    const outer = originatingWork();
+    const step = outer?.attempt === this ? nest(wanted, outer) : wanted;
+
+    step.parent?.calls.set(name, "open");
+    progress.report.reached.set(name, step.kind);
+    progress.startsOver = false;
+    const errorClasses = [...(step.errorClasses ?? []), ...(this.#settings.errorClasses ?? [])];
+    return { ...step, errorClasses };
   }
 
-  async #run(step: Step, perform: (step: Step) => Promise<Outcome>): Promise<Outcome> {
-    this.#activity.running.add(step.name);
-    this.#activity.notify();
-    const recorder = this.#recorder;
+  async #run(step: Step, perform: Perform): Promise<Outcome> {
+    const { activity, recorder } = this.#progress;
+    activity.notify();
     if (!recorder) return perform(step);
-    const found = await recorder.resume(step);
+
+    let found = await recorder.resume(step);
+    if (found === "new") {
+      await this.#awaitTurn(recorder, step);
+      found = await recorder.adopt(step);
+    }
     if (typeof found === "object") return found;
-    if (found === "new") await this.#awaitTurn(recorder, step);
     if (found !== "repeat" && step.kind !== "transaction") await recorder.start(step);
     return perform(step);
   }
 
   /** Throws unless a new step may start. */
   async #awaitTurn(recorder: Recorder, step: Step): Promise<void> {
-    await this.#activity.until(() => recorder.hasVisitedAll || this.#failure !== undefined);
-    if (this.#failure) throw this.#failure;
-    recorder.checkAllVisited();
+    const progress = this.#progress;
+    const awaited = (): string | undefined => recorder.awaitedBy(step, progress.activity.running);
+    const held = step.parent ? [step.name, step.parent.step.name] : [step.name];
+    await progress.activity.until(held, () => !awaited() || progress.failure !== undefined);
+    if (progress.failure) throw progress.failure;
+    checkNotSkipped(awaited());
+
+    // A transaction that rejected the request left no row, so it runs again to repeat its error.
     const { state, steps } = recorder.journal;
-    if (state !== "open" && (steps.size || step.kind !== "transaction")) {
+    if (state === "open") return;
+    const mayHaveRejected = step.withCalls ? recorder.hasOnlyErrors : !steps.size;
+    if (step.kind !== "transaction" || !mayHaveRejected) {
       throw blocked("new", "the journal finished without it", step.name);
     }
   }
 
-  async #call(step: Step, work: () => unknown): Promise<Outcome> {
+  async #call(work: Work, action: () => unknown): Promise<Outcome> {
+    const { step } = work;
+    const { recorder, report } = this.#progress;
     let result: string;
     try {
-      result = await this.#work(step, work);
+      result = await this.#perform(work, action);
     } catch (cause) {
+      if (await this.#isCancellation(step, cause)) throw cause;
       const isUnsent = cause instanceof NothingSent && !isConsumed(cause);
-      if (isUnsent && step.kind === "call_once") await this.#recorder?.withdraw(step);
+      if (isUnsent && step.kind === "call_once") await recorder?.withdraw(step);
       if (!isFinal(cause, step)) throw cause;
-      const error = encodeError(cause, step.name, step);
-      return this.#recorder?.fail(step, error) ?? { error };
+      const error = encodeError(cause, step, report.warn);
+      return recorder?.fail(step, error) ?? { error };
     }
-    return this.#recorder?.record(step, result) ?? { result };
+    return recorder?.record(step, result) ?? { result };
   }
 
-  async #transact(step: Step, work: (db: C) => unknown): Promise<Outcome> {
-    if (!work.length) {
-      warn(
-        `the work of the step "${step.name}" does not take its transaction as a parameter; ` +
+  /** An aborted `fetch` throws the reason for the abort, which may be another step's error. */
+  async #isCancellation(step: Step, error: unknown): Promise<boolean> {
+    const causes: unknown[] = causesOf(error);
+    const isShared = (): boolean =>
+      [...this.#thrown].some(([name, thrown]) => name !== step.name && causes.includes(thrown));
+    const wasShared = isShared();
+
+    // A step that aborts this one may not have thrown its error yet.
+    if (this.#progress.activity.running.size > 1) await setImmediate();
+    return wasShared || isShared();
+  }
+
+  async #transact(work: Work, action: (db: C) => unknown): Promise<Outcome> {
+    const { name, withCalls } = work.step;
+    const { database, callDatabase } = this.#settings;
+    const { recorder, report } = this.#progress;
+    if (!database) {
+      throw new JournalError(`outside an attempt, "${name}" needs currentAttempt(journal)`);
+    }
+    if (withCalls && !callDatabase) {
+      throw new JournalError(
+        `the step "${name}" has calls, so its journal needs the option callPool: ` +
+          "a second pool of a few connections to the same database",
+      );
+    }
+    if (!action.length && !withCalls) {
+      report.warn(
+        "foreign-session",
+        `the work of the step "${name}" does not take its transaction as a parameter; ` +
           "a later attempt would repeat a write through any other client",
       );
     }
-    const recorder = this.#recorder;
-    const body = async (db: C, run: Run): Promise<string> => {
-      const perform = (): Promise<string> => this.#work(step, () => work(db));
-      if (recorder) return recorder.within(run, step, perform);
-      const result = await perform();
-      // If the work swallowed an error, this fails, whereas COMMIT would silently roll back.
-      await run(sql.NOW);
+
+    const perform = async (db: C): Promise<string> => {
+      const result = await this.#perform(work, () => action(db));
+      const obstacle = this.#obstacle(work);
+      if (obstacle) throw obstacle;
+      if (withCalls) recorder?.checkCallsVisited(name);
       return result;
     };
     try {
-      const result = await this.#database.transact(recorder?.limit, body);
-      recorder?.note(step, { result });
-      return { result };
+      if (!recorder) return { result: await commitUnrecorded(database, work, perform) };
+      return { result: await new RecordedTransaction(database, recorder, work).commit(perform) };
     } catch (thrown) {
-      return this.#afterRollback(step, thrown);
+      // A timeout ends the transaction without waiting for its work.
+      work.hasEnded = true;
+      if (this.#obstacle(work)) throw work.violation ?? thrown;
+      return this.#afterRollback(work, thrown);
     }
   }
 
-  /** Records a transaction's final error, or notes that the request can still be rejected. */
-  async #afterRollback(step: Step, thrown: unknown): Promise<Outcome> {
-    const recorder = this.#recorder;
+  /** Returns why a transaction can have no outcome, even if its work has caught that error. */
+  #obstacle({ step, calls, violation }: Work): JournalError | undefined {
+    if (violation || !step.withCalls) return violation;
+    const [open] = [...calls].find(([, state]) => state === "open") ?? [];
+    if (this.#progress.failure || !open) return this.#progress.failure;
+    return new JournalError(`the step "${step.name}" has ended before "${open}"; await that call`);
+  }
+
+  /** Records a transaction's final error, or notes that the attempt can still go on. */
+  async #afterRollback(work: Work, thrown: unknown): Promise<Outcome> {
+    const { step } = work;
+    const { recorder, report } = this.#progress;
     const cause = thrown instanceof CommitError ? thrown.cause : thrown;
-    const error = isFinal(cause, step) && encodeError(cause, step.name, step);
-    const canReject = (): boolean =>
-      !(thrown instanceof JournalError) &&
-      this.#report.reached.size === 1 &&
-      !recorder?.journal.steps.size;
+    const error = isFinal(cause, step) && encodeError(cause, step, report.warn);
+    const canGoOn = (): boolean => {
+      if (thrown instanceof JournalError) return step.withCalls === true && isConflict(thrown);
+      return step.withCalls || (report.reached.size === 1 && !recorder?.journal.steps.size);
+    };
+
+    if (error && step.withCalls) this.#checkNoEffects(work);
     if (error && !recorder) return { error };
     if (error && recorder?.journal.state === "open") {
       try {
         return await recorder.fail(step, error);
       } catch (failure) {
-        if (!isMissingColumn(failure) || !canReject()) throw failure;
+        if (!isMissingColumn(failure) || !canGoOn()) throw failure;
       }
     }
-    if (!canReject()) throw thrown;
-    this.#fail(new Rejection(describe(step.name, cause), { cause }));
+
+    if (!canGoOn()) throw thrown;
+    this.#progress.noteRollback(work, thrown);
     if (!error) throw thrown;
     return { error };
   }
 
+  /** A final error says that its step had no effect, but a rollback does not undo a call. */
+  #checkNoEffects({ step, calls }: Work): void {
+    const { recorder, startsOver } = this.#progress;
+    recorder?.checkCallsVisited(step.name);
+    if (startsOver || ![...calls.values()].includes("finished")) return;
+    const reason = "it has failed after a call took effect; undo the call, and call startOver";
+    throw blocked("effects", reason, step.name);
+  }
+
+  #newWork(step: Step, key?: string): Work {
+    const { recorder, report } = this.#progress;
+    return new Work(this, step, () => key ?? recorder?.providerKey(step.name), report.warn);
+  }
+
   /** Returns the stored form of the work's result. */
-  async #work({ name, kind }: Step, work: () => unknown): Promise<string> {
-    const isTransaction = kind === "transaction";
-    this.#own?.verify?.reach("error", name);
-    const value = await insideStep({ attempt: this, name, isTransaction }, work);
-    this.#own?.verify?.reach("inside", name);
+  async #perform(work: Work, action: () => unknown): Promise<string> {
+    const { name, kind } = work.step;
+    const { own, report } = this.#progress;
+    own?.verify?.reach("error", name);
+    const value = await insideWork({ attempt: this }, work, action).catch((error: unknown) => {
+      this.#thrown.set(name, error);
+      throw error;
+    });
+    own?.verify?.reach("inside", name);
+
+    if (kind !== "transaction") checkResponse(value, name, own?.pin !== undefined, report.warn);
     try {
-      return encodeResult(value, name);
+      return encodeResult(value, name, report.warn);
     } catch (cause) {
       const reason = `its result cannot be recorded, so return plain data (${String(cause)})`;
       throw blocked("unrecordable", reason, name);
     }
   }
-}
-
-function isFinalStatus(status: number): boolean {
-  return status < 500 && !TRANSIENT.includes(status);
-}
-
-function describe(name: string, error: unknown): string {
-  return (
-    `the step "${name}" has failed with ${classesOf(error)[0]?.name ?? "an error"}; ` +
-    "if that proves that it had no effect, add it to the step's finalOn"
-  );
 }

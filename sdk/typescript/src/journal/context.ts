@@ -1,43 +1,65 @@
-/** Tracks which step's work is running, to detect nested steps and stray writes. */
+/** Tracks the request and the step's work in which code is running. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
-import { JournalError, warn } from "./errors.js";
+import { ambient, isRequired, type Scope } from "../scope.js";
+import type { Work } from "./work.js";
 
-interface Step {
-  attempt: object;
-  name: string;
-  isTransaction: boolean;
+const storage = new AsyncLocalStorage<{ scope?: Scope; work?: Work }>();
+let hasRequiredScopes = false;
+
+ambient.enter = <T>(scope: Scope, action: () => T): T => {
+  hasRequiredScopes ||= isRequired(scope.header);
+  return storage.run({ scope, work: originatingWork() }, action);
+};
+
+// The fetch wrapper runs in browsers too, so it cannot import this module.
+const REQUEST_KEY = Symbol.for("oncegate.requestKey");
+type RequestKey = (method: string, url: string) => string | undefined;
+const ofOtherCopy = Reflect.get(globalThis, REQUEST_KEY) as RequestKey | undefined;
+const requestKey: RequestKey = (method, url) =>
+  currentWork()?.requestKey(method, new URL(url).pathname) ?? ofOtherCopy?.(method, url);
+Reflect.set(globalThis, REQUEST_KEY, requestKey);
+
+export function currentScope(): Scope | undefined {
+  return storage.getStore()?.scope;
 }
 
-const storage = new AsyncLocalStorage<{ step?: Step }>();
-
-export function currentStep(): Step | undefined {
-  return storage.getStore()?.step;
+/** Whether this process marks the responses of requests that began no attempt. */
+export function marksNotBegun(): boolean {
+  return hasRequiredScopes;
 }
 
-export async function insideStep<T>(step: Step, work: () => T): Promise<T> {
-  const store: { step?: Step } = { step };
+/** The work that started this code. Its timers and promises can outlive it. */
+export function originatingWork(): Work | undefined {
+  return storage.getStore()?.work;
+}
+
+export function currentWork(): Work | undefined {
+  const work = originatingWork();
+  return work?.hasEnded ? undefined : work;
+}
+
+export async function insideWork<T>(scope: Scope, work: Work, action: () => T): Promise<T> {
   try {
     // A query builder runs only when it is awaited.
-    return await storage.run(store, async () => await work());
+    return await storage.run({ scope, work }, async () => await action());
   } finally {
-    // Timers and sockets that the work created keep the store.
-    store.step = undefined;
+    work.hasEnded = true;
   }
 }
 
 export function outsideSteps<T>(action: () => T): T {
-  return currentStep() ? storage.run({}, action) : action();
+  return originatingWork() ? storage.run({ scope: currentScope() }, action) : action();
 }
 
 /** Adapters call this before a write that is not part of a step's transaction. */
 export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
-  const step = currentStep();
-  if (!step?.isTransaction) return;
-  const message =
-    `the step "${step.name}" writes outside its transaction, which a later attempt would ` +
-    "repeat; use the transaction that the step's work is given";
-  if (response === "throw") throw new JournalError(message);
-  warn(message);
+  currentWork()?.checkStrayWrite(response);
+}
+
+/** Adapters call this before each statement in a transaction, which `handle` identifies. */
+export function checkStatement(handle: unknown, text: unknown): void {
+  const work = originatingWork();
+  (work?.step.parent ?? work)?.checkStatement(handle, text);
 }

@@ -2,26 +2,24 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Adapter, Result } from "./adapter.js";
+import { type Adapter, type Batching, batchings, type Result } from "./adapter.js";
 import { outsideSteps } from "./context.js";
-import {
-  bind,
-  type Dialect,
-  EARLY_COMMIT,
-  EARLY_ROLLBACK,
-  migrationAdvice,
-  RESTORE_LIMITS,
-} from "./dialect.js";
+import { bind, type Dialect, migrationAdvice, orFailing } from "./dialect.js";
 import { JournalError } from "./errors.js";
-import { isDefinite, isMissingColumn } from "./sqlstate.js";
+import { newId } from "./header.js";
+import { inMysqlSession } from "./mysql.js";
+import { isDefinite, isDivisionByZero, isMissingColumn, isMissingTable } from "./sqlstate.js";
 import * as sql from "./statements.js";
+import type { TransactionOptions } from "./step.js";
 import { Watchdog } from "./watchdog.js";
 
 /** These follow a call, whose outcome only this process knows. They are safe to repeat. */
 const REPEATED = [sql.RECORD, sql.RESULT, sql.FAIL, sql.WITHDRAW];
 const REPEAT_MS = 5000;
+/** A transaction with calls is idle for as long as its provider takes. */
+const CALLS_IDLE_MS = 120_000;
 
-export type StepKind = "call" | "keyed_call" | "call_once" | "transaction" | "failed";
+export type StepKind = "call" | "keyed_call" | "call_once" | "transaction" | "read" | "failed";
 
 export interface StoredStep {
   kind: StepKind;
@@ -47,11 +45,38 @@ type Row = Pick<Loaded, "holder" | "state" | "digest"> &
   Record<"name" | "result", string | null> & { kind: StepKind };
 type Details = { name: string } & Record<"providerkey" | "error", string | null>;
 
+/** The statements that commit by themselves. */
+export type Statements = Pick<Database<unknown>, "count" | "rows" | "load" | "identify">;
+
+interface Plan extends Pick<TransactionOptions, "withCalls" | "isolation"> {
+  /** The statement with which the transaction begins. */
+  limit?: string;
+  /** Promises that one of the journal's statements precedes the application's. */
+  mayBatch?: boolean;
+}
+
+interface Conclusion {
+  /** The statement that changed no row. The transaction must then be rolled back. */
+  unchanged?: string;
+  /** The step's stored kind, if the database has confirmed the commit already. */
+  kind?: StepKind;
+}
+
 /** Runs a statement in a transaction, and returns the number of rows that it changed. */
-export type Run = (statement: string, values?: object) => Promise<number>;
+type Run = (statement: string, values?: object) => Promise<number>;
+
+export interface Session {
+  run: Run;
+  /** Runs a step's last statements, each of which must change a row. It may also commit. */
+  conclude(statements: string[], values: object): Promise<Conclusion>;
+}
 
 /** `COMMIT` failed, perhaps on a deferred constraint. The cause is the library's error. */
-export class CommitError extends JournalError {}
+export class CommitError extends JournalError {
+  constructor(cause: unknown) {
+    super(`the commit failed: ${String(cause)}`, { cause });
+  }
+}
 
 export class Database<C> {
   readonly dialect: Dialect;
@@ -64,6 +89,10 @@ export class Database<C> {
   ) {
     this.dialect = adapter.dialect;
     this.#watchdog = new Watchdog(adapter, poolTimeoutMs);
+  }
+
+  get hasCommitHooks(): boolean {
+    return this.adapter.hasCommitHooks?.() ?? false;
   }
 
   /** Returns the number of changed rows. If this rejects, `undo` runs after the statement ends. */
@@ -82,6 +111,15 @@ export class Database<C> {
 
   async rows<T>(statement: string, values?: object): Promise<T[]> {
     return (await this.#watchdog.watch(this.#alone(statement, values))).rows.map(normalize) as T[];
+  }
+
+  /** A failover changes the identity, so it is never cached. */
+  async identify(): Promise<string> {
+    const read = async (): Promise<string | null> =>
+      (await this.rows<{ id: string | null }>(sql.IDENTIFY))[0].id;
+    const id = (await read()) ?? (await this.count(sql.ENROLL, { attempt: newId() }).then(read));
+    if (id === null) throw new JournalError("oncegate_database has no row; is this a replica?");
+    return id;
   }
 
   async load(key: string): Promise<Loaded | undefined> {
@@ -103,27 +141,39 @@ export class Database<C> {
   }
 
   /**
-   * Runs `work` in a transaction that begins with the statement `limit`. Throws the work's own
-   * error, whatever the library makes of it, or else a `JournalError`.
+   * Runs `work` in a transaction. Throws the work's own error, whatever the library makes of it, or
+   * else a `JournalError`.
    */
-  async transact<T>(limit: string | undefined, work: (db: C, run: Run) => Promise<T>): Promise<T> {
+  async transact<T>(plan: Plan, work: (db: C, session: Session) => Promise<T>): Promise<T> {
+    const batching = plan.mayBatch ? (batchings.get(this.adapter) as Batching<C>) : undefined;
+    const idleMs = Math.max(this.idleTimeoutMs, plan.withCalls ? CALLS_IDLE_MS : 0);
     let outcome: Promise<T> | undefined;
-    let [isOver, isAbandoned] = [false, false];
+    let isOver = false;
+    let isAbandoned = false;
     let onBegun = (): void => undefined;
     const begun = new Promise<void>((resolve) => (onBegun = resolve));
+
     const body = async (db: C): Promise<void> => {
       if (isAbandoned || outcome) throw new JournalError("the transaction is no longer needed");
       const run: Run = async (statement, values) => {
         if (isOver) throw new JournalError("the transaction ended before its step");
-        const all = { ...values, idle_ms: String(this.idleTimeoutMs) };
+        const all = { ...values, idle_ms: String(idleMs) };
         return (await this.#query(statement, all, db)).rowCount ?? 0;
       };
-      const limited = (): Promise<T> => this.#limited(limit, run, () => work(db, run));
-      outcome = this.#watchdog.during(this.idleTimeoutMs, limited);
+      const conclude: Session["conclude"] = async (statements, values) => {
+        if (batching) return this.#commitWith(batching, statements, values, db);
+        for (const statement of statements) {
+          if (!(await run(statement, values))) return { unchanged: statement };
+        }
+        return {};
+      };
+      const session = { run, conclude };
+      const timed = (): Promise<T> => within(this.adapter.workTimeoutMs, work(db, session));
+      outcome = this.#watchdog.during(idleMs, () => this.#limited(plan, run, timed));
       onBegun();
       await outcome;
     };
-    const ended = outsideSteps(async () => await this.adapter.transaction(body))
+    const ended = outsideSteps(async () => await (batching ?? this.adapter).transaction(body))
       .then(
         () => undefined,
         (cause: unknown) => ({ cause }),
@@ -133,28 +183,36 @@ export class Database<C> {
     const failure = await ended;
     if (!outcome) throw this.#failed(failure?.cause);
     const value = await outcome;
-    if (failure) throw new CommitError(`the commit failed: ${String(failure.cause)}`, failure);
+    if (failure) throw new CommitError(failure.cause);
     return value;
   }
 
-  /**
-   * MySQL's limits belong to the session. They must last as long as the locks, but a library
-   * returns the connection as soon as it commits. So this ends the transaction itself, restores
-   * the limits, and leaves an empty transaction to the library.
-   */
-  async #limited<T>(limit: string | undefined, run: Run, work: () => Promise<T>): Promise<T> {
-    if (limit) await run(limit);
-    if (!limit || this.dialect !== "mysql") return work();
-    try {
-      const value = await work();
-      await run(EARLY_COMMIT);
-      return value;
-    } catch (error) {
-      await run(EARLY_ROLLBACK).catch(() => undefined);
-      throw error;
-    } finally {
-      await run(RESTORE_LIMITS).catch(() => undefined);
+  async #commitWith(
+    batching: Batching<C>,
+    statements: string[],
+    values: object,
+    db: C,
+  ): Promise<Conclusion> {
+    const bound = statements.map((statement) => bind(this.dialect, orFailing(statement), values));
+    const { results, error } = await batching.commit(bound, db);
+    if (error) {
+      const failed = statements.at(results.length);
+      if (!failed) throw new CommitError(error);
+      if (isDivisionByZero(error)) return { unchanged: failed };
+      throw this.#failed(error);
     }
+
+    const [record, commit] = results.slice(-2);
+    const [kind] = Object.values(record.rows[0] as Record<string, StepKind>);
+    return commit.command === "COMMIT" ? { kind } : {};
+  }
+
+  async #limited<T>({ limit, isolation }: Plan, run: Run, work: () => Promise<T>): Promise<T> {
+    const isolate = isolation && `SET TRANSACTION ISOLATION LEVEL ${isolation}`;
+    if (limit && this.dialect === "mysql") return inMysqlSession(run, limit, isolate, work);
+    if (isolate) await run(isolate);
+    if (limit) await run(limit);
+    return work();
   }
 
   async #alone(statement: string, values?: object): Promise<Result> {
@@ -173,7 +231,8 @@ export class Database<C> {
 
   async #query(statement: string, values?: object, transaction?: C): Promise<Result> {
     try {
-      return await this.adapter.query(...bind(this.dialect, statement, values), transaction);
+      const bound = bind(this.dialect, statement, values);
+      return await this.adapter.query(bound.text, bound.values, transaction);
     } catch (cause) {
       throw this.#failed(cause);
     }
@@ -182,8 +241,19 @@ export class Database<C> {
   #failed(cause: unknown): JournalError {
     if (cause instanceof JournalError) return cause;
     const reason = isMissingColumn(cause) ? migrationAdvice(this.dialect) : String(cause);
-    return new JournalError(`the journal's database failed: ${reason}`, { cause });
+    const advice = isMissingTable(cause) ? "; call createTables, or migrate to schema()" : "";
+    return new JournalError(`the journal's database failed: ${reason}${advice}`, { cause });
   }
+}
+
+function within<T>(limitMs: number | undefined, work: Promise<T>): Promise<T> {
+  if (limitMs === undefined) return work;
+  let timer: NodeJS.Timeout;
+  const late = new Promise<never>((_, reject) => {
+    const message = `the transaction has exceeded its timeout of ${limitMs} ms`;
+    timer = setTimeout(() => reject(new JournalError(message)), limitMs);
+  });
+  return Promise.race([work, late]).finally(() => clearTimeout(timer));
 }
 
 /**

@@ -1,5 +1,6 @@
 /** Translates the statements of the contract for each database. */
 
+import type { Statement } from "./adapter.js";
 import * as sql from "./statements.js";
 
 /** MariaDB counts as `mysql`. */
@@ -10,63 +11,138 @@ const NOW_MS = {
   mysql: "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)",
 };
 
-const SAVE_LIMITS = "SET @oncegate_wait = @@wait_timeout, @oncegate_lock = @@lock_wait_timeout";
-export const RESTORE_LIMITS =
-  "SET SESSION wait_timeout = @oncegate_wait, SESSION lock_wait_timeout = @oncegate_lock";
+const DATABASE_ID = {
+  postgresql: `(
+    SELECT concat_ws('-', token, (pg_control_system()).system_identifier,
+        (SELECT oid FROM pg_database WHERE datname = current_database()), tableoid,
+        left(pg_walfile_name(pg_current_wal_lsn()), 8))
+    FROM oncegate_database WHERE id = 1)`,
+  mysql: `(
+    SELECT CONCAT_WS('-', token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
+        LEFT(SHA2(DATABASE(), 256), 8))
+    FROM oncegate_database WHERE id = 1)`,
+};
+
+/** The number of rows that this session has written, or NULL if PostgreSQL may not count all. */
+const WRITES = `(
+    SELECT CASE WHEN every(relkind = 'r' AND relam = 2 AND relname <> 'pg_dist_partition')
+        THEN CAST(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
+            + pg_stat_get_xact_tuples_deleted(oid)) AS text) END
+    FROM pg_catalog.pg_class
+    WHERE relkind IN ('r', 'f') AND relname NOT IN ('oncegate_steps', 'oncegate_marks')
+        AND current_setting('track_counts') = 'on'
+        AND (SELECT pg_relation_size('pg_catalog.pg_class')) <= 2097152)`;
+
+/** With autocommit, a statement that follows a deadlock's rollback in MySQL would commit alone. */
+export const NO_LIMIT = `
+SET @oncegate_wait = @@wait_timeout, @oncegate_lock = @@lock_wait_timeout,
+    @oncegate_autocommit = @@autocommit, SESSION autocommit = 0`;
+export const RESTORE_LIMITS = `
+SET SESSION wait_timeout = @oncegate_wait, SESSION lock_wait_timeout = @oncegate_lock,
+    SESSION autocommit = @oncegate_autocommit`;
 export const EARLY_COMMIT = "COMMIT AND CHAIN";
-export const EARLY_ROLLBACK = "ROLLBACK AND CHAIN";
 
 const UNSYNCED = "AND set_config('synchronous_commit', 'off', true) IS NOT NULL";
-const LIMITED = `${sql.LIMIT.replace("SELECT", "AND")} IS NOT NULL`;
+const LIMITED = `${sql.LIMIT.replace("SELECT", "")} IS NOT NULL`;
+const COUNTED = `set_config('oncegate.writes', coalesce(${WRITES}, 'unknown'), true) IS NOT NULL`;
+const PROVEN_KIND = `
+CASE WHEN ${WRITES} = current_setting('oncegate.writes', true) THEN 'read' ELSE 'transaction' END`;
 
-const POSTGRESQL = new Map([
-  // The commit of START or FINISH also makes this row durable, before anything relies on it.
-  [sql.CREATE, sql.CREATE.replace("ON CONFLICT", `${UNSYNCED} ON CONFLICT`)],
-]);
-
-/** In PostgreSQL, the statement that starts a transaction step can do the work of `LIMIT` too. */
-export function withLimit(dialect: Dialect, start: string): string {
-  return dialect === "mysql" ? start : start.replace("FOR UPDATE", `${LIMITED} FOR UPDATE`);
+/** In PostgreSQL, `start` or `mark` also does the work of `limit`, and can count the writes. */
+export function withLimit(start: string, isProving: boolean): string {
+  const settings = isProving ? `${LIMITED} AND ${COUNTED}` : LIMITED;
+  if (start === sql.MARK) return start.replace(/VALUES \((.*?)\)/, `SELECT $1 WHERE ${settings}`);
+  return start.replace("FOR UPDATE", `AND ${settings} FOR UPDATE`);
 }
 
+/** Makes `record` or `fence` store the kind `read` if the count of writes has not changed. */
+export function withProof(record: string): string {
+  if (record === sql.FENCE) return record.replace("'transaction'", PROVEN_KIND);
+  return record.replace(":result", `:result, kind = ${PROVEN_KIND}`);
+}
+
+/** Makes a statement that starts a call store its transaction and the digest of its payload. */
+export function withParent(start: string): string {
+  return start.replace(")", ", parent, payload)").replace(/\sFROM/, ", :parent, :payload FROM");
+}
+
+/** Makes a statement divide by zero unless it changes a row, so that no `COMMIT` can follow. */
+export function orFailing(statement: string): string {
+  const column = statement === sql.UNMARK ? "mark" : "kind";
+  const changed = `WITH changed AS (${statement} RETURNING ${column})`;
+  return `${changed} SELECT min(${column}), 1 / count(*) FROM changed`;
+}
+
+function ignoringDuplicates(insert: string): string {
+  return insert.replace("INSERT", "INSERT IGNORE").replace("ON CONFLICT DO NOTHING", "");
+}
+
+// A journal that replaces a lost one keeps its `began`, which is otherwise `:since`.
+const CREATE = sql.CREATE.replace(":key, :since", ":key, :began");
+const EVERYWHERE: [string, string][] = [
+  [sql.REPLACE, sql.REPLACE.replace("began = :since", "began = :began")],
+  [sql.CLEAR, sql.CLEAR.replace(":since", ":began")],
+  [sql.IDENTIFY, `${sql.IDENTIFY} AS id`],
+];
+
+const POSTGRESQL = new Map([
+  ...EVERYWHERE,
+  // The commit of START or FINISH also makes this row durable, before anything relies on it.
+  [sql.CREATE, CREATE.replace("ON CONFLICT", `${UNSYNCED} ON CONFLICT`)],
+]);
+
 const MYSQL = new Map<string, string>([
-  [
-    sql.CREATE,
-    sql.CREATE.replace("INSERT", "INSERT IGNORE")
-      .replace("WHERE", "FROM DUAL WHERE")
-      .replace("ON CONFLICT DO NOTHING", ""),
-  ],
+  ...EVERYWHERE,
+  [sql.CREATE, ignoringDuplicates(CREATE).replace("WHERE", "FROM DUAL WHERE")],
+  [sql.ENROLL, ignoringDuplicates(sql.ENROLL)],
+  [sql.MARK, ignoringDuplicates(sql.MARK)],
   // With FOR UPDATE, MySQL also deletes the row that the subquery locks.
   ...[sql.DISCARD, sql.FAIL, sql.RESTART, sql.SETTLE, sql.RENEW, sql.FORGET].map(
     (it) => [it, it.replace("FOR UPDATE", "LOCK IN SHARE MODE")] as const,
   ),
-  [sql.LIMIT, `${SAVE_LIMITS}, SESSION wait_timeout = (:idle_ms + 999) DIV 1000`],
-  [sql.LIMIT_LOCK, `${SAVE_LIMITS}, SESSION lock_wait_timeout = 2`],
+  [sql.LIMIT, `${NO_LIMIT}, SESSION wait_timeout = (:idle_ms + 999) DIV 1000`],
+  [sql.LIMIT_LOCK, `${NO_LIMIT}, SESSION lock_wait_timeout = 2`],
   [
     sql.COLUMNS,
     `SELECT column_name AS name FROM information_schema.columns
-     WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'`,
+     WHERE table_schema = DATABASE() AND table_name = :table`,
   ],
 ]);
 
+const BEGINNING = [sql.CREATE, sql.REVIVE, sql.TAKE_OVER, sql.REPLACE, sql.CLEAR];
+
 type Value = string | number | bigint | null | undefined;
 
-/** For each statement, the pieces of its text alternate with the names of its parameters. */
+/** The pieces of a statement's text alternate with the names of its parameters. */
+type Translation = Record<"plain" | "pinned", string[]>;
+
 const translations = {
-  postgresql: new Map<string, string[]>(),
-  mysql: new Map<string, string[]>(),
+  postgresql: new Map<string, Translation>(),
+  mysql: new Map<string, Translation>(),
 };
 
-function translate(dialect: Dialect, statement: string): string[] {
-  const source = (dialect === "mysql" ? MYSQL : POSTGRESQL).get(statement) ?? statement;
-  const pieces = source.replaceAll("NOW_MS", NOW_MS[dialect]).trim().split(/:([a-z_]+)/);
-  translations[dialect].set(statement, pieces);
-  return pieces;
+function translate(dialect: Dialect, statement: string): Translation {
+  const plain = (dialect === "mysql" ? MYSQL : POSTGRESQL).get(statement) ?? statement;
+
+  // Only the pinned database lets an attempt become the holder, or act as the holder.
+  const pinned = BEGINNING.includes(statement)
+    ? plain.replace("WHERE", "WHERE DATABASE_ID = :pin AND")
+    : plain.replace("AND holder = :attempt", "$& AND DATABASE_ID = :pin");
+
+  const piecesOf = (text: string): string[] =>
+    text
+      .replaceAll("NOW_MS", NOW_MS[dialect])
+      .replaceAll("DATABASE_ID", DATABASE_ID[dialect])
+      .trim()
+      .split(/:([a-z_]+)/);
+  const translation = { plain: piecesOf(plain), pinned: piecesOf(pinned) };
+  translations[dialect].set(statement, translation);
+  return translation;
 }
 
 /** Returns a statement's text and parameters. Numbers are sent as text, which all drivers take. */
-export function bind(dialect: Dialect, statement: string, named = {}): [string, (string | null)[]] {
-  const values: (string | null)[] = [];
+export function bind(dialect: Dialect, statement: string, named = {}): Statement {
+  const values: Statement["values"] = [];
   const isMysql = dialect === "mysql";
   const add = (name: string): string => {
     const value = Reflect.get(named, name) as Value;
@@ -76,8 +152,10 @@ export function bind(dialect: Dialect, statement: string, named = {}): [string, 
     const [place, integer] = isMysql ? ["?", "SIGNED"] : [`$${values.length}`, "bigint"];
     return ["number", "bigint"].includes(typeof value) ? `CAST(${place} AS ${integer})` : place;
   };
-  const pieces = translations[dialect].get(statement) ?? translate(dialect, statement);
-  return [pieces.map((it, index) => (index % 2 ? add(it) : it)).join(""), values];
+
+  const { plain, pinned } = translations[dialect].get(statement) ?? translate(dialect, statement);
+  const pieces = Reflect.get(named, "pin") === undefined ? plain : pinned;
+  return { text: pieces.map((piece, index) => (index % 2 ? add(piece) : piece)).join(""), values };
 }
 
 export function toAscii(json: string): string {
@@ -87,20 +165,26 @@ export function toAscii(json: string): string {
 
 /** Returns the statements that create the journal's tables, for a migration. */
 export function schema(dialect: Dialect): string[] {
-  const [journals, index, steps] = split(dialect, sql.SCHEMA);
-  if (dialect === "postgresql") return [journals, index, steps];
+  const statements = split(dialect, sql.SCHEMA);
+  if (dialect === "postgresql") return statements;
   if (dialect !== "mysql") throw new TypeError('the dialect must be "postgresql" or "mysql"');
+
+  const [journals, , steps, identity, marks] = statements;
   const indexed = journals.replace("\n)", ",\n    INDEX oncegate_journals_expiry (expires_at)\n)");
-  return [indexed, steps].map((it) => `${it} ENGINE = InnoDB COLLATE = utf8mb4_bin`);
+  // MySQL cannot defer a constraint.
+  const tables = [indexed, steps, identity, marks.replace(/,\s+CONSTRAINT.*DEFERRED/s, "")];
+  return tables.map((table) => `${table} ENGINE = InnoDB COLLATE = utf8mb4_bin`);
 }
 
+/** Returns the statements that bring the tables of an earlier release up to date. */
 export function migration(dialect: Dialect): string[] {
-  return split(dialect, sql.MIGRATION);
+  const newTables = schema(dialect).filter((statement) => !statement.includes("oncegate_journals"));
+  return [...newTables, ...split(dialect, sql.MIGRATION)];
 }
 
 export function migrationAdvice(dialect: Dialect): string {
-  const statements = migration(dialect).join("; ");
-  return `a step's key and final errors need two more columns, so run: ${statements};`;
+  const statements = split(dialect, sql.MIGRATION).join("; ");
+  return `this step needs newer columns, so add those that are missing: ${statements};`;
 }
 
 function split(dialect: Dialect, script: string): string[] {

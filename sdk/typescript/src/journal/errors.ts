@@ -35,6 +35,28 @@ export class SupersededError extends JournalError {
   }
 }
 
+export function asHolder(isHolder: unknown): asserts isHolder {
+  if (!isHolder) throw new SupersededError();
+}
+
+export const WRONG_DATABASE = "wrong-database";
+
+/** The request is pinned to another database. This is how a gateway learns the right one. */
+export class WrongDatabaseError extends JournalError {
+  override readonly marker: string;
+  readonly statusCode = 503;
+
+  constructor(actual: string) {
+    super(`the request is not pinned to this database (${actual}), so no step has run`);
+    this.marker = `${WRONG_DATABASE}; database="${actual}"`;
+    // Frameworks log the stack, and this is routine after a gateway has started.
+    this.stack = String(this);
+  }
+}
+
+/** Logs a warning, and adds its code to the attempt's report for `oncegate verify`. */
+export type Warn = (code: string, text: string) => void;
+
 const MAX_WARNINGS = 100;
 const warned = new Set<string>();
 

@@ -1,169 +1,135 @@
-/** Which errors of a step are final, and their stored form. */
+/** The stored form of a step's final error, and the copy that every attempt gets. */
 
-import { FinalError, NothingSent, recordedClasses } from "../errors.js";
-import {
-  checkPolicy,
-  classesOf,
-  classify,
-  type ErrorClass,
-  type ErrorRule,
-  listed,
-  type Stored,
-  wellFormed,
-} from "../failures.js";
-import { toAscii } from "./dialect.js";
-import { JournalError, warn } from "./errors.js";
-import { decode, encode, isObject, REQUEST } from "./values.js";
-
-export interface StepOptions {
-  /**
-   * The errors that prove that the step had no effect, besides `FinalError`. Such an error is
-   * recorded and thrown in every attempt, and the handler may catch it and run further steps.
-   */
-  finalOn?: ErrorRule;
-  /**
-   * Classes that final errors keep, besides those that `finalOn` lists or tests. Any other one
-   * becomes a `FinalError` with the same properties, also in the first attempt.
-   */
-  errorClasses?: readonly ErrorClass[];
-}
+import { FinalError, recordedClasses } from "../errors.js";
+import { classesOf, type ErrorClass, listed, type Stored, wellFormed } from "../failures.js";
+import type { Warn } from "./errors.js";
+import { FieldCopier, sizeOf } from "./fields.js";
+import { isConstraintViolation } from "./sqlstate.js";
+import type { Step, StepOptions } from "./step.js";
+import { decode, encode, isObject, orNothing } from "./values.js";
 
 const MAX_BYTES = 64 * 1024;
 const MAX_MESSAGE = 4096;
-const MAX_DEPTH = 10;
-const UNRECORDED = /headers?$|(api|secret)[-_]?key|^(authorization|password|stack)$/i;
+/** A minifier gives classes names of at most this length, and other ones in the next build. */
+const MAX_MINIFIED = 3;
 
-export function checkRules({ finalOn, errorClasses = [] }: StepOptions): void {
-  checkPolicy({ finalOn });
-  if (!Array.isArray(errorClasses) || errorClasses.some((it) => typeof it !== "function")) {
-    throw new TypeError("errorClasses takes an array of error classes");
-  }
+interface Recorded extends Stored {
+  /** The positions of the error's classes among those that the step declares. */
+  declared?: number[];
 }
 
-export function isFinal(error: unknown, { finalOn }: StepOptions): boolean {
-  const names = [...classesOf(error), Object(error) as Error].map((it) => it.name);
-  const isCancelled = names.some((it) => /^(Abort|Canceled|Timeout)Error$/.test(it));
-  if (isCancelled || error instanceof NothingSent || error instanceof JournalError) return false;
-  return classify(error, { finalOn }) === "final";
-}
-
-export function encodeError(error: unknown, step: string, rules: StepOptions): string {
-  const classes = classesOf(error).map((it) => it.name);
-  const { message, ...members } = isObject(error) ? membersOf(error, []) : { message: error };
+export function encodeError(error: unknown, step: Step, warn: Warn): string {
+  const copier = new FieldCopier();
+  const classes = classesOf(error).map((kind) => kind.name);
+  const { message, ...members } = isObject(error) ? copier.copy(error) : { message: error };
   const isOwn = error instanceof FinalError;
-  if (isOwn) members.data = orNothing(() => decode(encode(error.data))) ?? null;
   const head = {
     type: wellFormed(String(isOwn ? error.type : (classes[0] ?? "Error")).slice(0, 256)),
     message: wellFormed(typeof message === "string" ? message.slice(0, MAX_MESSAGE) : ""),
     classes: recordedClasses.get(error as object) ?? classes,
+    declared: [...declaredClasses(step, error, (kind) => isInstance(error, kind)).keys()],
   };
+
   const frame = sizeOf({ ...head, data: {}, attributes: {} });
-  const { data, ...attributes } = fit(members, MAX_BYTES - frame);
+  const { data, ...attributes } = copier.fit(members, MAX_BYTES - frame);
   const details = isOwn ? { data, attributes } : { data: { ...attributes, data } };
   const text = encode({ ...head, ...details });
-  const rebuilt = decodeError(text, rules, false);
-  const { finalOn } = rules;
-  if (!isOwn && typeof finalOn === "function" && !orNothing(() => finalOn(rebuilt))) {
-    warn(
-      `the recorded error of the step "${step}" no longer passes its finalOn test; add ` +
-        `${head.type} to errorClasses, or throw a FinalError with the data that the handler needs`,
-    );
+
+  const flaw = flawOf(decodeError(text, step, false), error, step, copier.lost);
+  if (flaw) {
+    const remedy = "throw a FinalError with the plain data that the handler needs";
+    warn("unfaithful-error", `the recorded error of the step "${step.name}" ${flaw}; ${remedy}`);
   }
   return text;
 }
 
 export function decodeError(text: string, rules: StepOptions, replayed: boolean): Error {
-  const { finalOn, errorClasses = [] } = rules;
-  const known = [...listed(finalOn), ...errorClasses];
-  if (typeof finalOn === "function") {
-    const draft = rebuild(text, known, replayed);
-    known.push(...testedClasses(finalOn, draft, namesOf(decode(text) as Stored)));
+  const record = decode(text) as Recorded;
+  const names = namesOf(record);
+  const isRecorded = (kind: ErrorClass, position: number): boolean =>
+    record.declared && [kind.name, ...names].some((name) => String(name).length <= MAX_MINIFIED)
+      ? record.declared.includes(position)
+      : names.includes(kind.name);
+  const copyAs = (kinds: Map<number, ErrorClass>): Error =>
+    rebuild(record, [...kinds.values()], replayed);
+
+  // The rule's test may read properties that only a listed class has.
+  const listedRules = { ...rules, finalOn: listed(rules.finalOn) };
+  const draft = copyAs(declaredClasses(listedRules, undefined, isRecorded));
+  return copyAs(declaredClasses(rules, draft, isRecorded));
+}
+
+/** Describes how a handler could tell the copy from the error. */
+function flawOf(copy: Error, error: unknown, step: Step, lost: Set<string>): string | undefined {
+  const { finalOn } = step;
+  const isOwn = error instanceof FinalError;
+  if (!isOwn) {
+    const isAccepted = typeof finalOn !== "function" || orNothing(() => finalOn(copy));
+    if (!isAccepted) return "no longer passes its finalOn test";
+
+    // The handler recognizes such an error with that function, which needs only its code.
+    if (finalOn === isConstraintViolation) return undefined;
+
+    const [kind] = classesOf(error);
+    if (classesOf(copy)[0] !== kind) return `loses its class ${kind?.name ?? typeof error}`;
   }
-  return rebuild(text, known, replayed);
+
+  // A FinalError's cause is only there for the log.
+  const fields = [...lost].filter((field) => !(isOwn && field === "cause"));
+  return fields.length ? `loses data in ${fields.join(", ")}` : undefined;
 }
 
 /**
- * Returns the classes with these names that a predicate tests with `instanceof`. A new process has
- * no other way to find them. They inherit the hook from `Error`, only during this synchronous call.
+ * Numbers the classes that a step lists, and those that its predicate tests with `instanceof`, and
+ * returns the matching ones. A new process has no other way to find the latter. They inherit the
+ * hook from `Error`, only during this synchronous call.
  */
-function testedClasses(test: (it: Error) => boolean, error: Error, names: unknown[]): ErrorClass[] {
-  const found: ErrorClass[] = [];
-  if (Object.hasOwn(Error, Symbol.hasInstance)) return found;
+function declaredClasses(
+  { finalOn, errorClasses = [] }: StepOptions,
+  error: unknown,
+  matches: (kind: ErrorClass, position: number) => boolean,
+): Map<number, ErrorClass> {
+  const found = new Map<number, ErrorClass>();
+  let count = 0;
+  const consider = (kind: ErrorClass): boolean => {
+    const position = count++;
+    if (matches(kind, position)) found.set(position, kind);
+    return found.has(position);
+  };
+  for (const kind of [...listed(finalOn), ...errorClasses]) consider(kind);
+  if (typeof finalOn !== "function" || Object.hasOwn(Error, Symbol.hasInstance)) return found;
+
   function hook(this: ErrorClass, value: unknown): boolean {
-    if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
-    const isRecorded = value === error && names.includes(this.name);
-    if (isRecorded) found.push(this);
-    return isRecorded;
+    return (value === error && this !== Error && consider(this)) || isInstance(value, this);
   }
   Reflect.defineProperty(Error, Symbol.hasInstance, { value: hook, configurable: true });
-  orNothing(() => test(error));
+  orNothing(() => finalOn(error));
   Reflect.deleteProperty(Error, Symbol.hasInstance);
   return found;
+}
+
+function isInstance(value: unknown, kind: ErrorClass): boolean {
+  return Function.prototype[Symbol.hasInstance].call(kind, value);
 }
 
 function namesOf({ classes, type }: Stored): unknown[] {
   return Array.isArray(classes) ? classes : [type];
 }
 
-function rebuild(text: string, known: ErrorClass[], replayed: boolean): Error {
-  const record = decode(text) as Stored;
+/** Builds the copy as the most specific of these classes. */
+function rebuild(record: Stored, kinds: ErrorClass[], replayed: boolean): Error {
   const { type, message, data, attributes } = record;
-  const names = namesOf(record);
-  const candidates = attributes ? [...known, FinalError] : known;
-  const [kind = FinalError] = names.flatMap((name) => candidates.filter((it) => it.name === name));
+  const depth = (kind: ErrorClass): number => classesOf(kind.prototype).length;
+  const candidates = attributes ? [...kinds, FinalError] : kinds;
+  const [kind = FinalError] = candidates.sort((a, b) => depth(b) - depth(a));
+
   const isOwn = kind === FinalError || kind.prototype instanceof FinalError;
   const error = isOwn ? new FinalError(message, { type, data }) : new Error(message);
   // The constructor's parameters are unknown, so it is not called.
   Object.setPrototypeOf(error, kind.prototype as object);
-  if (isOwn) recordedClasses.set(error, names);
+  if (isOwn) recordedClasses.set(error, namesOf(record));
+
   const stored = attributes ?? data;
   const members = { ...(isObject(stored) && stored), ...(isOwn && { replayed }) };
   return Object.defineProperties(error, Object.getOwnPropertyDescriptors(members));
-}
-
-/** Includes the values of getters, which may read private fields that a rebuilt error lacks. */
-function membersOf(value: object, parents: object[]): Record<string, unknown> {
-  const owners = [value, ...classesOf(value).map((it) => it.prototype as object)];
-  const names = new Set(owners.flatMap((it) => Object.getOwnPropertyNames(it)));
-  const entries = [...names].flatMap((name) => {
-    if (UNRECORDED.test(name)) return [];
-    const member = orNothing((): unknown => Reflect.get(value, name));
-    if (REQUEST.test(name) && (isObject(member) || /raw/i.test(name))) return [];
-    const data = orNothing(() => dataOf(member, [...parents, value]));
-    return data === undefined ? [] : [[name, data] as const];
-  });
-  return Object.fromEntries(entries);
-}
-
-/** Keeps data and nested errors. Other instances may be clients, which hold credentials. */
-function dataOf(value: unknown, parents: object[]): unknown {
-  if (!isObject(value)) return ["function", "symbol"].includes(typeof value) ? undefined : value;
-  if (parents.includes(value) || parents.length > MAX_DEPTH) return undefined;
-  if (Array.isArray(value)) return value.map((it) => dataOf(it, [...parents, value]));
-  const classes = classesOf(value);
-  if (!classes.length || classes.some((it) => it.name.endsWith("Error"))) {
-    return membersOf(value, parents);
-  }
-  // Dates and decimals become text.
-  const form = (value as { toJSON?(): unknown }).toJSON?.();
-  return isObject(form) ? undefined : form;
-}
-
-/** Drops the largest members until the rest fit. */
-function fit(members: Record<string, unknown>, bytes: number): Record<string, unknown> {
-  const sized = Object.entries(members).map((entry) => ({ entry, size: sizeOf(entry) }));
-  const kept = sized.sort((a, b) => a.size - b.size).filter(({ size }) => (bytes -= size) >= 0);
-  return Object.fromEntries(kept.map((it) => it.entry));
-}
-
-function sizeOf(value: unknown): number {
-  return toAscii(encode(value)).length;
-}
-
-export function orNothing<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
 }

@@ -8,7 +8,7 @@ import { Interruption, IS_VERIFIABLE } from "./verify.js";
 const IDENTIFIER = /"([ !#-[\]-~]{1,128})"/;
 const PARAMETER = /; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;", ]+))?/g;
 const ITEM = new RegExp(`^${IDENTIFIER.source}((?:${PARAMETER.source})*)$`);
-const DEFAULTS = Object.entries({ restored: "?0", released: "?0", finished: "0" });
+const DEFAULTS = Object.entries({ finished: "0", database: '""', open: '""' });
 
 /** An operator's decision about one start of a step. */
 export interface Decision {
@@ -28,7 +28,18 @@ export interface Identity {
   provider_ms: bigint;
   expires_at: bigint;
   restored: number;
-  released: number;
+  released: boolean;
+  /** The identity of the only database that may run the request, if its journal is required. */
+  pin?: string;
+  /** The `began` of the journal that the cluster knows to have a step. */
+  knownBegan?: bigint;
+  /** The `began` of a journal that this attempt creates. */
+  began: bigint;
+  /** The steps that the cluster knows to be open. */
+  open: string[];
+  continued: boolean;
+  lost: boolean;
+  stores: boolean;
   attempt: string;
   report: boolean;
   finished: number;
@@ -50,6 +61,8 @@ export function identify(header: string): Identity {
     return match && match[0] === match.input ? match[1] : malformed();
   };
   const integer = (name: string): bigint => BigInt(read(name, /(\d{1,15})/));
+  const flag = (name: string): boolean => given.has(name) && read(name, /\?([01])/) === "1";
+  const knownBegan = given.has("began") ? integer("began") : undefined;
   const [since, retention_ms] = [integer("since"), 1000n * integer("retention")];
   const [action, point] = [given.get("decision"), given.get("interrupt")];
   const isVerified = IS_VERIFIABLE && given.get("verify") === "?1";
@@ -66,9 +79,17 @@ export function identify(header: string): Identity {
     retention_ms,
     provider_ms: 1000n * integer(action ? "remembered" : "provider"),
     expires_at: since + retention_ms,
-    restored: Number(read("restored", /\?([01])/)),
-    released: Number(read("released", /\?([01])/)),
-    attempt: randomBytes(16).toString("hex"),
+    restored: Number(flag("restored")),
+    released: flag("released"),
+    pin: flag("required") ? read("database", /"([A-Za-z0-9-]{0,128})"/) : undefined,
+    knownBegan,
+    // A lost journal's provider keys were derived from its `began`.
+    began: flag("lost") ? (knownBegan ?? since) : since,
+    open: read("open", /"([^"\\]*)"/).split(" ").filter(Boolean),
+    continued: flag("continued"),
+    lost: flag("lost"),
+    stores: flag("stores"),
+    attempt: newId(),
     report: given.get("report") === "?1",
     finished: Number(integer("finished")),
     decision: action ? decision(action) : undefined,
@@ -76,9 +97,17 @@ export function identify(header: string): Identity {
   };
 }
 
-/** The key has the form of a random UUID, which some providers require. */
+export function newId(): string {
+  return randomBytes(16).toString("hex");
+}
+
 export function providerKey(journalKey: string, began: bigint, step: string): string {
-  const hash = createHash("sha256").update(`${journalKey}\n${began}\n${step}`).digest();
+  return uuidOf(`${journalKey}\n${began}\n${step}`);
+}
+
+/** A derived key has the form of a random UUID, which some providers require. */
+export function uuidOf(text: string): string {
+  const hash = createHash("sha256").update(text).digest();
   hash[6] = (hash[6] & 0x0f) | 0x40;
   hash[8] = (hash[8] & 0x3f) | 0x80;
   return hash.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");

@@ -1,31 +1,25 @@
 /** What an attempt reads from its journal and writes to it. */
 
-import type { Database, Loaded, Run, StoredStep } from "./database.js";
-import { withLimit } from "./dialect.js";
-import { blocked, type BlockedError, SupersededError } from "./errors.js";
+import type { Statements, StoredStep } from "./database.js";
+import { withParent } from "./dialect.js";
+import { asHolder, blocked, type BlockedError, SupersededError } from "./errors.js";
 import { type Decision, type Identity, providerKey } from "./header.js";
+import type { Opened } from "./opening.js";
 import { isMissingColumn } from "./sqlstate.js";
 import * as sql from "./statements.js";
-
-/** A step as the handler's code asks for it. */
-export interface Intent {
-  name: string;
-  kind: "call" | "call_once" | "transaction";
-  key?: string;
-  finalOn?: unknown;
-}
-
-/** The stored form of a step's result or final error. */
-export type Outcome = { result: string } | { error: string; isReplay?: boolean };
+import type { Outcome, Step } from "./step.js";
 
 /** How an open step goes on: by its call alone, or from its start. */
 type Resumption = Outcome | "repeat" | "forgotten";
 
-type Statements = Pick<Database<unknown>, "count" | "rows" | "load" | "dialect">;
-
-function asHolder(isHolder: unknown): asserts isHolder {
-  if (!isHolder) throw new SupersededError();
+/** The transaction that has made a call, and the digest of the call's payload. */
+interface Nesting {
+  parent: string;
+  payload?: string;
 }
+
+/** The tables of 0.4.0 lack this column. */
+const ADOPT_WITHOUT_KEY = sql.ADOPT.replace(/, :?provider_key/g, "");
 
 function outcomeOf(step?: StoredStep): Outcome | undefined {
   if (typeof step?.result === "string") return { result: step.result };
@@ -38,68 +32,87 @@ export class Recorder {
   /** What became of the operator's decision. */
   verdict?: "applied" | "stale" | "refused";
   readonly #unvisited: Set<string>;
+  readonly #nested = new Map<string, Nesting>();
 
   /** `journal` has only the steps of earlier attempts. */
-  private constructor(
+  constructor(
     private readonly database: Statements,
+    private readonly callDatabase: Statements,
     private readonly own: Identity,
-    readonly journal: Pick<Loaded, "state" | "began" | "steps">,
+    readonly journal: Opened,
   ) {
     this.#unvisited = new Set(journal.steps.keys());
     this.rows = new Map(journal.steps);
   }
 
-  /** Creates the request's journal or takes it over. */
-  static async open(database: Statements, own: Identity): Promise<Recorder> {
-    const changes = (statement: string): Promise<number> => database.count(statement, own);
-    const empty = (): Recorder =>
-      new Recorder(database, own, { state: "open", began: own.since, steps: new Map() });
-    if (!own.finished && (await changes(sql.CREATE))) return empty();
-    if (own.released) await changes(sql.REVIVE);
-    const isHeld = await changes(sql.TAKE_OVER);
-    if (!isHeld && !own.finished && (await changes(sql.REPLACE))) await changes(sql.CLEAR);
-    const found = await database.load(own.key);
-    if (own.finished && isBehind(own, found)) {
-      throw blocked("behind", "finished steps are missing; is this the right database?");
-    }
-    if (!found && (await changes(sql.CREATE))) return empty();
-    if (!found) throw blocked("pruned", "it is older than the retention, and has no journal");
-    if (found.state === "closed") throw blocked("closed", "an operator has closed the journal");
-    if (found.since > own.since || found.digest !== own.digest) {
-      throw blocked("reused", "the journal belongs to another request");
-    }
-    asHolder(found.holder === own.attempt);
-    return new Recorder(database, own, found);
+  /** The steps that have changed something. */
+  get effects(): StoredStep[] {
+    return [...this.rows.values()].filter((step) => step.result !== null && step.kind !== "read");
   }
 
-  get hasVisitedAll(): boolean {
-    return !this.#unvisited.size;
+  /** Whether it can still matter that a transaction wrote nothing. */
+  get needsProof(): boolean {
+    return !this.own.stores && !this.effects.length;
   }
 
-  /** The statement that limits a transaction step's pauses, unless its start does that. */
-  get limit(): string | undefined {
-    const isSeparate = this.database.dialect === "mysql" || this.journal.state !== "open";
-    return isSeparate ? sql.LIMIT : undefined;
+  get hasOnlyErrors(): boolean {
+    return [...this.rows.values()].every((step) => step.kind === "failed" && step.result === null);
+  }
+
+  get openSteps(): string[] {
+    return [...this.rows].filter(([, step]) => !outcomeOf(step)).map(([name]) => name);
+  }
+
+  /** Finds out which of the loaded steps are calls inside a transaction. */
+  async loadNested(step: Step): Promise<void> {
+    if (!this.journal.steps.size) return;
+    const values = this.valuesOf(step);
+    const rows = await this.database.rows<Nesting & { name: string }>(sql.NESTED, values);
+    for (const row of rows) this.#nested.set(row.name, row);
+  }
+
+  /** A transaction's work that runs again must reach its recorded calls again. */
+  expectCalls(parent: string): void {
+    for (const name of this.#callsOf(parent)) this.#unvisited.add(name);
+  }
+
+  /** Returns a recorded step that the handler must reach before this new one may start. */
+  awaitedBy(step: Step, running: Set<string>): string | undefined {
+    // Only a transaction's work can reach its calls, so such transactions do not wait for those.
+    const isExempt = (name: string): boolean =>
+      step.withCalls === true && running.has(this.#nested.get(name)?.parent ?? "");
+    return [...this.#unvisited].find((name) => !isExempt(name));
+  }
+
+  checkCallsVisited(parent: string): void {
+    checkNotSkipped(this.#callsOf(parent).find((name) => this.#unvisited.has(name)));
   }
 
   /** Marks a step as visited, and returns the outcome with which it was loaded. */
-  visit(name: string): Outcome | undefined {
+  visit(step: Step): Outcome | undefined {
+    const { name } = step;
     this.#unvisited.delete(name);
+    if (this.rows.has(name)) this.#checkUnchanged(step);
+
     const outcome = outcomeOf(this.rows.get(name));
     if (outcome && this.own.decision?.name === name) this.verdict = "stale";
+    if (outcome && step.withCalls) {
+      for (const call of this.#callsOf(name)) this.#unvisited.delete(call);
+    }
     return outcome;
   }
 
   /** Decides on a step that was loaded without an outcome. Throws if its work must not run. */
-  async resume(step: Intent): Promise<Resumption | "new"> {
-    const [{ name }, { decision }] = [step, this.own];
+  async resume(step: Step): Promise<Resumption | "new"> {
+    const { name } = step;
+    const { decision } = this.own;
     // Its attempt may have recorded or withdrawn it meanwhile.
-    let known = this.rows.has(name) ? await this.#reload(name) : undefined;
+    let known = this.rows.has(name) ? await this.#reload(step) : undefined;
     if (decision?.name === name) {
       if (known?.startedBy === decision.start && !outcomeOf(known)) {
         const next = await this.#obey(step, known, decision);
         if (next) return next;
-        known = await this.#reload(name);
+        known = await this.#reload(step);
       }
       this.verdict = "stale";
     }
@@ -115,21 +128,29 @@ export class Recorder {
     if (known.ageMs >= (this.own.provider_ms * 9n) / 10n) {
       throw blocked("expired", "the provider may have forgotten its key", name);
     }
-    asHolder(await this.database.count(sql.RESTART, this.#values(step)));
+    if (known.startedBy !== this.own.attempt) asHolder(await this.#count(step, sql.RESTART));
     this.note(step, {});
     return "repeat";
   }
 
-  /** Keeps a change that this attempt has committed. */
-  note({ name, kind, key }: Intent, change: Partial<StoredStep>): void {
-    const row = this.rows.get(name) ?? { kind, result: null, ageMs: 0, sentKey: key };
-    this.rows.set(name, { ...row, ...change, startedBy: this.own.attempt });
+  /** Treats a new call as open if an earlier attempt may have made it without leaving a row. */
+  async adopt(step: Step): Promise<Resumption | "new"> {
+    const { lost, continued, decision, attempt } = this.own;
+    const mayHaveRun = lost || (continued && this.journal.isCreated && step.kind === "call");
+    if (!mayHaveRun || step.kind === "transaction") return "new";
+
+    const start = decision?.name === step.name ? decision.start : attempt;
+    const adopt = step.key ? sql.ADOPT : ADOPT_WITHOUT_KEY;
+    asHolder(await this.#count(step, step.parent ? withParent(adopt) : adopt, { start }));
+    this.note(step, { startedBy: start });
+    return this.resume(step);
   }
 
-  checkAllVisited(): void {
-    const [missed] = this.#unvisited;
-    if (!missed) return;
-    throw blocked("skipped", "an earlier attempt ran it, but this one has not", missed);
+  /** Keeps a change that this attempt has committed. */
+  note({ name, kind, key, parent, digest }: Step, change: Partial<StoredStep>): void {
+    const row = this.rows.get(name) ?? { kind, result: null, ageMs: 0, sentKey: key };
+    this.rows.set(name, { ...row, startedBy: this.own.attempt, ...change });
+    if (parent) this.#nested.set(name, { parent: parent.step.name, payload: digest });
   }
 
   /** A call that has started keeps the key with which it began. */
@@ -138,17 +159,17 @@ export class Recorder {
   }
 
   /** Commits the intent to make a call. */
-  async start(step: Intent): Promise<void> {
+  async start(step: Step): Promise<void> {
     const undo = step.kind === "call_once" ? sql.WITHDRAW : undefined;
-    asHolder(await this.database.count(startOf(step), this.#values(step), undo));
+    asHolder(await this.#pool(step).count(startOf(step), this.valuesOf(step), undo));
     this.note(step, {});
   }
 
   /** Returns the first result to be recorded. */
-  async record(step: Intent, result: string): Promise<Outcome> {
-    const values = { ...this.#values(step), result };
-    if (!(await this.database.count(sql.RECORD, values))) {
-      const [first] = await this.database.rows<{ result: string | null }>(sql.RESULT, values);
+  async record(step: Step, result: string): Promise<Outcome> {
+    if (!(await this.#count(step, sql.RECORD, { result }))) {
+      const values = this.valuesOf(step);
+      const [first] = await this.#pool(step).rows<{ result: string | null }>(sql.RESULT, values);
       asHolder(first?.result);
       result = first.result;
     }
@@ -157,13 +178,12 @@ export class Recorder {
   }
 
   /** Records a final error, unless the step has a result. A transaction must have ended. */
-  async fail(step: Intent, error: string): Promise<Outcome> {
+  async fail(step: Step, error: string): Promise<Outcome> {
     const provider_key = step.kind === "call" ? this.providerKey(step.name) : undefined;
-    const values = { ...this.#values(step), kind: "failed", provider_key, error };
     const statement = step.kind === "transaction" ? sql.START_WITH : sql.FAIL;
     let failure: unknown = new SupersededError();
     try {
-      if (await this.database.count(statement, values)) {
+      if (await this.#count(step, statement, { kind: "failed", provider_key, error })) {
         this.note(step, { kind: "failed", error, sentKey: provider_key });
         return { error };
       }
@@ -172,35 +192,71 @@ export class Recorder {
       // The step exists if only the reply to its COMMIT or to this statement was lost.
       failure = cause;
     }
-    const outcome = outcomeOf(await this.#reload(step.name));
+    const outcome = outcomeOf(await this.#reload(step));
     if (!outcome) throw failure;
     return outcome;
   }
 
-  async withdraw(step: Intent): Promise<void> {
-    await this.database.count(sql.WITHDRAW, this.#values(step));
+  async withdraw(step: Step): Promise<void> {
+    await this.#count(step, sql.WITHDRAW);
     this.rows.delete(step.name);
   }
 
-  /** Records a step inside its transaction. */
-  async within(run: Run, step: Intent, work: () => Promise<string>): Promise<string> {
-    if (this.journal.state !== "open") {
-      await work();
-      throw blocked("new", "an earlier attempt rejected the request", step.name);
-    }
-    asHolder(await run(withLimit(this.database.dialect, startOf(step)), this.#values(step)));
-    const result = await work();
-    asHolder(await run(sql.RECORD, { ...this.#values(step), result }));
-    return result;
+  /** Checks the holder from outside a transaction, whose snapshot may be old. */
+  async checkHolder(): Promise<void> {
+    const found = await this.callDatabase.load(this.own.key);
+    asHolder(found?.holder === this.own.attempt);
   }
 
   async finish(): Promise<void> {
-    this.checkAllVisited();
+    const [missed] = this.#unvisited;
+    checkNotSkipped(missed);
     asHolder(await this.database.count(sql.FINISH, this.own));
   }
 
-  async #reload(name: string): Promise<StoredStep | undefined> {
-    const found = await this.database.load(this.own.key);
+  /** The parameters of a step's statements. */
+  valuesOf({ name, kind, key: provider_key, parent, digest }: Step): object {
+    const { key, attempt, pin } = this.own;
+    const { began } = this.journal;
+    return {
+      key,
+      attempt,
+      pin,
+      began,
+      name,
+      kind: provider_key ? "keyed_call" : kind,
+      provider_key,
+      mark: `${key} ${began} ${name}`,
+      parent: parent?.step.name,
+      payload: digest,
+    };
+  }
+
+  /** Transactions that wait for their calls may hold all of the application's connections. */
+  #pool(step: Step): Statements {
+    return step.parent ? this.callDatabase : this.database;
+  }
+
+  #count(step: Step, statement: string, rest?: object): Promise<number> {
+    return this.#pool(step).count(statement, { ...this.valuesOf(step), ...rest });
+  }
+
+  #callsOf(parent: string): string[] {
+    return [...this.rows.keys()].filter((name) => this.#nested.get(name)?.parent === parent);
+  }
+
+  #checkUnchanged({ name, parent, digest }: Step): void {
+    const known = this.#nested.get(name);
+    if (known?.parent === parent?.step.name && known?.payload === digest) return;
+    const reason =
+      "it has started with another payload or in another transaction. A sequence gives a new ID " +
+      "after a rollback, so send providers only values that exist before the transaction";
+    throw blocked("changed", reason, name);
+  }
+
+  async #reload(step: Step): Promise<StoredStep | undefined> {
+    const { name } = step;
+    const found = await this.#pool(step).load(this.own.key);
     asHolder(found && found.holder === this.own.attempt);
     const known = found.steps.get(name);
     if (known) this.rows.set(name, known);
@@ -209,16 +265,16 @@ export class Recorder {
   }
 
   /** Returns nothing if the step or the journal's holder has changed since it was loaded. */
-  async #obey(step: Intent, known: StoredStep, order: Decision): Promise<Resumption | undefined> {
+  async #obey(step: Step, known: StoredStep, order: Decision): Promise<Resumption | undefined> {
     const { action, name, start } = order;
     const result = action === "happened" && resultOf(order);
     if (result) {
-      if (!(await this.#apply(order, sql.SETTLE, { result }))) return undefined;
+      if (!(await this.#apply(step, sql.SETTLE, { start, result }))) return undefined;
       this.note(step, { result });
       return { result };
     }
     if (action === "again" && !(known.kind === "keyed_call" && hasKey(step, known))) {
-      if (!(await this.#apply(order, sql.FORGET))) return undefined;
+      if (!(await this.#apply(step, sql.FORGET, { start }))) return undefined;
       this.rows.delete(name);
       return "forgotten";
     }
@@ -227,15 +283,14 @@ export class Recorder {
     }
     const fresh = providerKey(this.own.key, this.journal.began, `${name}\n${start}`);
     const sentKey = action === "again" ? known.sentKey : fresh;
-    if (!(await this.#apply(order, sql.RENEW, { provider_key: sentKey }))) return undefined;
+    if (!(await this.#apply(step, sql.RENEW, { start, provider_key: sentKey }))) return undefined;
     this.note(step, { kind: "keyed_call", sentKey });
     return "repeat";
   }
 
-  async #apply({ name, start }: Decision, statement: string, rest?: object): Promise<boolean> {
-    const values = { ...this.own, began: this.journal.began, name, start, ...rest };
-    const changed = await this.database.count(statement, values).catch((error: Error) => {
-      throw isMissingColumn(error) ? this.#refusal("migration", error.message, name) : error;
+  async #apply(step: Step, statement: string, values: object): Promise<boolean> {
+    const changed = await this.#count(step, statement, values).catch((error: Error) => {
+      throw isMissingColumn(error) ? this.#refusal("migration", error.message, step.name) : error;
     });
     if (changed) this.verdict = "applied";
     return changed > 0;
@@ -245,22 +300,15 @@ export class Recorder {
     this.verdict = "refused";
     return blocked(reason, `the operator's decision is refused: ${problem}`, name);
   }
-
-  #values({ name, kind, key }: Intent): object {
-    const { began } = this.journal;
-    return { ...this.own, began, name, kind: key ? "keyed_call" : kind, provider_key: key };
-  }
 }
 
-function hasKey({ kind }: Intent, known: StoredStep): boolean {
+export function checkNotSkipped(missed?: string): void {
+  if (missed) throw blocked("skipped", "it has run before, but was not reached this time", missed);
+}
+
+function hasKey({ kind }: Step, known: StoredStep): boolean {
   const isKeyed = known.kind === "keyed_call" && known.sentKey !== undefined;
   return kind === "call" && (known.kind === "call" || isKeyed);
-}
-
-function isBehind({ since, finished }: Identity, found?: Loaded): boolean {
-  if (!found || (found.since < since && found.state === "finished")) return true;
-  const results = [...found.steps.values()].filter((it) => it.result !== null);
-  return found.since === since && results.length < finished;
 }
 
 /** A result can never be replaced, so one that is not JSON must not be recorded. */
@@ -275,6 +323,7 @@ function resultOf({ result }: Decision): string | undefined {
 }
 
 /** On the tables of 0.4.0, a step that needs the new columns must fail before its work. */
-function startOf({ key, finalOn }: Intent): string {
+export function startOf({ key, finalOn, parent }: Step): string {
+  if (parent) return withParent(sql.START_WITH);
   return key || finalOn ? sql.START_WITH : sql.START;
 }

@@ -1,34 +1,49 @@
 /** Describes an attempt's steps for operators, within the size of a header. */
 
 import { classesOf, type Stored, wellFormed } from "../failures.js";
-import { BlockedError } from "./errors.js";
-import { orNothing } from "./final.js";
-import type { Intent, Recorder } from "./recorder.js";
+import { BlockedError, type Warn, warn } from "./errors.js";
+import type { Recorder } from "./recorder.js";
+import type { Step } from "./step.js";
+import { orNothing } from "./values.js";
 import type { Interruption } from "./verify.js";
 
 const MAX_BYTES = 1500;
 const MAX_VERIFY_BYTES = 12_000;
 const MAX_TYPE = 64;
 const MAX_DETAIL = 200;
+const REPORTED_KINDS = new Map([
+  ["keyed_call", "call"],
+  ["read", "transaction"],
+]);
 
 type Members = Record<string, unknown>;
 
 export class Report {
-  readonly reached = new Map<string, Intent["kind"]>();
+  readonly reached = new Map<string, Step["kind"]>();
   /** In the order in which the steps failed. */
   readonly errors = new Map<string, unknown>();
+  readonly #warnings = new Set<string>();
 
   constructor(private readonly hasDetails: boolean) {}
+
+  readonly warn: Warn = (code, text) => {
+    this.#warnings.add(code);
+    warn(text);
+  };
 
   /** Returns the value of the marker's `report`. An attempt that has not begun has no recorder. */
   encode(recorder?: Recorder, verify?: Interruption, failure?: unknown): string {
     const names = new Set([...(recorder?.journal.steps.keys() ?? []), ...this.reached.keys()]);
+    // A transaction that runs again may not have reached the calls of its first run.
+    for (const name of recorder?.rows.keys() ?? []) names.add(name);
     const steps = recorder && [...names].map((name) => this.#step(recorder, name));
     const report = {
       ...this.#cause(failure),
       decision: recorder?.verdict,
       verify: verify && true,
       interrupted: verify?.hasHappened || undefined,
+      warnings: verify && this.#warnings.size ? [...this.#warnings] : undefined,
+      began: recorder && Number(recorder.journal.began),
       finished: steps?.filter((it) => it.state === "finished").length,
       steps,
     };
@@ -48,7 +63,7 @@ export class Report {
     const step = { name, ...this.#describe(this.errors.get(name)) };
     if (!row) return { ...step, kind: this.reached.get(name), state: "pending" };
     const { result, error, startedBy } = row;
-    const kind = row.kind === "failed" ? undefined : row.kind.replace("keyed_", "");
+    const kind = row.kind === "failed" ? undefined : (REPORTED_KINDS.get(row.kind) ?? row.kind);
     const key = kind === "call" ? recorder.providerKey(name) : row.sentKey;
     const stored = { ...step, kind, key };
     if (result !== null) return { ...stored, state: "finished", result: this.#detail(result) };

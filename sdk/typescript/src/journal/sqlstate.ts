@@ -1,6 +1,7 @@
 /** Recognizes the database's errors inside the wrappers of each library. */
 
 import { JournalError } from "./errors.js";
+import { causesOf } from "./temporary.js";
 
 const WRAPPERS = ["cause", "driverError", "meta", "driverAdapterError"];
 const CODES = ["code", "sqlState", "state", "errno", "originalCode"];
@@ -25,6 +26,26 @@ export function isConstraintViolation(error: unknown): boolean {
 
 export function isMissingColumn(error: unknown): boolean {
   return hasCode(error, /^(42703|1054)$/);
+}
+
+export function isMissingTable(error: unknown): boolean {
+  return hasCode(error, /^(42P01|1146)$/);
+}
+
+export function isDivisionByZero(error: unknown): boolean {
+  return hasCode(error, /^22012$/);
+}
+
+/** Whether the database has rolled the transaction back in favour of another. */
+export function isConflict(error: unknown): boolean {
+  return hasCode(error, /^(40001|40P01|1213|P2034)$/);
+}
+
+/** Whether PostgreSQL has refused a commit by the work of a step with calls. */
+export function isRefusedCommit(error: unknown): boolean {
+  return causesOf(error).some(
+    (cause) => cause instanceof Error && cause.message.includes("oncegate_step_must_not_commit"),
+  );
 }
 
 /** Whether the database refused the statement itself, so that repeating it cannot help. */

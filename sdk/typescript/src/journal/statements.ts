@@ -23,16 +23,33 @@ CREATE TABLE IF NOT EXISTS oncegate_steps (
     result text,
     provider_key varchar(255),
     error text,
+    parent varchar(128),
+    payload varchar(64),
     PRIMARY KEY (journal_key, began, name),
     FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
 );
+CREATE TABLE IF NOT EXISTS oncegate_database (id integer PRIMARY KEY, token varchar(32) NOT NULL);
+CREATE TABLE IF NOT EXISTS oncegate_marks (
+    mark varchar(300) PRIMARY KEY,
+    attempt varchar(64) NOT NULL,
+    CONSTRAINT oncegate_step_must_not_commit FOREIGN KEY (attempt) REFERENCES oncegate_marks (mark)
+        DEFERRABLE INITIALLY DEFERRED
+);
 `;
 
-/** Adds the columns that the tables of 0.4.0 lack. */
+/** Adds the columns that older tables lack. */
 export const MIGRATION = `
 ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
 ALTER TABLE oncegate_steps ADD COLUMN error text;
+ALTER TABLE oncegate_steps ADD COLUMN parent varchar(128);
+ALTER TABLE oncegate_steps ADD COLUMN payload varchar(64);
 `;
+
+export const IDENTIFY = `
+SELECT DATABASE_ID`;
+
+export const ENROLL = `
+INSERT INTO oncegate_database (id, token) VALUES (1, :attempt) ON CONFLICT DO NOTHING`;
 
 export const CREATE = `
 INSERT INTO oncegate_journals
@@ -83,6 +100,12 @@ INSERT INTO oncegate_steps
     (journal_key, began, name, kind, started_by, started_at, provider_key, error)
 SELECT journal_key, began, :name, :kind, holder, NOW_MS, :provider_key, :error
 FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`;
+
+export const ADOPT = `
+INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at, provider_key)
+SELECT journal_key, began, :name, :kind, :start, began, :provider_key FROM oncegate_journals
 WHERE journal_key = :key AND holder = :attempt AND state = 'open'
 FOR UPDATE`;
 
@@ -145,6 +168,29 @@ WHERE journal_key = :key AND began = :began AND name = :name
 export const LIMIT = `
 SELECT set_config('idle_in_transaction_session_timeout', :idle_ms, true)`;
 
+export const CONFIRM = `
+SELECT kind FROM oncegate_steps
+WHERE journal_key = :key AND began = :began AND name = :name AND started_by = :attempt`;
+
+export const MARK = `
+INSERT INTO oncegate_marks (mark, attempt) VALUES (:mark, :attempt) ON CONFLICT DO NOTHING`;
+
+export const UNMARK = `
+DELETE FROM oncegate_marks WHERE mark = :mark AND attempt = :attempt`;
+
+export const LEFT_MARK = `
+SELECT attempt FROM oncegate_marks WHERE mark = :mark`;
+
+export const FENCE = `
+INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at, result)
+SELECT journal_key, began, :name, 'transaction', holder, NOW_MS, :result FROM oncegate_journals
+WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+FOR UPDATE`;
+
+export const NESTED = `
+SELECT name, parent, payload FROM oncegate_steps
+WHERE journal_key = :key AND began = :began AND parent IS NOT NULL`;
+
 export const FINISH = `
 UPDATE oncegate_journals
 SET state = 'finished', holder = NULL, expires_at = GREATEST(expires_at, NOW_MS + retention_ms)
@@ -179,7 +225,7 @@ SELECT NOW_MS AS now`;
 
 export const COLUMNS = `
 SELECT CAST(attname AS text) AS name FROM pg_attribute
-WHERE attrelid = to_regclass('oncegate_steps')`;
+WHERE attrelid = to_regclass(:table)`;
 
 export const LIMIT_LOCK = `
 SELECT set_config('lock_timeout', '2s', true)`;

@@ -1,7 +1,7 @@
 /** Creates and migrates the journal's tables. */
 
 import type { Database } from "./database.js";
-import { migration, migrationAdvice, schema } from "./dialect.js";
+import { migration, schema } from "./dialect.js";
 import { warn } from "./errors.js";
 import { isDefinite } from "./sqlstate.js";
 import * as sql from "./statements.js";
@@ -10,25 +10,38 @@ const LOCK_TRIES = 3;
 
 export async function createTables<C>(database: Database<C>): Promise<void> {
   const { dialect } = database;
-  const columns = (): Promise<{ name: string }[]> => database.rows(sql.COLUMNS);
-  if (!(await columns()).length) {
-    const lock = dialect === "postgresql" ? [sql.LOCK_SCHEMA] : [];
-    await database.transact(undefined, async (_, run) => {
-      for (const statement of [...lock, ...schema(dialect)]) await run(statement);
-    });
-  }
+  if (!(await columnsOf(database, "oncegate_steps")).length) await apply(database, schema(dialect));
+
+  // Handlers that use no newer feature work without these, so a failure is only logged.
+  let failure: unknown;
+  const missing: string[] = [];
   for (const statement of migration(dialect)) {
-    let failure: unknown;
-    // Another replica may add the column first, so only the catalog tells whether this worked.
-    const isAdded = async (): Promise<boolean> =>
-      (await columns()).some(({ name }) => statement.includes(`COLUMN ${name} `));
-    for (let tries = 0; !(await isAdded()); tries++) {
-      if (tries === LOCK_TRIES || isDefinite(failure)) {
-        return warn(`${String(failure)}; ${migrationAdvice(dialect)}`);
+    // Another replica may apply it first, so only the catalog tells whether this worked.
+    for (let tries = 0; !(await isApplied(database, statement)); tries++) {
+      if (missing.length || tries === LOCK_TRIES || (tries > 0 && isDefinite(failure))) {
+        missing.push(statement);
+        break;
       }
-      await database
-        .transact(sql.LIMIT_LOCK, (_, run) => run(statement))
-        .catch((error: unknown) => (failure = error));
+      await apply(database, [statement], sql.LIMIT_LOCK).catch((error) => void (failure = error));
     }
   }
+  if (missing.length) warn(`${String(failure)}; to update the tables, run: ${missing.join("; ")};`);
+}
+
+function apply<C>(database: Database<C>, statements: string[], limit?: string): Promise<void> {
+  const lock = database.dialect === "postgresql" ? [sql.LOCK_SCHEMA] : [];
+  return database.transact({ limit }, async (_, session) => {
+    for (const statement of [...lock, ...statements]) await session.run(statement);
+  });
+}
+
+async function isApplied<C>(database: Database<C>, statement: string): Promise<boolean> {
+  const [, table, column] = /(oncegate_\w+)(?: ADD COLUMN (\w+))?/.exec(statement) ?? [];
+  const columns = await columnsOf(database, table);
+  return column ? columns.includes(column) : columns.length > 0;
+}
+
+async function columnsOf<C>(database: Database<C>, table: string): Promise<string[]> {
+  const rows = await database.rows<{ name: string }>(sql.COLUMNS, { table });
+  return rows.map(({ name }) => name);
 }

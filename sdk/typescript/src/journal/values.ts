@@ -4,10 +4,11 @@
  */
 
 import { randomUUID } from "node:crypto";
+import { ClientRequest } from "node:http";
 import { types } from "node:util";
 
 import { classesOf } from "../failures.js";
-import { warn } from "./errors.js";
+import type { Warn } from "./errors.js";
 
 /** Marks a `bigint` while it passes through the JSON functions as a string. It is never stored. */
 const TAG = randomUUID();
@@ -38,14 +39,30 @@ export function decode(text: string): unknown {
   );
 }
 
-export function encodeResult(value: unknown, step: string): string {
+/** The text of a value, whatever the order of its objects' members. It throws if data is lost. */
+export function encodeSorted(value: unknown): string {
+  const text = encode(value, (form) => {
+    if (isLossy(form)) throw new TypeError(`it contains a value (${typeOf(form)}) that JSON lacks`);
+    return form;
+  });
+  return encode(decode(text), (form) => {
+    if (!isObject(form) || Array.isArray(form)) return form;
+    return Object.fromEntries(Object.entries(form).sort(([a], [b]) => (a < b ? -1 : 1)));
+  });
+}
+
+export function encodeResult(value: unknown, step: string, warn: Warn): string {
   return encode(value, (form, original) => {
     if (isLossy(form)) {
-      const type = classesOf(form)[0]?.name ?? String(form);
       warn(
-        `the result of the step "${step}" contains a value (${type}) whose content is not ` +
-          "recorded; return plain data, such as `await response.json()`",
+        "lossy-result",
+        `the result of the step "${step}" contains a value (${typeOf(form)}) whose content is ` +
+          "not recorded; return plain data, such as `await response.json()`",
       );
+      if (typeOf(form) === "Response") {
+        const { ok, status, statusText } = form as Response;
+        return { ...(form as object), ok, status, statusText };
+      }
     }
     if (!isObject(form) || Array.isArray(form)) return form;
     const isRequest = ([name, it]: [string, unknown]): boolean =>
@@ -60,8 +77,21 @@ export function isObject(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }
 
+export function orNothing<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch {
+    return undefined;
+  }
+}
+
+function typeOf(value: unknown): string {
+  return classesOf(value)[0]?.name ?? String(value);
+}
+
 /** The application's own data can have this shape too, even in an entity, and stays whole. */
 function isClientsRequest(request: unknown, owner: unknown): boolean {
+  if (request instanceof ClientRequest) return true;
   if (!isObject(request) || !("headers" in request)) return false;
   const isInstance = (it: unknown): boolean => !Array.isArray(it) && classesOf(it).length > 0;
   if (owner instanceof Error || isInstance(request) || isInstance(request.headers)) return true;

@@ -4,7 +4,7 @@ import { JournalError } from "./errors.js";
 
 export const IS_VERIFIABLE = process.env.ONCEGATE_VERIFY === "1";
 
-type Point = "before" | "inside" | "after" | "error" | "unsendable";
+type Point = "before" | "inside" | "after" | "error";
 
 /** Ends the attempt, and leaves the database as the death of its process would. */
 class SimulatedCrash extends JournalError {}
@@ -20,14 +20,9 @@ export class Interruption {
     private readonly step?: string,
   ) {}
 
-  isAt(point: Point, step: string): boolean {
-    const isHere = point === this.point && step === this.step;
-    this.hasHappened ||= isHere;
-    return isHere;
-  }
-
   reach(point: Point, step: string): void {
-    if (!this.isAt(point, step)) return;
+    if (point !== this.point || step !== this.step) return;
+    this.hasHappened = true;
     const message = `oncegate verify has interrupted the step "${step}"`;
     throw point === "error" ? new InjectedError(message) : new SimulatedCrash(message);
   }

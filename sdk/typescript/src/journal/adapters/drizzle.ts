@@ -1,14 +1,9 @@
-import type { Adapter } from "../adapter.js";
+import { type Adapter, type Batching, batchings } from "../adapter.js";
 import { checkStrayWrite } from "../context.js";
 import { JournalError } from "../errors.js";
-import {
-  mysql2Adapter,
-  type MysqlPool,
-  pgAdapter,
-  type Pool,
-  type Postgres,
-  postgresAdapter,
-} from "./drivers.js";
+import { mysql2Adapter, type MysqlPool } from "./mysql2.js";
+import { pgAdapter, type Pool } from "./pg.js";
+import { type Postgres, postgresAdapter } from "./postgres.js";
 import { checkRoot, intercept, observe } from "./shared.js";
 
 interface Drizzle<T> {
@@ -34,11 +29,23 @@ export function drizzleAdapter<T>(db: Drizzle<T>): Adapter<T> {
       });
     }
   });
-  return {
+
+  const onConnection = (work: (tx: T) => Promise<void>) => async (connection: object) =>
+    work(await transactionOn(db, connection));
+  const adapter: Adapter<T> = {
     ...driver,
     query: (text, values, tx) => driver.query(text, values, tx ? sessionOf(tx).client : undefined),
-    transaction: (work) => driver.transaction(async (it) => work(await transactionOn(db, it))),
+    transaction: (work) => driver.transaction(onConnection(work)),
   };
+
+  const batching = batchings.get(driver) as Batching<object> | undefined;
+  if (batching) {
+    batchings.set(adapter, {
+      transaction: (work) => batching.transaction(onConnection(work)),
+      commit: (statements, tx) => batching.commit(statements, sessionOf(tx).client),
+    });
+  }
+  return adapter;
 }
 
 function sessionOf(db: unknown): Session {

@@ -1,6 +1,6 @@
 import type { Adapter, Result } from "../adapter.js";
-import { checkStrayWrite } from "../context.js";
-import { checkRoot, dialectOf, fromMysql, isWrite, observe } from "./shared.js";
+import { checkStatement, checkStrayWrite, originatingWork } from "../context.js";
+import { checkRoot, dialectOf, fromMysql, intercept, isWrite, observe } from "./shared.js";
 
 type Listener = (query: { sql: string }) => void;
 
@@ -30,7 +30,14 @@ export function knexAdapter<T extends Statements>(knex: Knex<T>): Adapter<T> {
     },
     transaction: (work) =>
       knex.transaction((trx) => {
-        trx.client.prependListener("query", (query) => insideSteps.add(query));
+        trx.client.prependListener("query", (query) => {
+          insideSteps.add(query);
+          checkStatement(trx, query.sql);
+        });
+        // These would return the connection to the pool before the journal has restored it.
+        for (const name of ["commit", "rollback"]) {
+          intercept(trx, name, (proceed) => originatingWork()?.refuseToEnd() ?? proceed());
+        }
         return work(trx);
       }),
     progress: observe(knex, (count) => {

@@ -2,15 +2,18 @@
 
 import { createHash } from "node:crypto";
 
-import type { Result } from "../adapter.js";
+import type { Replies, Result, Statement } from "../adapter.js";
+import { Batch } from "./batch.js";
 
 interface Client {
   query(text: string, values?: unknown[]): Promise<Result>;
   processID?: unknown;
+  pipeline?: unknown;
 }
 
 interface PgClient {
   query(statement: { name: string; text: string; values: unknown[] }): Promise<Result>;
+  query(batch: Batch): unknown;
 }
 
 /** The session lacks a statement that was prepared, or has one that was not. Nothing has run. */
@@ -20,6 +23,7 @@ const names = new Map<string, string>();
 /** The prepared statements of one pool. */
 export class Prepared {
   readonly #isDirect = new WeakMap<Client, boolean>();
+  readonly #batched = new WeakMap<Client, Set<string>>();
   #isEnabled = true;
 
   /** Finds out once whether a connection keeps its session. A pooler invents the process ID. */
@@ -31,9 +35,7 @@ export class Prepared {
   }
 
   async query(client: Client, text: string, values: unknown[], isAlone: boolean): Promise<Result> {
-    // An application's wrapper may take only text.
-    const isPg = typeof client.processID === "number" && !Object.hasOwn(client, "query");
-    const isWanted = this.#isEnabled && isPg && values.length > 0;
+    const isWanted = this.#isEnabled && isPg(client) && values.length > 0;
     if (isWanted && (this.#isDirect.get(client) ?? (await this.#keepsSession(client)))) {
       try {
         return await (client as Client & PgClient).query({ name: nameOf(text), text, values });
@@ -46,6 +48,46 @@ export class Prepared {
     }
     return client.query(text, values);
   }
+
+  /** Runs the statements of a transaction until one fails, in one round trip if possible. */
+  async batch(client: Client, statements: Statement[]): Promise<Replies> {
+    // In its pipeline mode, pg refuses custom queries.
+    if (!isPg(client) || client.pipeline) return this.#inTurn(client, statements);
+
+    const isDirect = this.#isDirect.get(client) ?? (await this.#keepsSession(client));
+    const known = this.#batched.get(client) ?? new Set<string>();
+    this.#batched.set(client, known);
+    const named = statements.map(({ text, values }) => {
+      // pg keeps its own list of prepared statements, so these have other names.
+      const name = this.#isEnabled && isDirect && values.length ? `${nameOf(text)}_batch` : "";
+      return { text, values, name, isPrepared: known.has(name) };
+    });
+
+    const replies = await new Promise<Replies>((resolve) => {
+      (client as Client & PgClient).query(new Batch(named, resolve));
+    });
+    for (const { name } of named.slice(0, replies.results.length)) if (name) known.add(name);
+    const { code } = Object(replies.error) as { code?: unknown };
+    if (OTHER_SESSION.includes(code)) this.#isEnabled = false;
+    return replies;
+  }
+
+  async #inTurn(client: Client, statements: Statement[]): Promise<Replies> {
+    const results: Result[] = [];
+    try {
+      for (const { text, values } of statements) {
+        results.push(await this.query(client, text, values, false));
+      }
+      return { results };
+    } catch (error) {
+      return { results, error };
+    }
+  }
+}
+
+/** An application's wrapper may take only text. */
+function isPg(client: Client): boolean {
+  return typeof client.processID === "number" && !Object.hasOwn(client, "query");
 }
 
 /** A name follows from its text, so two versions of this library can share a connection. */

@@ -1,7 +1,7 @@
 import type { Adapter } from "../adapter.js";
-import { checkStrayWrite } from "../context.js";
+import { checkStatement, checkStrayWrite } from "../context.js";
 import type { Dialect } from "../dialect.js";
-import { checkRoot, dialectOf, intercept, observe } from "./shared.js";
+import { checkRoot, dialectOf, intercept, observe, textOf } from "./shared.js";
 
 interface Statements {
   $queryRawUnsafe(text: string, ...values: unknown[]): PromiseLike<unknown>;
@@ -18,32 +18,45 @@ interface Prisma<T> extends Statements {
   $transaction(work: (tx: T) => Promise<void>, options?: Limits): Promise<unknown>;
 }
 
+interface Request {
+  action: string;
+  args?: unknown;
+  transaction?: { id?: unknown };
+}
+
 const WRITE = /^(create|update|upsert|delete|executeRaw)/;
+const TIMER_MAX_MS = 2 ** 31 - 1;
 
 /**
  * Takes a `PrismaClient` that has a driver adapter. A transaction step gets the same `tx` as in
- * `$transaction`, whose `maxWait` and `timeout` are a minute by default: Prisma's own are shorter
- * than the wait for a frozen attempt.
+ * `$transaction`. By default, `maxWait` is one minute and `timeout` three: Prisma's own are shorter
+ * than a provider's call, or the wait for a frozen attempt.
  */
 export function prismaAdapter<T extends Statements>(
   prisma: Prisma<T>,
-  { dialect, maxWait = 60_000, timeout = 60_000 }: Limits & { dialect?: Dialect } = {},
+  { dialect, maxWait = 60_000, timeout = 180_000 }: Limits & { dialect?: Dialect } = {},
 ): Adapter<T> {
   checkRoot(typeof prisma?.$connect === "function", "a PrismaClient");
+  const actual = dialectOf(dialect ?? Reflect.get(prisma, "_activeProvider"));
+  // At its timeout, Prisma would take a MySQL connection back before autocommit is restored.
+  const workTimeoutMs = actual === "mysql" ? timeout : undefined;
+  const limits = { maxWait, timeout: workTimeoutMs ? TIMER_MAX_MS : timeout };
   return {
-    dialect: dialectOf(dialect ?? Reflect.get(prisma, "_activeProvider")),
+    dialect: actual,
+    workTimeoutMs,
     async query(text, values, tx) {
       const db = tx ?? prisma;
       return text.startsWith("SELECT")
         ? { rows: (await db.$queryRawUnsafe(text, ...values)) as object[], rowCount: null }
         : { rows: [], rowCount: await db.$executeRawUnsafe(text, ...values) };
     },
-    transaction: (work) => prisma.$transaction(work, { maxWait, timeout }),
+    transaction: (work) => prisma.$transaction(work, limits),
     // An extension would see only the queries of the new client that `$extends` returns.
     progress: observe(prisma, (count) => {
       intercept(prisma, "_request", async (proceed, [request]) => {
-        const { action, transaction } = request as { action: string; transaction?: object };
-        if (!transaction && WRITE.test(action)) checkStrayWrite();
+        const { action, args, transaction } = request as Request;
+        if (transaction) checkStatement(transaction.id, textOf([args].flat()[0]));
+        else if (WRITE.test(action)) checkStrayWrite();
         const result = await proceed();
         count();
         return result;

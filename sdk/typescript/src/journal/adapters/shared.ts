@@ -1,12 +1,19 @@
 /** What the adapters have in common. They describe each library's types, and import none. */
 
 import type { Result } from "../adapter.js";
+import { checkStatement } from "../context.js";
 import type { Dialect } from "../dialect.js";
-import { JournalError } from "../errors.js";
+import { transactionEnded } from "../work.js";
 
 type Method = (...args: unknown[]) => unknown;
 
 const STATEMENT_METHODS: unknown[] = ["query", "execute", "unsafe", "file", "savepoint", "begin"];
+/** The methods of mysql2 and postgres.js that stand for a statement which ends the transaction. */
+const CONTROL_METHODS = new Map<unknown, string>([
+  ["beginTransaction", "BEGIN"],
+  ["commit", "COMMIT"],
+  ["rollback", "ROLLBACK"],
+]);
 const counters = new WeakMap<object, () => number>();
 
 export function dialectOf(name: unknown): Dialect {
@@ -24,6 +31,12 @@ export function checkRoot(isRoot: unknown, expected: string): void {
 export function isWrite(statement: unknown): boolean {
   const write = /^\s*(insert|update|delete|merge|replace)\b/i;
   return typeof statement === "string" && write.test(statement);
+}
+
+/** Returns the SQL in a driver's first argument: text or options. */
+export function textOf(query: unknown): unknown {
+  const { text, sql } = Object(query) as { text?: string; sql?: string };
+  return text ?? sql ?? query;
 }
 
 export function fromMysql(reply: unknown): Result {
@@ -56,10 +69,6 @@ export function intercept(
   });
 }
 
-export function transactionEnded(): JournalError {
-  return new JournalError("the step's transaction has ended, so it takes no more statements");
-}
-
 /**
  * Lends a connection to `work`. A statement that comes later, such as from the other branch of a
  * failed `Promise.all`, would commit by itself after the rollback, so it throws instead.
@@ -70,17 +79,27 @@ export async function lend<C extends object>(
   isLost = (): boolean => false,
 ): Promise<void> {
   let isReturned = false;
-  const call = (method: Method, args: unknown[], isStatement: boolean): unknown => {
-    if (isStatement && (isReturned || isLost())) throw transactionEnded();
-    return method.apply(connection, args);
+  const check = (text: unknown): void => {
+    if (isReturned || isLost()) throw transactionEnded();
+    checkStatement(loan, text);
   };
-  const loan = new Proxy(connection, {
-    apply: (target, _, args) => call(target as Method, args, true),
+  const loan: C = new Proxy(connection, {
+    apply(target, _, args: unknown[]) {
+      // In postgres.js, a string is an identifier, and a template may be a part of a statement.
+      const text = Array.isArray(args[0]) ? String(args[0][0]) : "";
+      check(/^\s*end\b/i.test(text) ? "" : text);
+      return (target as Method)(...args);
+    },
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
       if (typeof member !== "function" || name === "constructor") return member;
-      const isStatement = STATEMENT_METHODS.includes(name);
-      return new Proxy(member as Method, { apply: (it, _, args) => call(it, args, isStatement) });
+      return new Proxy(member as Method, {
+        apply(method, _, args: unknown[]) {
+          if (STATEMENT_METHODS.includes(name)) check(textOf(args[0]));
+          if (CONTROL_METHODS.has(name)) check(CONTROL_METHODS.get(name));
+          return method.apply(connection, args);
+        },
+      });
     },
   });
   try {

@@ -1,7 +1,8 @@
 import type { Adapter } from "../adapter.js";
-import { checkStrayWrite } from "../context.js";
+import { checkStatement, checkStrayWrite } from "../context.js";
 import { EARLY_COMMIT } from "../dialect.js";
-import { checkRoot, dialectOf, isWrite, observe, transactionEnded } from "./shared.js";
+import { transactionEnded } from "../work.js";
+import { checkRoot, dialectOf, isWrite, observe } from "./shared.js";
 
 interface Reply {
   records?: unknown[];
@@ -23,6 +24,7 @@ interface DataSource<T> {
   createQueryRunner(mode: "master"): Runner & { manager: T };
 }
 
+const COMMIT_HOOKS = ["beforeTransactionCommit", "afterTransactionCommit"];
 const steps = new WeakMap<Runner, "running" | "failed">();
 
 /** Takes a `DataSource`. A transaction step gets an `EntityManager`. */
@@ -44,35 +46,52 @@ export function typeormAdapter<T extends { queryRunner?: Runner }>(
       await runner.release();
     }
   }
+  const dialect = dialectOf(source.options.type);
   return {
-    dialect: dialectOf(source.options.type),
+    dialect,
     async query(text, values, manager) {
       // Subscribers that write before a commit must be part of the transaction.
       const run = (runner: Runner): Promise<Reply | void> =>
         text === EARLY_COMMIT ? runner.commitTransaction() : runner.query(text, values, true);
-      const reply = await (manager ? run(manager.queryRunner as Runner) : borrow(run));
+      const runner = manager?.queryRunner;
+      // An application's adapter may open the transaction through its framework.
+      if (runner && !steps.has(runner)) steps.set(runner, "running");
+      const reply = await (manager ? run(runner as Runner) : borrow(run));
       return { rows: reply?.records ?? [], rowCount: reply?.affected ?? null };
     },
-    transaction: (work) => borrow((runner) => transact(runner, () => work(runner.manager))),
+    transaction: (work) =>
+      borrow((runner) => transact(runner, dialect === "mysql", () => work(runner.manager))),
     progress: () => subscribe()(),
+    hasCommitHooks: () =>
+      source.subscribers.some((subscriber) => COMMIT_HOOKS.some((hook) => hook in subscriber)),
   };
 }
 
-async function transact(runner: Runner, work: () => Promise<void>): Promise<void> {
+async function transact(
+  runner: Runner,
+  isMysql: boolean,
+  work: () => Promise<void>,
+): Promise<void> {
   steps.set(runner, "running");
   try {
     await runner.startTransaction();
     await work();
-    if (runner.isTransactionActive) await runner.commitTransaction();
+    // Each call ends one level, and unfinished work may have left a savepoint.
+    while (runner.isTransactionActive) await runner.commitTransaction();
   } catch (error) {
     steps.set(runner, "failed");
-    // Each call ends one level, and unfinished work may have left a savepoint.
-    while (runner.isTransactionActive) await runner.rollbackTransaction();
+    try {
+      while (runner.isTransactionActive) await runner.rollbackTransaction();
+    } finally {
+      // In MySQL, the journal's rollback removes the savepoints, and begins another transaction.
+      if (isMysql) await runner.query("ROLLBACK", [], true);
+    }
     throw error;
   }
 }
 
 function beforeQuery({ query, queryRunner }: { query: string; queryRunner: Runner }): void {
+  if (steps.has(queryRunner)) checkStatement(queryRunner, query);
   if (!isWrite(query)) return;
   if (steps.get(queryRunner) === "failed") throw transactionEnded();
   if (!steps.has(queryRunner)) checkStrayWrite();

@@ -1,0 +1,138 @@
+import type { EventEmitter } from "node:events";
+
+import {
+  type Adapter,
+  type Batching,
+  batchings,
+  type Replies,
+  type Result,
+  type Statement,
+} from "../adapter.js";
+import { checkStrayWrite } from "../context.js";
+import { JournalError } from "../errors.js";
+import { transactionEnded } from "../work.js";
+import { Prepared } from "./prepared.js";
+import { intercept, isWrite, lend, observe, textOf } from "./shared.js";
+
+/** A connection that is checked out of a pool, such as a `PoolClient` of `pg`. */
+export interface Connection {
+  query(text: string, values?: unknown[]): Promise<Result>;
+  /** Returns the connection to its pool, or closes it if `destroy` is true. */
+  release(destroy?: boolean): void;
+  on?(event: "error", listener: () => void): unknown;
+  off?(event: "error", listener: () => void): unknown;
+}
+
+/** A pool of connections to the primary, such as a `Pool` of `pg`. */
+export interface Pool<C = Connection> {
+  connect(): Promise<C>;
+  /** Never called. It lets TypeScript infer `C` from a driver that also takes a callback. */
+  connect(callback: never): unknown;
+}
+
+export function pgAdapter(pool: Pool): Adapter<Connection> {
+  async function borrow<T>(work: (connection: Connection) => Promise<T>): Promise<T> {
+    const connection = await pool.connect();
+    if (typeof connection?.release !== "function") {
+      throw new JournalError("a journal needs a pool, and not a single connection");
+    }
+    let isReleased = false;
+    const release = (destroy: boolean): void => {
+      if (!isReleased) connection.release(destroy);
+      isReleased = true;
+    };
+    // Without a listener, the idle timeout would end the process. The next query reports it.
+    const discard = (): void => release(true);
+    connection.on?.("error", discard);
+    try {
+      const result = await work(connection);
+      release(false);
+      return result;
+    } finally {
+      discard();
+      connection.off?.("error", discard);
+    }
+  }
+  const releases = observe(pool, (count) => {
+    (pool as Partial<EventEmitter>).on?.("release", count);
+    // A test double keeps its own method. Handlers of 0.4.0 may write this way, so it only warns.
+    if (Object.hasOwn(pool, "query")) return;
+    intercept(pool, "query", (proceed, [query]) => {
+      if (isWrite(textOf(query))) checkStrayWrite("warn");
+      return proceed();
+    });
+  });
+
+  const prepared = new Prepared();
+  /** The transaction behind each loan of a connection. */
+  const transactions = new Map<Connection, Transaction>();
+  const transact = (work: Work, isBatched: boolean): Promise<void> =>
+    borrow((connection) => {
+      const transaction = new Transaction(connection, prepared);
+      return transaction.run(isBatched, (db) => {
+        transactions.set(db, transaction);
+        return work(db).finally(() => transactions.delete(db));
+      });
+    });
+
+  let emptyQueues = 0;
+  const adapter: Adapter<Connection> = {
+    dialect: "postgresql",
+    query(text, values, db) {
+      if (!db) return borrow((connection) => prepared.query(connection, text, values, true));
+      return transactions.get(db)?.query({ text, values }) ?? db.query(text, values);
+    },
+    transaction: (work) => transact(work, false),
+    progress() {
+      // A pool without a queue is not starved, however long a paused database takes to connect.
+      if (Reflect.get(pool, "waitingCount") === 0) emptyQueues++;
+      return releases() + emptyQueues;
+    },
+  };
+  const batching: Batching<Connection> = {
+    transaction: (work) => transact(work, true),
+    commit: (statements, db) =>
+      transactions.get(db)?.commit(statements) ?? Promise.reject(transactionEnded()),
+  };
+  batchings.set(adapter, batching);
+  return adapter;
+}
+
+type Work = (db: Connection) => Promise<void>;
+
+class Transaction {
+  #hasBegun = false;
+  #hasSentCommit = false;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly prepared: Prepared,
+  ) {}
+
+  async run(isBatched: boolean, work: Work): Promise<void> {
+    if (!isBatched) await this.connection.query("BEGIN", []);
+    this.#hasBegun = !isBatched;
+    try {
+      await lend(this.connection, work, () => !this.#hasBegun || this.#hasSentCommit);
+      if (!this.#hasSentCommit) await this.connection.query("COMMIT", []);
+    } catch (error) {
+      await this.connection.query("ROLLBACK", []).catch(() => undefined);
+      throw error;
+    }
+  }
+
+  async query({ text, values }: Statement): Promise<Result> {
+    if (this.#hasBegun) return this.prepared.query(this.connection, text, values, false);
+
+    const begin = { text: "BEGIN", values: [] };
+    const replies = await this.prepared.batch(this.connection, [begin, { text, values }]);
+    if (replies.error) throw replies.error as Error;
+    this.#hasBegun = true;
+    return replies.results[1];
+  }
+
+  commit(statements: Statement[]): Promise<Replies> {
+    this.#hasSentCommit = true;
+    return this.prepared.batch(this.connection, [...statements, { text: "COMMIT", values: [] }]);
+  }
+}

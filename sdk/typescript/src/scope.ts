@@ -1,0 +1,70 @@
+/** Links a request or a job to its attempt, without loading the journal or any Node.js module. */
+
+import type { Grant } from "./lease.js";
+
+export const JOURNAL = "idempotency-journal";
+export const NOT_BEGUN = "not-begun";
+
+/** A `Journal`, as a claim needs it. */
+export interface DeclaredJournal {
+  databaseId(): Promise<string>;
+}
+
+/** An attempt's marker, and the reason if that is not `complete`. Both need a journal. */
+export interface Ending {
+  marker?: string;
+  failure?: Error;
+}
+
+/** One request or job, which begins at most one attempt. */
+export interface Scope {
+  header?: string;
+  attempt?: { end(status: number, isRejection?: boolean, thrown?: unknown): Promise<Ending> };
+  /** The outcome says that no attempt has begun, so none may begin later. */
+  isSealed?: boolean;
+}
+
+/** The scopes of running work. */
+export const jobScopes = new WeakMap<Grant, Scope>();
+const responseScopes = new WeakMap<object, Scope>();
+
+/** Once the journal is loaded, `enter` makes the scope available to `currentAttempt`. */
+export const ambient = { enter: <T>(_: Scope, action: () => T): T => action() };
+
+export function scopeOf(response: object): Scope {
+  const scope = responseScopes.get(response) ?? {};
+  responseScopes.set(response, scope);
+  return scope;
+}
+
+/** Returns whether the outcome needs the marker `not-begun`. */
+export function seal(scope: Scope, header = scope.header): boolean {
+  if (scope.attempt || !isRequired(header)) return false;
+  scope.isSealed = true;
+  return true;
+}
+
+export function isRequired(header = ""): boolean {
+  const withoutStrings = header.replace(/"(?:[^"\\]|\\.)*"/g, "");
+  return /; *required(=\?1)? *(;|$)/.test(withoutStrings);
+}
+
+export function checkDeclared(journal?: DeclaredJournal): void {
+  if (journal === undefined || typeof journal?.databaseId === "function") return;
+  throw new TypeError("the option journal takes a Journal");
+}
+
+/**
+ * Returns a claim's `journal_database`. Replays must work while the database is down, and `begin`
+ * reports that failure to new work.
+ */
+export function declare(journal: DeclaredJournal): Promise<string> {
+  return journal.databaseId().catch(() => "");
+}
+
+/** Lets the claims of one batch share a statement, so that they are sent together. */
+export function declaredOnce(journal: DeclaredJournal): DeclaredJournal {
+  checkDeclared(journal);
+  const id = declare(journal);
+  return { databaseId: () => id };
+}

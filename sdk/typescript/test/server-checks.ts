@@ -1,0 +1,215 @@
+/** The required journal and `currentAttempt` on the real servers of each framework. */
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import * as http from "node:http";
+import { text } from "node:stream/consumers";
+import { after, beforeEach, test } from "node:test";
+
+import * as nest from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import express from "express";
+import { Client } from "oncegate";
+import { idempotency } from "oncegate/express";
+import { currentAttempt, Journal, withJournal } from "oncegate/journal";
+import { InMemoryClient } from "oncegate/testing";
+import pg from "pg";
+
+import { checkout } from "./checkout.js";
+import { afterGuards, beginAttempt } from "./nest-interceptors.js";
+import { listen, newHeader, vectors } from "./support.js";
+
+const PREFIX = "/.oncegate/journal/v1/required/attempt/of";
+const ALICE = { authorization: "alice" };
+const routes = ["POST /payments"];
+
+const [connectionString, endpoint] = process.argv.slice(2);
+const pool = new pg.Pool({ connectionString });
+const callPool = new pg.Pool({ connectionString, max: 4 });
+const journal = new Journal(pool, { callPool });
+await journal.createTables();
+const pin = `database="${await journal.databaseId()}"`;
+after(() => Promise.all([pool.end(), callPool.end()]));
+
+let charges = 0;
+beforeEach(() => void (charges = 0));
+
+/** Stands for a plugin deep inside the application. */
+function charge(): Promise<string> {
+  return currentAttempt().callOnce("charge", () => `charge ${++charges}`);
+}
+
+function required(): Record<string, string> {
+  return { "idempotency-journal": `${newHeader()}; required; ${pin}` };
+}
+
+/** Unlike `fetch`, this sends the path as it is. */
+async function send(
+  origin: string,
+  path: string,
+  headers: Record<string, string>,
+  method = "POST",
+): Promise<{ status?: number; marker: unknown; body: string }> {
+  const options = { method, path, headers: { "content-type": "application/json", ...headers } };
+  const [response] = await once(http.request(origin, options).end("{}"), "response");
+  const marker = response.headers["idempotency-journal"];
+  return { status: response.statusCode, marker, body: await text(response) };
+}
+
+function plainServer(): http.Server {
+  return http.createServer((req, res) => {
+    const [path] = String(req.url).split("?");
+    if (path.startsWith("/payments") && !req.headers.authorization) return res.writeHead(401).end();
+    if (!/^(\/[^/]+)?\/payments$/.test(path)) return res.writeHead(404).end();
+    return req.resume().on("end", async () => {
+      await journal.begin(res);
+      res.end(await charge());
+    });
+  });
+}
+
+function expressServer(): http.Server {
+  const app = express().use(express.json());
+  app.use("/payments", (req, res, next) => {
+    if (req.get("authorization")) next();
+    else res.sendStatus(401);
+  });
+  app.post(["/payments", "/:tenant/payments"], async (req, res) => {
+    await journal.begin(res);
+    assert.ok(!req.originalUrl.includes(".oncegate"));
+    res.send(await charge());
+  });
+  return http.createServer(app);
+}
+
+async function nestServer(...interceptors: nest.NestInterceptor[]): Promise<http.Server> {
+  @nest.Controller()
+  class Payments {
+    @nest.Post(["payments", ":tenant/payments"])
+    @nest.UseInterceptors(...interceptors, beginAttempt(journal))
+    pay(): Promise<string> {
+      return charge();
+    }
+  }
+  @nest.Module({ controllers: [Payments] })
+  class Shop {}
+
+  const app = await NestFactory.create(Shop, { logger: ["error"] });
+  app.useGlobalGuards({
+    canActivate(context) {
+      const req = context.switchToHttp().getRequest();
+      req.user = req.get("authorization");
+      if (req.path.startsWith("/payments") && !req.user) throw new nest.UnauthorizedException();
+      return true;
+    },
+  });
+  return (await app.init()).getHttpServer();
+}
+
+for (const create of [plainServer, expressServer, nestServer]) {
+  test(`${create.name}: authentication by path still answers 401`, async (context) => {
+    const origin = await listen(context, withJournal(await create(), { routes }));
+    const headers = required();
+    const denied = await send(origin, `${PREFIX}/payments`, headers);
+    assert.deepEqual([denied.status, denied.marker, charges], [401, "not-begun", 0]);
+
+    for (let attempts = 0; attempts < 2; attempts++) {
+      const paid = await send(origin, `${PREFIX}/payments?v=1`, { ...headers, ...ALICE });
+      assert.deepEqual([paid.marker, paid.body], [`complete; ${pin}`, "charge 1"]);
+    }
+  });
+
+  test(`${create.name}: code without withJournal runs nothing`, async (context) => {
+    const origin = await listen(context, await create());
+    const old = await send(origin, `${PREFIX}/payments`, { ...required(), ...ALICE });
+    assert.deepEqual([old.status, old.marker, charges], [404, undefined, 0]);
+    assert.equal((await send(origin, "/acme/payments", {})).body, "charge 1");
+  });
+}
+
+test("NestJS runs its guards before the middleware, also for a replay", async (context) => {
+  const client = new Client(endpoint, { apiKey: "dev" });
+  const middleware = idempotency(client, { caller: (req) => Reflect.get(req, "user") });
+  const origin = await listen(context, await nestServer(afterGuards(middleware)));
+  const key = { "idempotency-key": randomUUID() };
+
+  const bodies = [];
+  for (const authorization of ["alice", "alice", "bob"]) {
+    bodies.push((await send(origin, "/payments", { ...key, authorization })).body);
+  }
+  assert.deepEqual(bodies, ["charge 1", "charge 1", "charge 2"]);
+  assert.equal((await send(origin, "/payments", key)).status, 401);
+});
+
+test("an existing checkout saves one order after its provider's 504", async (context) => {
+  await pool.query("CREATE TABLE orders (basket text, charge text)");
+  const keys: string[] = [];
+  const provider = async (_: unknown, key: string): Promise<string> =>
+    keys.push(key) === 1 ? Promise.reject(new Error("504")) : key;
+  const app = express().post("/payments", async (_, res) => {
+    await journal.begin(res);
+    res.send(await checkout({ id: "7", cents: 1200 }, provider));
+  });
+  const origin = await listen(context, withJournal(http.createServer(app), { routes }));
+
+  const headers = required();
+  for (const word of ["incomplete", "complete", "complete"]) {
+    assert.equal((await send(origin, `${PREFIX}/payments`, headers)).marker, `${word}; ${pin}`);
+  }
+  assert.deepEqual((await pool.query("TABLE orders")).rows, [{ basket: "7", charge: keys[0] }]);
+});
+
+test("routes match as in the shared vectors", async (context) => {
+  type Case = Record<"route" | "method" | "path", string> & { matches: boolean };
+  const { cases, invalid } = vectors<{ cases: Case[]; invalid: string[] }>("routes");
+  for (const { route, method, path, matches } of cases) {
+    const server = http.createServer((req, res) => res.end(req.url));
+    const origin = await listen(context, withJournal(server, { routes: [route] }));
+    const { body, marker } = await send(origin, PREFIX + path, required(), method);
+    assert.equal(matches ? body : marker, matches ? path : 'refused; reason="route"');
+  }
+
+  for (const routes of [[], ...invalid.map((route) => [route])]) {
+    assert.throws(() => withJournal(http.createServer(), { routes }), TypeError);
+  }
+  assert.throws(() => withJournal(express() as never, { routes }), /takes the HTTP server/);
+});
+
+test("not-begun is said only of a request that never begins", async (context) => {
+  let late: Promise<unknown> | undefined;
+  const server = http.createServer(async (req, res) => {
+    const begin = (): Promise<unknown> =>
+      journal.beginHeader(String(req.headers["idempotency-journal"]));
+    if (late) await begin();
+    res.writeHead(500).end();
+    late ??= assert.rejects(begin(), /already has a response/);
+  });
+  const origin = await listen(context, withJournal(server, { routes }));
+  for (const marker of ["not-begun", undefined]) {
+    assert.equal((await send(origin, `${PREFIX}/payments`, required())).marker, marker);
+  }
+  await late;
+});
+
+test("a request that has a journal runs no unrecorded step", async (context) => {
+  const forgetful = express().post("/payments", async (_, res) => res.send(await charge()));
+  for (const [server, remedy] of [
+    [withJournal(http.createServer(forgetful), { routes }), /await journal.begin/],
+    [expressServer(), /pass your server to withJournal/],
+  ] as const) {
+    const headers = { "idempotency-journal": newHeader(), ...ALICE };
+    assert.match((await send(await listen(context, server), "/payments", headers)).body, remedy);
+  }
+  assert.equal(charges, 0);
+});
+
+test("a job has its own attempt, and other code records nothing", async () => {
+  const isOwn = new InMemoryClient().run("jobs", 1, 1, async (grant) => {
+    return (await journal.begin(grant)) === currentAttempt();
+  }, { journal });
+  assert.deepEqual([await isOwn, await charge(), await charge()], [true, "charge 1", "charge 2"]);
+
+  const read = currentAttempt(journal).transaction("read", (db) => db.query("SELECT 1"));
+  assert.equal((await read).rowCount, 1);
+});
