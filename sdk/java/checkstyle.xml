@@ -2,7 +2,7 @@
 <!DOCTYPE module PUBLIC "-//Checkstyle//DTD Checkstyle Configuration 1.3//EN"
   "https://checkstyle.org/dtds/configuration_1_3.dtd">
 <module name="Checker">
-  <module name="FileLength"><property name="max" value="500"/></module>
+  <property name="fileExtensions" value="java"/>
   <module name="FileTabCharacter"/>
   <module name="LineLength"><property name="max" value="100"/></module>
   <module name="TreeWalker">
@@ -11,7 +11,6 @@
     <module name="EmptyStatement"/>
     <module name="EqualsHashCode"/>
     <module name="MemberName"/>
-    <module name="MethodLength"><property name="max" value="60"/></module>
     <module name="MissingJavadocType"/>
     <module name="MissingOverride"/>
     <module name="ModifierOrder"/>

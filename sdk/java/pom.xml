@@ -4,7 +4,7 @@
 
   <groupId>oncegate</groupId>
   <artifactId>oncegate-client</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <name>oncegate client</name>
   <description>Runs work at most once per idempotency key, using an oncegate cluster.</description>
   <!-- packaging/maven.sh replaces this URL and the group for Maven Central. -->
@@ -33,6 +33,8 @@
     <!-- The oldest versions that are tested. An application's own versions take precedence. -->
     <jackson.version>2.14.0</jackson.version>
     <servlet.version>5.0.0</servlet.version>
+    <tomcat.version>10.1.55</tomcat.version>
+    <stripe.version>31.1.0</stripe.version>
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>
   </properties>
@@ -48,6 +50,18 @@
       <artifactId>jakarta.servlet-api</artifactId>
       <version>${servlet.version}</version>
       <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.tomcat.embed</groupId>
+      <artifactId>tomcat-embed-core</artifactId>
+      <version>${tomcat.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.stripe</groupId>
+      <artifactId>stripe-java</artifactId>
+      <version>${stripe.version}</version>
+      <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>

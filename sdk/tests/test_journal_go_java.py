@@ -25,6 +25,7 @@ from journal_harness import (
 RELEASED = Path(os.environ["GO_DRIVER"]).parent / "released"
 JUNIT = [
     "org.junit.platform.console.ConsoleLauncher",
+    "execute",
     "--select-class=DatabaseTest",
     "--fail-if-no-tests",
     "--config=junit.jupiter.execution.parallel.enabled=true",
@@ -40,6 +41,7 @@ SUITES = {
 @pytest.mark.parametrize("language", SUITES)
 def test_database_suite(databases: Servers, language: str, kind: str) -> None:
     env = os.environ | {"DATABASE_URL": create_database(databases, f"{language}--{kind}")}
+    env["ONCEGATE_VERIFY"] = "1"
     subprocess.run(SUITES[language], env=env, timeout=TIMEOUT, check=True)
 
 

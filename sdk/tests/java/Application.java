@@ -15,12 +15,14 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.EnumSet;
+import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.function.Consumer;
 import oncegate.IdempotencyFilter;
 import oncegate.OncegateClient;
 import org.apache.catalina.Context;
+import org.apache.catalina.Valve;
 import org.apache.catalina.startup.Tomcat;
 
 /** The driver's web application, on Tomcat. The path selects which servlet features it uses. */
@@ -32,11 +34,13 @@ final class Application extends HttpServlet {
     tomcat.getServer().await();
   }
 
-  static Tomcat start(String contextPath, Consumer<ServletContext> register) throws Exception {
+  static Tomcat start(String contextPath, Consumer<ServletContext> register, Valve... valves)
+      throws Exception {
     Tomcat tomcat = new Tomcat();
     tomcat.setSilent(true);
     tomcat.setBaseDir("tomcat");
-    tomcat.setPort(0);
+    tomcat.setPort(Integer.parseInt(System.getenv().getOrDefault("PORT", "0")));
+    List.of(valves).forEach(tomcat.getEngine().getPipeline()::addValve);
     tomcat.getConnector().setProperty("address", "127.0.0.1");
     Context context = tomcat.addContext(contextPath, null);
     context.addServletContainerInitializer((classes, it) -> register.accept(it), null);

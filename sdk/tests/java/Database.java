@@ -16,9 +16,15 @@ class Database {
 
   /** Like many pools, it hands connections out with auto-commit off. */
   Journal journal() {
+    return new Journal(manualPool(), manualPool());
+  }
+
+  /** It also has MariaDB's driver, where the other pools have MySQL's. */
+  private static DataSource manualPool() {
     HikariDataSource source = pool(20);
+    source.setJdbcUrl(source.getJdbcUrl().replace("jdbc:mysql", "jdbc:mariadb"));
     source.setAutoCommit(false);
-    return new Journal(source);
+    return source;
   }
 
   void insert(Connection connection, String id, String run) throws SQLException {
@@ -61,7 +67,7 @@ class Database {
     }
   }
 
-  /** The README's set-up for Spring. */
+  /** The set-up for Spring without the starter. */
   static final class Spring extends Template {
     Spring(int poolSize) {
       super(poolSize);

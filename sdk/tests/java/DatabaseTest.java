@@ -23,10 +23,13 @@ import oncegate.JournalException;
 import oncegate.OncegateClient;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /** The journal with Spring and HikariCP. ../test_journal_go_java.py provides the database. */
 final class DatabaseTest {
@@ -50,13 +53,13 @@ final class DatabaseTest {
   void theReadmeRefundsOnce() throws Exception {
     db = new Database.Spring(1);
     db.jdbc.execute("CREATE TABLE tickets (seat int UNIQUE, charge text)");
-    Shop shop = new Shop(db.jdbc, new Shop.Provider(new ArrayList<>()));
+    Tickets shop = new Tickets(db.jdbc, new Tickets.Provider(new ArrayList<>()));
     Journal journal = db.journal().idleTimeout(IDLE);
-    assertEquals(201, shop.checkout(journal.beginHeader(null), new Shop.Order(7)));
+    assertEquals(201, shop.checkout(journal.beginHeader(null), new Tickets.Order(7)));
     for (int round = 0; round < 2; round++) {
       Attempt attempt = journal.beginHeader(header);
-      int status = shop.checkout(attempt, new Shop.Order(7));
-      assertEquals(Optional.of("complete; effects"), attempt.finish(status));
+      int status = shop.checkout(attempt, new Tickets.Order(7));
+      assertEquals(Optional.of("complete; start-over"), attempt.finish(status));
     }
     assertEquals(List.of("charge", "charge", "refund"), shop.provider().calls());
   }
@@ -279,6 +282,42 @@ final class DatabaseTest {
     var error = assertThrows(JournalException.Blocked.class,
         () -> db.journal().beginHeader(header + "; report; finished=1"));
     assertEquals("behind", reportOf(error.marker()).get("reason").asText());
+  }
+
+  @Test
+  void aStatementAfterTheStepDoesNotRun() throws Exception {
+    List<Executable> late = new ArrayList<>();
+    // A pool would close the statement by itself.
+    try (Connection kept = db.dataSource.getConnection()) {
+      Journal journal = new Journal(new SingleConnectionDataSource(kept, true));
+      journal.beginHeader(header).transaction("save", boolean.class, connection -> {
+        var prepared = connection.prepareStatement("INSERT INTO payments VALUES (?, '')");
+        prepared.setString(1, id);
+        late.add(prepared::execute);
+        return late.add(() -> new Database().insert(connection, id, "late"));
+      });
+      late.forEach(statement -> assertThrows(Exception.class, statement));
+    }
+    assertEquals(0, rows());
+  }
+
+  @Test
+  void callsInsideATransactionNeedASecondPool() {
+    Attempt attempt = db.journal().beginHeader(header).withCalls();
+    assertFails("applicationPool", () -> attempt.transaction("save", int.class, this::save));
+    assertEquals(0, runs.get());
+  }
+
+  @Test
+  void aHandWrittenAdapterOnlyWarnsOfASeparateTransaction() throws Exception {
+    db = new Database.Spring(2);
+    var separate = new TransactionTemplate(db.transactionTemplate.getTransactionManager());
+    separate.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
+    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header + "; verify");
+    attempt.transaction("save", int.class, connection -> separate.execute(status -> save(null)));
+    String marker = attempt.finish(404).orElseThrow();
+    assertTrue(marker.startsWith("complete; effects"), marker);
+    assertEquals("requires-new", reportOf(marker).at("/warnings/0").asText());
   }
 
   private static JsonNode reportOf(String marker) throws Exception {

@@ -10,6 +10,8 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.URI;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -23,14 +25,17 @@ import oncegate.Attempt;
 import oncegate.IdempotencyFilter;
 import oncegate.Journal;
 import oncegate.JournalFilter;
+import oncegate.JournalValve;
 import oncegate.NothingSentException;
 import oncegate.OncegateClient;
+import oncegate.Operation;
 
 /** The journal application that ../README.md describes. */
 @SuppressWarnings("serial")
 final class JournalApplication extends HttpServlet {
   private static final ObjectMapper MAPPER = new ObjectMapper();
-  private static OncegateClient client;
+  private static final List<String> ROUTES = List.of("POST /plain/pay", "POST /guarded/pay");
+  private static Operation<Object> jobs;
   private static Journal journal;
   private static Database database;
 
@@ -46,20 +51,29 @@ final class JournalApplication extends HttpServlet {
   static void serve() throws Exception {
     database = switch (System.getenv().getOrDefault("ADAPTER", "")) {
       case "spring" -> new Database.Spring(10);
-      case "template" -> new Database.Template(20);
+      case "template" -> new Database.Template(20) {
+        @Override
+        Journal journal() {
+          return new Journal(pool(10), dataSource);
+        }
+      };
       default -> new Database();
     };
     Duration idle = Duration.ofSeconds(Long.parseLong(System.getenv("IDLE_SECONDS")));
     journal = database.journal().idleTimeout(idle);
     journal.createTables();
-    client = OncegateClient.builder(List.of(System.getenv("ONCEGATE_URL")), "dev").build();
+    var client = OncegateClient.builder(List.of(System.getenv("ONCEGATE_URL")), "dev").build();
+    boolean declares = "1".equals(System.getenv("DECLARE_JOURNAL"));
+    var operation = client.operation("resumed", Object.class);
+    jobs = declares ? operation.journal(journal) : operation;
+    var middleware = new IdempotencyFilter(client, request -> "alice");
     var tomcat = Application.start("", context -> {
-      register(context, new IdempotencyFilter(client, request -> "alice"), "/guarded/*");
+      register(context, declares ? middleware.journal(journal, ROUTES) : middleware, "/guarded/*");
       register(context, new JournalFilter(journal), "/*");
       var servlet = context.addServlet("application", new JournalApplication());
       servlet.setAsyncSupported(true);
       servlet.addMapping("/");
-    });
+    }, new JournalValve(ROUTES));
     Driver.emit(tomcat.getConnector().getLocalPort());
     tomcat.getServer().await();
   }
@@ -83,7 +97,7 @@ final class JournalApplication extends HttpServlet {
       String id = body.path("id").asText();
       Object answer = switch (request.getServletPath()) {
         case "/admin" -> administer(body);
-        case "/worker/pay" -> client.operation("resumed", Object.class).run(
+        case "/worker/pay" -> jobs.run(
             id, id, grant -> follow(id, control("/plan", Map.of("id", id)), journal.begin(grant)));
         default -> pay(id, request, response);
       };
@@ -116,6 +130,9 @@ final class JournalApplication extends HttpServlet {
     } else {
       handler.inOrder(plan.path("steps"));
     }
+    if (plan.path("start_over").asBoolean()) {
+      attempt.startOver();
+    }
     control("/at", Map.of("run", run, "point", "end"));
     if (plan.path("throw").asBoolean()) {
       throw new IllegalStateException("planned");
@@ -142,13 +159,13 @@ final class JournalApplication extends HttpServlet {
         String name = step.path("name").asText();
         control("/at", Map.of("run", run, "point", "before:" + name));
         try {
-          results.put(name, perform(step, name));
+          results.put(name, performWithRetry(step, name));
         } catch (Exception error) {
           if (step.has("undo") && error instanceof Declined declined) {
             results.put(name, Map.of("declined", declined.code));
             return inOrder(step.get("undo"));
           }
-          if (!catches) {
+          if (!catches && !step.path("catch").asBoolean()) {
             throw error;
           }
           results.put(name, null);
@@ -157,12 +174,40 @@ final class JournalApplication extends HttpServlet {
       return results;
     }
 
+    private Object performWithRetry(JsonNode step, String name) throws Exception {
+      try {
+        return perform(step, name);
+      } catch (Exception error) {
+        if (!step.path("retry").asBoolean()) {
+          throw error;
+        }
+        return perform(step, name);
+      }
+    }
+
+    private void write(Connection connection, JsonNode step) throws SQLException {
+      if (!step.has("sql")) {
+        database.insert(connection, id, run);
+      }
+      for (JsonNode text : step.path("sql")) {
+        try (var statement = connection.createStatement()) {
+          statement.execute(text.asText());
+        } catch (SQLException error) {
+          if (!step.path("swallow").asBoolean()) {
+            throw error;
+          }
+        }
+      }
+    }
+
     private Object perform(JsonNode step, String name) throws Exception {
       Attempt view = switch (step.path("final").asText()) {
         case "all" -> attempt.finalOn(Exception.class);
         case "true" -> attempt.finalOn(Declined.class);
         default -> attempt;
       };
+      view = step.has("calls") ? view.withCalls() : view;
+      view = step.has("payload") ? view.payload(step.get("payload")) : view;
       Map<String, String> keyless = Map.of("run", run, "name", name);
       Attempt.Work<String, Object, IOException> keyed =
           key -> effect(Map.of("run", run, "name", name, "key", key));
@@ -172,7 +217,8 @@ final class JournalApplication extends HttpServlet {
             : view.call(name, Object.class, keyed);
         case "call_once" -> view.callOnce(name, Object.class, () -> effect(keyless));
         default -> view.transaction(name, Object.class, connection -> {
-          database.insert(connection, id, run);
+          write(connection, step);
+          new Handler(id, run, false, Attempt.current(), results).inOrder(step.path("calls"));
           return effect(keyless);
         });
       };

@@ -14,7 +14,7 @@ import java.net.URLDecoder;
 import java.util.LinkedHashMap;
 import java.util.Map;
 
-/** Imitates Spring and Jetty, of which Debian has no Jakarta versions. */
+/** Imitates the forms of Spring and Jetty, so that one small server can test them. */
 final class OtherForms implements Filter {
   @Override
   public void doFilter(ServletRequest original, ServletResponse response, FilterChain chain)

@@ -1,6 +1,7 @@
 package oncegate;
 
 import com.fasterxml.jackson.core.type.TypeReference;
+import java.lang.reflect.Type;
 import java.sql.Connection;
 import java.util.Objects;
 import java.util.Optional;
@@ -16,21 +17,34 @@ import java.util.regex.Pattern;
 public final class Attempt {
   static final String COMPLETE = "complete";
   static final String INCOMPLETE = "incomplete";
+  static final String NOT_BEGUN = "not-begun";
+  static final String WRONG_DATABASE = "wrong-database";
 
   private static final Pattern STEP_NAME = Pattern.compile("[!#-\\[\\]-~]{1,128}");
 
   final Journal journal;
   final Progress progress;
-  final FinalRules rules;
+  final StepOptions options;
 
   Attempt(Journal journal, String header) {
-    this(journal, new Progress(header), FinalRules.NONE);
+    this(journal, new Progress(header), StepOptions.NONE);
   }
 
-  private Attempt(Journal journal, Progress progress, FinalRules rules) {
+  private Attempt(Journal journal, Progress progress, StepOptions options) {
     this.journal = journal;
     this.progress = progress;
-    this.rules = rules;
+    this.options = options;
+  }
+
+  /**
+   * Returns the attempt of the request, job or step that this thread is running. Anywhere else, it
+   * returns one whose calls run unrecorded. Pass the attempt itself to other threads.
+   *
+   * @throws JournalException if the request has a journal, but its attempt has not begun
+   */
+  public static Attempt current() {
+    return Ambient.slot().flatMap(AttemptSlot::current)
+        .orElseGet(() -> new Attempt(Journal.withoutDatabase(), null));
   }
 
   /**
@@ -64,7 +78,38 @@ public final class Attempt {
   public <X extends Exception> Attempt finalOn(Class<X> type, Predicate<? super X> isFinal) {
     Objects.requireNonNull(type, "type");
     Objects.requireNonNull(isFinal, "isFinal");
-    return new Attempt(journal, progress, rules.with(new FinalRules.Rule<>(type, isFinal)));
+    return view(options.withRule(new FinalRules.Rule<>(type, isFinal)));
+  }
+
+  /**
+   * Returns a view whose transactions may make calls, on their own thread. A rollback keeps those
+   * calls, so work that runs again must reach each of them with the same {@link #payload}.
+   */
+  public Attempt withCalls() {
+    return view(options.withCalls());
+  }
+
+  /**
+   * Returns a view whose calls state what they ask of the provider, such as a basket and an amount.
+   * A call inside a transaction needs this, and blocks the request if it changes.
+   */
+  public Attempt payload(Object payload) {
+    return view(options.withPayload(payload));
+  }
+
+  /** Returns a view whose transactions have a level such as {@code TRANSACTION_SERIALIZABLE}. */
+  public Attempt isolation(int level) {
+    return view(options.withIsolation(Isolation.of(level)));
+  }
+
+  /**
+   * Declares that nothing remains of the request's steps, because they only read or were undone. If
+   * the response releases the key, the next request gets a new journal. A later step withdraws it.
+   *
+   * @throws JournalException while a step is open or running
+   */
+  public void startOver() {
+    progress.startOver();
   }
 
   /**
@@ -120,13 +165,13 @@ public final class Attempt {
    */
   public <T, E extends Exception> T transaction(
       String name, Class<T> type, Work<Connection, T, E> work) throws E {
-    return new TransactionStep(this, name, type, work).run();
+    return transactionStep(name, type, work).run();
   }
 
   /** A transaction with a generic result. */
   public <T, E extends Exception> T transaction(
       String name, TypeReference<T> type, Work<Connection, T, E> work) throws E {
-    return new TransactionStep(this, name, type.getType(), work).run();
+    return transactionStep(name, type.getType(), work).run();
   }
 
   /**
@@ -144,6 +189,16 @@ public final class Attempt {
   Attempt begin() {
     progress.begin(journal.pool());
     return this;
+  }
+
+  Attempt view(StepOptions declared) {
+    return new Attempt(journal, progress, declared);
+  }
+
+  private RunningStep transactionStep(String name, Type type, Work<Connection, ?, ?> work) {
+    return options.hasCalls()
+        ? new TransactionWithCalls(this, name, type, work)
+        : new TransactionStep(this, name, type, work);
   }
 
   /** The work of a step that gets a provider key or a connection. */

@@ -4,13 +4,24 @@ import java.util.Optional;
 
 /** Passes an attempt from the handler that begins it to the code that finishes it. */
 final class AttemptSlot {
+  static final String ATTRIBUTE = AttemptSlot.class.getName();
+
   private final String header;
   private Attempt attempt;
   private boolean isSealed;
+  private volatile boolean isOnlyWay = true;
 
   /** The header is null if the request has no journal. */
   AttemptSlot(String header) {
     this.header = header;
+  }
+
+  /** Returns the slot that the work of the attempt's steps sees. */
+  static AttemptSlot holding(Attempt attempt) {
+    AttemptSlot slot = new AttemptSlot(attempt.progress.header());
+    slot.attempt = attempt;
+    slot.isSealed = true;
+    return slot;
   }
 
   Optional<String> header() {
@@ -25,6 +36,29 @@ final class AttemptSlot {
     isSealed = true;
     attempt = new Attempt(journal, header);
     return attempt;
+  }
+
+  /** Returns the attempt, and begins it if nothing has. */
+  synchronized Attempt obtain(Journal journal) {
+    if (header == null && (attempt == null || !attempt.progress.isInStep())) {
+      // Without a journal, a request may call the same service, with the same steps, many times.
+      attempt = new Attempt(journal, null);
+    }
+    return attempt == null ? fill(journal).begin() : attempt;
+  }
+
+  /** Returns nothing only if the request has no journal. */
+  synchronized Optional<Attempt> current() {
+    if (attempt == null && header != null) {
+      throw new JournalException("the request has a journal, but its attempt has not begun; call"
+          + " Journal.begin() after authentication, or annotate the service with @JournalStep");
+    }
+    return Optional.ofNullable(attempt);
+  }
+
+  /** Notes that the request may run elsewhere, so that an empty slot proves nothing. */
+  void disclaim() {
+    isOnlyWay = false;
   }
 
   /** Keeps an attempt from beginning later, and returns the one that has begun. */
@@ -43,11 +77,16 @@ final class AttemptSlot {
   /** Names the handler's own failure in the report. */
   void blame(Throwable error) {
     if (error != null) {
-      seal().ifPresent(it -> it.progress.report.failed(null, error));
+      seal().ifPresent(begun -> begun.progress.report.failed(null, error));
     }
   }
 
   Optional<String> finish(int status) {
-    return seal().flatMap(it -> it.finish(status));
+    Optional<Attempt> begun = seal();
+    if (begun.isPresent()) {
+      return begun.get().finish(status);
+    }
+    boolean isProven = isOnlyWay && JournalHeader.isRequiredBy(header);
+    return isProven ? Optional.of(Attempt.NOT_BEGUN) : Optional.empty();
   }
 }

@@ -26,6 +26,12 @@ final class Background {
 
   private Background() {}
 
+  static void warnOnce(String message) {
+    if (WARNINGS.add(message)) {
+      LOG.log(Level.WARNING, message);
+    }
+  }
+
   static void warnOnce(String step, String message) {
     if (WARNINGS.add(message)) {
       LOG.log(Level.WARNING, "step " + step + ": " + message);

@@ -3,19 +3,20 @@ package oncegate;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
-import javax.sql.DataSource;
 
 /** A connection that returns to its pool as it came. What is not committed is rolled back. */
 final class Borrowed implements AutoCloseable {
   private final Connection connection;
   private boolean hadAutoCommit;
 
-  Borrowed(DataSource source, boolean autoCommit) throws SQLException {
-    connection = source.getConnection();
+  Borrowed(Connections pool, boolean autoCommit) throws SQLException {
+    connection = pool.source().getConnection();
     try {
       hadAutoCommit = connection.getAutoCommit();
+      pool.pooler().detect(connection);
+      pool.pooler().adapt(connection);
       connection.setAutoCommit(autoCommit);
-    } catch (SQLException error) {
+    } catch (SQLException | RuntimeException error) {
       close();
       throw error;
     }

@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import oncegate.Attempt.Work;
 
 /** A step that commits its intent, calls a provider, and records the outcome. */
@@ -23,26 +24,59 @@ final class CallStep extends RunningStep {
   }
 
   @Override
+  void prepare() {
+    if (parent == null) {
+      if (isStrict()) {
+        super.prepare(); // A later transaction would refuse the session, but only after the call.
+      }
+      return;
+    }
+    if (options.payload() == null) {
+      throw new JournalException("the call " + name + " is inside a transaction, so it must state"
+          + " what it sends: attempt.payload(value).call(...)");
+    }
+    nesting = new Ledger.Nesting(parent.name, journal.values().digest(options.payload().get()));
+  }
+
+  @Override
+  boolean adoptLostStart(String start) {
+    if (!recorder.mayHaveLost(kind)) {
+      return false;
+    }
+    checkMayStart();
+    checkOwnKey();
+    String statement = ownKey == null ? Variants.ADOPT_UNKEYED : Statements.ADOPT;
+    journal.pool().use(session -> insert(session, statement, start));
+    ledger.put(name, kind, nesting, StoredOutcome.UNKNOWN);
+    return true;
+  }
+
+  @Override
   StoredOutcome execute() throws Exception {
     String key = kind.equals(Recorder.CALL_ONCE) ? null : chooseKey();
+    ledger.put(name, kind, nesting, StoredOutcome.UNKNOWN);
     if (recorder != null) {
       if (known == null) {
         commitIntent();
-      } else if (renewedKey == null) {
+      } else if (renewedKey == null && !recorder.attempt().equals(startedBy)) {
         recorder.restart(name);
       }
       report.started(name, recorder.attempt(), key);
     }
+
     Object value;
     try {
-      value = invoke(work, key != null && isInterruptedAt("unsendable") ? key + "\nx" : key);
+      value = invoke(work, key);
     } catch (Exception error) {
-      if (ErrorPolicy.isNothingSent(error, started)) {
-        withdraw();
-      }
-      return settle(error, Statements.FAIL, key);
+      return judge(error, key);
     }
     crashAt("inside");
+    Temporary.statusOf(value).ifPresent(this::checkIsResult);
+    if (parent != null && Jpa.hasUnsavedChanges()) {
+      warn("unsaved-changes", "the call's work changes entities, which a recorded call does not do"
+          + " again after a rollback; change them after the call, from its result");
+    }
+
     String result = encode(value);
     if (result != null && recorder != null) {
       result = recorder.storeResult(name, result);
@@ -54,15 +88,52 @@ final class CallStep extends RunningStep {
     return new StoredOutcome(result, null);
   }
 
+  private StoredOutcome judge(Exception error, String key) throws Exception {
+    if (ErrorPolicy.isNothingSent(error, started)) {
+      withdraw();
+    }
+    // Work that waits for another step can fail with that step's error, after its own effect.
+    if (Temporary.isTimeout(error) || progress.isErrorOfStep(error)) {
+      throw error;
+    }
+    String stored = describeFinal(error, Stream.of(error)).orElseThrow(() -> error);
+    return settle(error, stored, Statements.FAIL, key);
+  }
+
+  private void checkIsResult(Temporary.Status response) {
+    if (response.isOurs() || response.isTemporary() && progress.isRequired()) {
+      throw new JournalException("the call " + name + " has returned a temporary failure with the"
+          + " status " + response.code() + ", so its outcome is unknown");
+    }
+    if (response.isTemporary()) {
+      warn("temporary-result", "a temporary failure is recorded as the call's result, so no"
+          + " attempt tries again; throw after a 5xx, 408 or 429");
+    }
+  }
+
+  private void checkOwnKey() {
+    if (kind.equals(Recorder.KEYED_CALL) && (ownKey == null || !KEY.matcher(ownKey).matches())) {
+      throw new JournalException(
+          "the provider key of step " + name + " must have 1 to 255 printable ASCII characters");
+    }
+  }
+
+  private Void insert(Session session, String statement, String start) {
+    Map<String, Object> values = recorder.step(name, Map.of("kind", kind, "start", start));
+    values.put("provider_key", ownKey);
+    values.put("parent", nesting.parent());
+    values.put("payload", nesting.payload());
+    Recorder.asHolder(
+        session.changes(parent == null ? statement : Variants.nested(statement), values));
+    return null;
+  }
+
   private String chooseKey() {
     if (known != null) {
       return renewedKey == null ? known.providerKey().orElseThrow() : renewedKey;
     }
     if (kind.equals(Recorder.KEYED_CALL)) {
-      if (ownKey == null || !KEY.matcher(ownKey).matches()) {
-        throw new JournalException(
-            "the provider key of step " + name + " must have 1 to 255 printable ASCII characters");
-      }
+      checkOwnKey();
       return ownKey;
     }
     UnaryOperator<String> fallback = progress.fallbackKeys();
@@ -80,9 +151,7 @@ final class CallStep extends RunningStep {
     try {
       journal.pool().use(session -> {
         hasSentStart = true;
-        recorder.start(session, startStatement(ownKey), name,
-            ownKey == null ? Map.of("kind", kind) : Map.of("kind", kind, "provider_key", ownKey));
-        return null;
+        return insert(session, startStatement(ownKey), recorder.attempt());
       });
     } catch (JournalException error) {
       if (hasSentStart && error.getCause() != null) {
@@ -96,6 +165,7 @@ final class CallStep extends RunningStep {
   private void withdraw() {
     if (recorder != null && kind.equals(Recorder.CALL_ONCE)) {
       recorder.withdraw(name);
+      ledger.remove(name);
       report.pending(name, kind);
     }
   }

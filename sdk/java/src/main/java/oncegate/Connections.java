@@ -23,6 +23,7 @@ final class Connections {
   private static final ScheduledExecutorService WATCHER = Background.scheduler(1);
 
   private final DataSource source;
+  private final Pooler pooler = new Pooler();
   private final AtomicInteger waiting = new AtomicInteger();
   private final AtomicInteger held = new AtomicInteger();
   private volatile long lastReturn = System.nanoTime();
@@ -33,6 +34,10 @@ final class Connections {
 
   DataSource source() {
     return source;
+  }
+
+  Pooler pooler() {
+    return pooler;
   }
 
   /** Commits each statement, whatever the pool's default is. */
@@ -79,7 +84,7 @@ final class Connections {
     // A virtual thread's sockets close on an interrupt, so it is put off for the statements too.
     boolean isInterrupted = Thread.interrupted();
     Loan loan = request(mayGiveUp);
-    try (loan; Borrowed borrowed = new Borrowed(source, true)) {
+    try (loan; Borrowed borrowed = new Borrowed(this, true)) {
       loan.grant();
       return work.apply(new Session(borrowed.connection()));
     } catch (SQLException error) {

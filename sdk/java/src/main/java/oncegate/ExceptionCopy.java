@@ -12,6 +12,7 @@ import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Locale;
 import java.util.Optional;
 import java.util.regex.Pattern;
 
@@ -22,10 +23,13 @@ import java.util.regex.Pattern;
 final class ExceptionCopy {
   static final String CLASS = "java_class";
 
-  /** The names of fields that may hold credentials or the request. */
+  /** The contract's rule for credentials, over a name's lowercase letters and digits. */
   private static final Pattern CONFIDENTIAL = Pattern.compile(
-      "(?i)api.?key|secret|password|credential|header|cookie|^auth(orization)?$"
-          + "|(request|^req)_?(body|params|data|payload)?$|(token|config|options|client)$");
+      "secret|passw|passphrase|credential|cookie|(api|private|access|signing)key"
+          + "|(token|header)s?$|^auth$|authorization$");
+  /** The fields that hold the request or its client, which are no part of the error. */
+  private static final Pattern CONTEXT =
+      Pattern.compile("(?i)(request|^req)_?(body|params|data|payload)?$|(config|options|client)$");
   // Three escaped messages and the fields fit into a stored error.
   private static final int MESSAGE_MAX = 1000;
   private static final int FIELDS_MAX = 24 << 10;
@@ -35,17 +39,19 @@ final class ExceptionCopy {
   static FinalException save(Throwable error, Values values) {
     ObjectNode data = JsonNodeFactory.instance.objectNode();
     data.put(CLASS, error.getClass().getName()).put("message", shorten(detailMessage(error)));
-    ErrorPolicy.causes(error).stream()
-        .filter(SQLException.class::isInstance).map(SQLException.class::cast).findFirst()
+    Session.sqlCause(error)
         .ifPresent(it -> data.putObject("sql").put("message", shorten(it.getMessage()))
             .put("state", it.getSQLState()).put("code", it.getErrorCode()));
     ObjectNode fields = data.putObject("fields");
     ObjectNode enums = data.putObject("enums");
     for (Field field : Reflection.fields(error.getClass())) {
       try {
-        Object value = CONFIDENTIAL.matcher(field.getName()).find() ? null : field.get(error);
-        if (value != null && !(value instanceof Throwable)) {
-          fields.putIfAbsent(field.getName(), redact(Json.parse(Json.bytes(values.encode(value)))));
+        Object value = valueToCopy(error, field);
+        if (value != null) {
+          JsonNode content = Json.parse(Json.bytes(values.encode(value)));
+          // 3-D Secure needs the client secret in the provider's response.
+          boolean isResponse = StripeObjects.isStripes(value.getClass());
+          fields.putIfAbsent(field.getName(), isResponse ? content : redact(content));
         }
         if (value instanceof Enum<?> constant && !field.getType().isEnum()) {
           enums.put(field.getName(), constant.getDeclaringClass().getName());
@@ -75,6 +81,31 @@ final class ExceptionCopy {
       Background.LOG.log(Level.WARNING, type.getName() + " is thrown as a FinalException", cause);
       return Optional.empty();
     }
+  }
+
+  /** Returns whether the copy has lost a field that was meant to be kept. */
+  static boolean lacksData(Throwable original, Throwable copy) {
+    try {
+      for (Field field : Reflection.fields(original.getClass())) {
+        if (valueToCopy(original, field) != null && field.get(copy) == null) {
+          return true;
+        }
+      }
+      return false;
+    } catch (IllegalAccessException unreadable) {
+      return true;
+    }
+  }
+
+  private static Object valueToCopy(Throwable error, Field field) throws IllegalAccessException {
+    Object value = field.get(error);
+    boolean isLeftOut = value instanceof Throwable
+        || isConfidential(field.getName()) || CONTEXT.matcher(field.getName()).find();
+    return isLeftOut ? null : value;
+  }
+
+  private static boolean isConfidential(String name) {
+    return CONFIDENTIAL.matcher(name.toLowerCase(Locale.ROOT).replaceAll("[^a-z0-9]", "")).find();
   }
 
   private static void restore(Throwable copy, Field field, JsonNode data, Values values)
@@ -131,7 +162,7 @@ final class ExceptionCopy {
 
   private static JsonNode redact(JsonNode content) {
     if (content instanceof ObjectNode object) {
-      object.remove(names(object).stream().filter(CONFIDENTIAL.asPredicate()).toList());
+      object.remove(names(object).stream().filter(ExceptionCopy::isConfidential).toList());
     }
     content.forEach(ExceptionCopy::redact);
     return content;

@@ -6,7 +6,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.CancellationException;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 
@@ -42,17 +41,20 @@ record FinalRules(List<Rule<?>> rules) {
     return rules.isEmpty();
   }
 
-  static boolean isCancellation(Throwable error) {
-    return ErrorPolicy.causes(error).stream()
-        .anyMatch(it -> it instanceof InterruptedException || it instanceof CancellationException);
+  /** Returns whether a handler that catches the recorded copy sees what the original had. */
+  boolean isFaithful(Throwable original, Throwable copy) {
+    return original instanceof FinalException || copy.getClass() == original.getClass()
+        && selects(copy) && !ExceptionCopy.lacksData(original, copy);
+  }
+
+  private boolean selects(Throwable error) {
+    return rules.stream().anyMatch(rule -> rule.selects(error));
   }
 
   /** Returns the stored form of an exception of the work, if it is final. */
-  Optional<String> describe(Exception thrown, long workStarted, Values values) {
-    ErrorPolicy policy = ErrorPolicy.NONE.with(Exception.class, error ->
-        !isCancellation(error) && rules.stream().anyMatch(it -> it.selects(error))
-            ? ExceptionCopy.save(error, values)
-            : null);
+  Optional<String> describe(Throwable thrown, long workStarted, Values values) {
+    ErrorPolicy policy = ErrorPolicy.NONE.with(
+        Exception.class, error -> selects(error) ? ExceptionCopy.save(error, values) : null);
     if (!(policy.classify(thrown, workStarted) instanceof FinalException failure)) {
       return Optional.empty();
     }

@@ -43,6 +43,13 @@ record Headers(Map<String, List<String>> values) {
     return new Headers(values);
   }
 
+  /** Returns the headers of earlier filters. A marker is left out, because it may become false. */
+  static Headers outer(HttpServletResponse response) {
+    Headers headers = of(response);
+    headers.values.remove(JournalHeader.NAME);
+    return headers;
+  }
+
   /** Returns the headers that are new or have changed. */
   Headers since(Headers earlier) {
     Map<String, List<String>> changed = new TreeMap<>(values);

@@ -16,6 +16,7 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 
@@ -33,7 +34,7 @@ abstract class HeldExchange implements AsyncListener {
 
   HeldExchange(HttpServletResponse client) {
     this.client = client;
-    outer = Headers.of(client);
+    outer = Headers.outer(client);
     held = new HeldResponse(client, this);
     // If the container ends the response without the filter, it must not look like a success.
     client.setStatus(HttpServletResponse.SC_INTERNAL_SERVER_ERROR);
@@ -44,6 +45,9 @@ abstract class HeldExchange implements AsyncListener {
 
   /** Takes a failure instead of a response. Returns false to leave it to the container. */
   abstract boolean failed(Throwable error, boolean hasBegun) throws IOException;
+
+  /** Takes a denial. Returns false to leave the response to the filter that translates it. */
+  abstract boolean denied(Denial denial) throws IOException;
 
   AsyncContext async() {
     return async;
@@ -59,8 +63,11 @@ abstract class HeldExchange implements AsyncListener {
     try {
       chain.doFilter(request, response);
     } catch (IOException | ServletException | RuntimeException | Error error) {
+      Optional<Denial> denial = Denial.of(error, (HttpServletRequest) request)
+          .filter(found -> !held.isCommitted() && suspensions == before);
+      boolean isHandled = denial.isPresent() ? deny(denial.get()) : fail(error);
       // The container must abort a response that has begun, and clean up after async processing.
-      if (!fail(error) || error instanceof Error || suspensions != before) {
+      if (!isHandled || error instanceof Error || suspensions != before) {
         throw error;
       }
       return;
@@ -102,6 +109,11 @@ abstract class HeldExchange implements AsyncListener {
   @Override
   public void onStartAsync(AsyncEvent event) {
     // The container drops its listeners, and watch adds this one again.
+  }
+
+  private boolean deny(Denial denial) throws IOException {
+    held.discard();
+    return !isReported.getAndSet(true) && denied(denial);
   }
 
   /** Returns false if the container must handle the error. */

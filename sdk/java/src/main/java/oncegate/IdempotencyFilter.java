@@ -33,6 +33,10 @@ public final class IdempotencyFilter implements Filter {
   private final Protocol protocol;
   private final Function<HttpServletRequest, ?> caller;
   private final boolean ignoresCase;
+  /** Null unless the handlers declare a journal. */
+  private final Declaration declaration;
+
+  private record Declaration(Journal journal, Routes routes) {}
 
   /**
    * The caller function returns the authenticated user's stable ID (a string, an integer or a
@@ -40,24 +44,42 @@ public final class IdempotencyFilter implements Filter {
    * only on verified credentials.
    */
   public IdempotencyFilter(OncegateClient client, Function<HttpServletRequest, ?> caller) {
-    this(client.protocol().forMiddleware(), Objects.requireNonNull(caller, "caller"), false);
+    this(client.protocol().forMiddleware(), Objects.requireNonNull(caller, "caller"), false, null);
   }
 
   private IdempotencyFilter(
-      Protocol protocol, Function<HttpServletRequest, ?> caller, boolean ignoresCase) {
+      Protocol protocol,
+      Function<HttpServletRequest, ?> caller,
+      boolean ignoresCase,
+      Declaration declaration) {
     this.protocol = protocol;
     this.caller = caller;
     this.ignoresCase = ignoresCase;
+    this.declaration = declaration;
   }
 
   /** Returns a filter for an application that gives /Orders to the handler of /orders. */
   public IdempotencyFilter ignoringCase() {
-    return new IdempotencyFilter(protocol, caller, true);
+    return new IdempotencyFilter(protocol, caller, true, declaration);
+  }
+
+  /**
+   * Returns a filter that declares the journal of routes such as {@code "POST /payments"}, as
+   * {@code journal = "required"} demands. Register a {@link JournalFilter} after it.
+   */
+  public IdempotencyFilter journal(Journal journal, List<String> routes) {
+    Declaration declared =
+        new Declaration(Objects.requireNonNull(journal, "journal"), Routes.parse(routes));
+    return new IdempotencyFilter(protocol, caller, ignoresCase, declared);
   }
 
   /** Returns the grant of a protected request. */
   public static Optional<Grant> grant(ServletRequest request) {
-    return Optional.ofNullable((Execution) request.getAttribute(EXECUTION)).map(Execution::grant);
+    return execution(request).map(Execution::grant);
+  }
+
+  static Optional<Execution> execution(ServletRequest request) {
+    return Optional.ofNullable((Execution) request.getAttribute(EXECUTION));
   }
 
   @Override
@@ -71,7 +93,16 @@ public final class IdempotencyFilter implements Filter {
       request.setAttribute(FILTERED, true);
       // An earlier JournalFilter has read a header that the client may have forged.
       request.removeAttribute(JournalFilter.STATE);
-      filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
+      if (request.getAttribute(AttemptSlot.ATTRIBUTE) instanceof AttemptSlot earlier) {
+        earlier.disclaim();
+        request.removeAttribute(AttemptSlot.ATTRIBUTE);
+      }
+      Runnable unbind = Ambient.bind(Ambient.OUT_OF_REACH);
+      try {
+        filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
+      } finally {
+        unbind.run();
+      }
     } else {
       chain.doFilter(request, response);
     }
@@ -119,7 +150,7 @@ public final class IdempotencyFilter implements Filter {
 
   private static void pass(BufferedRequest request, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
-    Headers outer = Headers.of(response);
+    Headers outer = Headers.outer(response);
     long started = System.nanoTime();
     try {
       chain.doFilter(request, response);
@@ -154,6 +185,10 @@ public final class IdempotencyFilter implements Filter {
       routing += "&authority=" + URLEncoder.encode(request.getServerName(), UTF_8);
     }
     Map<String, Object> content = sent.describe(request.peeked());
+    if (declaration != null && declaration.routes()
+        .matches(request.getMethod(), request.getRequestURI(), request.getContextPath())) {
+      content = Json.with(content, declaration.journal().declaration());
+    }
     return new Claim(protocol, List.of(name), content, routing, tag);
   }
 

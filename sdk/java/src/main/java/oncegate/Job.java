@@ -29,6 +29,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
       return CompletableFuture.completedFuture(replay(Json.body(claimed.body().path("response"))));
     }
     long started = System.nanoTime();
+    Runnable unbind = Ambient.bind(lease.grant().slot());
     try {
       T result = work.run(lease.grant());
       checkNotFuture(result);
@@ -41,6 +42,8 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
       fail(lease, error, policy.classify(error, started));
       ErrorPolicy.escape(error);
       throw error;
+    } finally {
+      unbind.run();
     }
   }
 

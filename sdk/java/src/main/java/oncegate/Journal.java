@@ -1,6 +1,8 @@
 package oncegate;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
+import java.lang.System.Logger.Level;
+import java.lang.reflect.Type;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -23,7 +25,13 @@ public final class Journal {
   /** Creates the tables in MySQL and MariaDB. */
   public static final String SCHEMA_MYSQL = Statements.SCHEMA_MYSQL;
 
+  private static final Values DEFAULT_VALUES =
+      new Values(Values.defaultMapper().registerModules(new StripeObjects(), new Jackson3Trees()));
+  private static final Journal WITHOUT_DATABASE = new Journal((Connections) null, null);
+
   private final Connections pool;
+  /** Null if transaction steps use the journal's pool. */
+  private final Connections applicationPool;
   private final TransactionAdapter adapter;
   private final Values values;
   /** The application's mapper decides on results, but Stripe's exceptions work with any. */
@@ -34,8 +42,9 @@ public final class Journal {
   public record Entry(String state, List<Step> steps) {}
 
   /**
-   * A step that has started. Its kind is "call", "keyed_call", "call_once", "transaction", or
-   * "failed" after a final error. Its result is JSON text, and is missing unless it has succeeded.
+   * A step that has started. Its kind is "call", "keyed_call", "call_once", "transaction", "read"
+   * for a transaction that wrote nothing, or "failed" after a final error. Its result is JSON text,
+   * and is missing unless it has succeeded.
    */
   public record Step(
       String name,
@@ -49,14 +58,29 @@ public final class Journal {
    * that hold a connection cannot starve it.
    */
   public Journal(DataSource source) {
-    this(new Connections(source), null,
-        new Values(Values.defaultMapper().registerModule(new StripeObjects())),
-        Duration.ofSeconds(10));
+    this(new Connections(source), null);
+  }
+
+  /**
+   * Runs transaction steps in the application's pool, and everything else in a separate pool to the
+   * same database. A transaction {@linkplain Attempt#withCalls with calls} needs both.
+   */
+  public Journal(DataSource journalPool, DataSource applicationPool) {
+    this(new Connections(journalPool), new Connections(applicationPool));
+  }
+
+  private Journal(Connections pool, Connections applicationPool) {
+    this(pool, applicationPool, null, DEFAULT_VALUES, Duration.ofSeconds(10));
   }
 
   private Journal(
-      Connections pool, TransactionAdapter adapter, Values values, Duration idleTimeout) {
+      Connections pool,
+      Connections applicationPool,
+      TransactionAdapter adapter,
+      Values values,
+      Duration idleTimeout) {
     this.pool = pool;
+    this.applicationPool = applicationPool;
     this.adapter = adapter;
     this.values = values;
     errorValues = values.with(new StripeObjects());
@@ -68,23 +92,33 @@ public final class Journal {
    * journal's source, and a JdbcTemplate of that source joins them unless spring-orm is present.
    */
   public Journal transactions(TransactionAdapter library) {
-    return new Journal(pool, Objects.requireNonNull(library, "library"), values, idleTimeout);
+    Objects.requireNonNull(library, "library");
+    return new Journal(pool, applicationPool, library, values, idleTimeout);
   }
 
   /** Sets the mapper for the results of steps. */
   public Journal objectMapper(ObjectMapper mapper) {
-    return new Journal(pool, adapter, new Values(mapper), idleTimeout);
+    return new Journal(pool, applicationPool, adapter, new Values(mapper), idleTimeout);
   }
 
   /**
    * Sets how long a transaction step may pause between statements before the database ends it, so
-   * that another attempt can take over. The default is 10 seconds.
+   * that another attempt can take over. The default is 10 seconds. A transaction with calls gets at
+   * least two minutes.
    */
   public Journal idleTimeout(Duration timeout) {
     if (timeout.toMillis() < 1) {
       throw new IllegalArgumentException("the idle timeout must be at least a millisecond");
     }
-    return new Journal(pool, adapter, values, timeout);
+    return new Journal(pool, applicationPool, adapter, values, timeout);
+  }
+
+  /**
+   * Begins the attempt of the request or job that this thread is running, or returns it if it has
+   * begun. Call it after authentication. Outside requests and jobs, the steps run unrecorded.
+   */
+  public Attempt begin() {
+    return Ambient.slot().map(slot -> slot.obtain(this)).orElseGet(() -> new Attempt(this, null));
   }
 
   /**
@@ -101,7 +135,18 @@ public final class Journal {
    * JournalException#marker} of the exception that this throws.
    */
   public Attempt beginHeader(String header) {
+    if (JournalHeader.isRequiredBy(header)) {
+      // The valve, the filter or the worker would not know of this attempt, and report none.
+      throw new JournalException("a required journal cannot begin from a header; use begin()");
+    }
     return new Attempt(this, header).begin();
+  }
+
+  /** Throws if steps cannot return this type. A framework can call it at start-up. */
+  public void checkResultType(Type type) {
+    values.resultTypes().flawOf(type).ifPresent(flaw -> {
+      throw new JournalException(flaw.message());
+    });
   }
 
   /**
@@ -109,7 +154,7 @@ public final class Journal {
    * statements for that if it cannot. Replicas may call it together.
    */
   public void createTables() {
-    Schema.apply(pool.source());
+    Schema.apply(pool);
   }
 
   /** Deletes the finished and closed journals whose retention has passed, and counts them. */
@@ -172,21 +217,36 @@ public final class Journal {
     return pool;
   }
 
+  static Journal withoutDatabase() {
+    return WITHOUT_DATABASE;
+  }
+
+  boolean hasDatabase() {
+    return pool != null;
+  }
+
+  Connections transactionPool() {
+    if (!hasDatabase()) {
+      throw new JournalException("no attempt has begun, so a transaction has no database; get the"
+          + " attempt from Journal.begin()");
+    }
+    return applicationPool == null ? pool : applicationPool;
+  }
+
+  /** Returns the member with which a claim declares this journal. */
+  Map<String, Object> declaration() {
+    try {
+      return Map.of("journal_database", pool.use(Opening::identify));
+    } catch (JournalException error) {
+      // No attempt can run under an empty identity, but a stored outcome is still replayed.
+      Background.LOG.log(Level.WARNING, "the database was not identified: " + error.getMessage());
+      return Map.of("journal_database", "");
+    }
+  }
+
   /** Returns null unless the application has set one. */
   TransactionAdapter adapter() {
     return adapter;
-  }
-
-  /** A transaction around a step could roll back writes that the journal has recorded as done. */
-  void checkOutsideTransaction(String step) {
-    if (!(adapter == null ? Spring.isInTransaction() : adapter.isInTransaction())) {
-      return;
-    }
-    String problem = "a transaction is open around the step; " + OuterTransaction.REMEDY;
-    if (adapter != null) {
-      throw new JournalException("step " + step + ": " + problem);
-    }
-    Background.warnOnce(step, problem);
   }
 
   Values values() {

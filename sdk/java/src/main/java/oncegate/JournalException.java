@@ -49,6 +49,21 @@ public class JournalException extends OncegateException {
     }
   }
 
+  /** The request is pinned to another database. This is how a gateway learns of a new one. */
+  static final class WrongDatabase extends JournalException {
+    private final String actual;
+
+    WrongDatabase(String actual) {
+      super("the request is not pinned to this database, " + actual + ", so no step has run");
+      this.actual = actual;
+    }
+
+    @Override
+    String verdict() {
+      return Attempt.WRONG_DATABASE + "; database=\"" + actual + "\"";
+    }
+  }
+
   /** Another attempt or an operator has taken the journal. */
   public static final class Superseded extends JournalException {
     Superseded() {

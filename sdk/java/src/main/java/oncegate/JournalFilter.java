@@ -18,10 +18,13 @@ import java.util.Optional;
 /**
  * Finishes a request's attempt before its response is sent, and tells oncegate in a header whether
  * the outcome is known. Register it after any {@link IdempotencyFilter}, with async support, for
- * the REQUEST and ASYNC dispatcher types.
+ * the REQUEST and ASYNC dispatcher types. Behind a gateway, a required journal also needs a {@link
+ * JournalValve}.
  */
 public final class JournalFilter implements Filter {
   static final String STATE = JournalFilter.class.getName();
+  /** Holds the action that removes the marker which a JournalValve has set in advance. */
+  static final String ADMISSION = STATE + ".admission";
 
   private final Journal journal;
 
@@ -52,7 +55,7 @@ public final class JournalFilter implements Filter {
     if (state == null && type != DispatcherType.ERROR) {
       filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
     } else if (type == DispatcherType.ASYNC && state.marking() != null) {
-      state.marking().dispatch(chain, request, response);
+      state.marking().dispatch(bound(state.slot(), chain), request, response);
     } else {
       chain.doFilter(request, response);
     }
@@ -65,16 +68,47 @@ public final class JournalFilter implements Filter {
 
   private void filter(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
-    List<String> lines = Collections.list(request.getHeaders(JournalHeader.NAME));
-    if (lines.isEmpty()) {
-      request.setAttribute(STATE, new State(journal, new AttemptSlot(null), null));
-      chain.doFilter(request, response);
-      return;
+    String header = headerOf(request);
+    if (request.getAttribute(ADMISSION) instanceof Runnable unmark) {
+      // The steps would go unrecorded, or the valve's marker has already told that there are none.
+      if (header == null || response.isCommitted()) {
+        Refusal.HEADER.send(response);
+        return;
+      }
+      unmark.run();
     }
-    AttemptSlot slot = new AttemptSlot(String.join(", ", lines));
-    Marking marking = new Marking(slot, response, IdempotencyFilter.grant(request).isPresent());
+
+    AttemptSlot slot = new AttemptSlot(header);
+    Optional<Execution> execution = IdempotencyFilter.execution(request);
+    execution.ifPresent(Execution::handOver);
+    if (execution.isEmpty() && request.getAttribute(ADMISSION) == null) {
+      slot.disclaim(); // The router's 404 for a prefixed path must not become final.
+    }
+    Marking marking = header == null ? null : new Marking(slot, response, execution.isPresent());
     request.setAttribute(STATE, new State(journal, slot, marking));
-    marking.start(chain, request);
+    request.setAttribute(AttemptSlot.ATTRIBUTE, slot);
+    if (marking == null) {
+      bound(slot, chain).doFilter(request, response);
+    } else {
+      marking.start(bound(slot, chain), request);
+    }
+  }
+
+  /** Returns null if the request has no journal. */
+  static String headerOf(HttpServletRequest request) {
+    List<String> lines = Collections.list(request.getHeaders(JournalHeader.NAME));
+    return lines.isEmpty() ? null : String.join(", ", lines);
+  }
+
+  private static FilterChain bound(AttemptSlot slot, FilterChain chain) {
+    return (request, response) -> {
+      Runnable unbind = Ambient.bind(slot);
+      try {
+        chain.doFilter(request, response);
+      } finally {
+        unbind.run();
+      }
+    };
   }
 
   /** The response is withheld because an exception handler can still change its status. */
@@ -98,6 +132,16 @@ public final class JournalFilter implements Filter {
       return isOpen;
     }
 
+    @Override
+    boolean denied(Denial denial) {
+      Optional<String> marker = slot.finish(denial.status());
+      if (reset()) {
+        marker.ifPresent(value -> client.setHeader(JournalHeader.NAME, value));
+        client.setStatus(denial.status());
+      }
+      return false;
+    }
+
     /** Responds here, because a container may drop the headers when it handles an exception. */
     @Override
     boolean failed(Throwable error, boolean hasBegun) throws IOException {
@@ -110,6 +154,10 @@ public final class JournalFilter implements Filter {
       client.setStatus(500);
       if (isGranted) {
         return false; // IdempotencyFilter reports the exception.
+      }
+      if (marker.get().startsWith(Attempt.WRONG_DATABASE)) {
+        client.setStatus(503); // This is routine, and the gateway knows what to do.
+        return true;
       }
       Background.LOG.log(Level.ERROR, "an attempt has failed", error);
       client.sendError(500);

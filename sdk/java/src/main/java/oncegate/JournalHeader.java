@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
@@ -20,6 +21,13 @@ record JournalHeader(
     boolean isRestored,
     boolean isReleased,
     boolean wantsReport,
+    boolean isRequired,
+    String database,
+    boolean isContinued,
+    boolean isLost,
+    boolean stores,
+    Optional<Long> began,
+    List<String> open,
     long finished,
     Optional<Decision> decision,
     boolean isVerified,
@@ -29,6 +37,8 @@ record JournalHeader(
 
   private static final boolean IS_VERIFYING = "1".equals(System.getenv("ONCEGATE_VERIFY"));
   private static final Pattern IDENTIFIER = Pattern.compile("\"([ !#-\\[\\]-~]{1,128})\"");
+  private static final Pattern NAMES = Pattern.compile("\"([ !#-\\[\\]-~]*)\"");
+  private static final Pattern DATABASE = Pattern.compile("\"([A-Za-z0-9-]{0,128})\"");
   private static final Pattern INTEGER = Pattern.compile("([0-9]{1,15})");
   private static final Pattern FLAG = Pattern.compile("\\?([01])");
   private static final Pattern PARAMETER =
@@ -55,11 +65,37 @@ record JournalHeader(
         flag(given, "restored"),
         flag(given, "released"),
         flag(given, "report"),
+        flag(given, "required"),
+        optional(given, "database", DATABASE).orElse(""),
+        flag(given, "continued"),
+        flag(given, "lost"),
+        flag(given, "stores"),
+        optional(given, "began", INTEGER).map(Long::valueOf),
+        optional(given, "open", NAMES).filter(names -> !names.isBlank())
+            .map(names -> List.of(names.strip().split(" +"))).orElse(List.of()),
         Long.parseLong(read(given, "finished", INTEGER)),
         decision,
         IS_VERIFYING && flag(given, "verify"),
         text(given, "interrupt"),
         text(given, "at"));
+  }
+
+  /** Returns whether a header, which may be null, is valid and has the flag "required". */
+  static boolean isRequiredBy(String header) {
+    try {
+      return header != null && header.contains("required") && parse(header).isRequired();
+    } catch (JournalException malformed) {
+      return false;
+    }
+  }
+
+  static String randomId() {
+    return UUID.randomUUID().toString().replace("-", "");
+  }
+
+  /** Returns whether oncegate knows that the journal exists, so that a new one would be wrong. */
+  boolean demandsJournal() {
+    return finished > 0 || !open.isEmpty() || !isLost && (began.isPresent() || isReleased);
   }
 
   boolean interrupts(String step, String point) {
@@ -77,14 +113,19 @@ record JournalHeader(
 
   /** Returns the statement parameters of another attempt of the request. */
   Map<String, Object> newAttempt() {
-    return Map.of(
+    return new HashMap<>(Map.of(
         "key", key,
         "digest", digest,
         "since", since,
+        "began", began.orElse(since),
         "retention_ms", retention,
         "expires_at", since + retention,
         "restored", isRestored ? 1 : 0,
-        "attempt", UUID.randomUUID().toString().replace("-", ""));
+        "attempt", randomId()));
+  }
+
+  private static Optional<String> optional(Map<String, String> given, String name, Pattern form) {
+    return given.containsKey(name) ? Optional.of(read(given, name, form)) : Optional.empty();
   }
 
   private static boolean flag(Map<String, String> given, String name) {

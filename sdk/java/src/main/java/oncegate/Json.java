@@ -5,9 +5,13 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.MissingNode;
+import com.fasterxml.jackson.databind.util.RawValue;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Base64;
+import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 
@@ -35,6 +39,27 @@ final class Json {
     } catch (IOException error) {
       return MissingNode.getInstance();
     }
+  }
+
+  /** Sorts the keys, and writes equal numbers alike: a database may turn 10 into 10.00. */
+  static byte[] canonical(String text) {
+    return bytes(canonical(parse(text.getBytes(StandardCharsets.UTF_8))));
+  }
+
+  private static Object canonical(JsonNode node) {
+    if (node.isObject()) {
+      Map<String, Object> members = new TreeMap<>();
+      node.fieldNames().forEachRemaining(name -> members.put(name, canonical(node.get(name))));
+      return members;
+    }
+    if (node.isArray()) {
+      List<Object> items = new ArrayList<>();
+      node.forEach(item -> items.add(canonical(item)));
+      return items;
+    }
+    return node.isNumber()
+        ? new RawValue(node.decimalValue().stripTrailingZeros().toPlainString())
+        : node;
   }
 
   static Object plain(JsonNode node) {

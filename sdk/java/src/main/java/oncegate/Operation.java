@@ -4,6 +4,7 @@ import java.lang.reflect.Type;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /**
  * Runs work at most once per key. Instances are immutable: each setting returns a copy.
@@ -21,9 +22,11 @@ public final class Operation<T> {
   private final Map<String, Object> name;
   private final Map<String, Object> terms;
   private final ErrorPolicy policy;
+  /** Null unless the work declares a journal. */
+  private final Journal journal;
 
   Operation(Protocol protocol, Values values, String name, Type resultType) {
-    this(protocol, values, resultType, Map.of("operation", name), Map.of(), ErrorPolicy.NONE);
+    this(protocol, values, resultType, Map.of("operation", name), Map.of(), ErrorPolicy.NONE, null);
   }
 
   private Operation(
@@ -32,13 +35,21 @@ public final class Operation<T> {
       Type resultType,
       Map<String, Object> name,
       Map<String, Object> terms,
-      ErrorPolicy policy) {
+      ErrorPolicy policy,
+      Journal journal) {
     this.protocol = protocol;
     this.values = values;
     this.resultType = resultType;
     this.name = name;
     this.terms = terms;
     this.policy = policy;
+    this.journal = journal;
+  }
+
+  /** Declares the journal that the work begins, as {@code journal = "required"} demands. */
+  public Operation<T> journal(Journal declared) {
+    Objects.requireNonNull(declared, "declared");
+    return new Operation<>(protocol, values, resultType, name, terms, policy, declared);
   }
 
   /** Overrides the operation's lease. */
@@ -86,7 +97,7 @@ public final class Operation<T> {
   /** Like {@link #run}, and also tells whether the result was replayed. */
   public <E extends Exception> Outcome<T> execute(Object key, Object payload, Work<T, E> work)
       throws E {
-    return job(protocol, key, payload).run(work);
+    return declared().job(protocol, key, payload).run(work);
   }
 
   /**
@@ -96,7 +107,14 @@ public final class Operation<T> {
    */
   public <P> List<ItemResult<T>> runBatch(List<Item<P>> items, ItemWork<P, T> work) {
     Protocol batching = protocol.batching();
-    return Batch.run(batching, items, item -> job(batching, item.key(), item.payload()), work);
+    Operation<T> declared = declared();
+    return Batch.run(
+        batching, items, item -> declared.job(batching, item.key(), item.payload()), work);
+  }
+
+  /** Adds the database's present identity to the claim. */
+  private Operation<T> declared() {
+    return journal == null ? this : copy(name, Json.with(terms, journal.declaration()), policy);
   }
 
   private Job<T> job(Protocol calls, Object key, Object payload) {
@@ -112,7 +130,7 @@ public final class Operation<T> {
 
   private Operation<T> copy(
       Map<String, Object> newName, Map<String, Object> newTerms, ErrorPolicy newPolicy) {
-    return new Operation<>(protocol, values, resultType, newName, newTerms, newPolicy);
+    return new Operation<>(protocol, values, resultType, newName, newTerms, newPolicy, journal);
   }
 
   /** The work of a key. */

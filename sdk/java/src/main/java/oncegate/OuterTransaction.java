@@ -41,7 +41,7 @@ final class OuterTransaction {
 
   static void recordAfterCommit(RunningStep step, String result) {
     OuterTransaction outer = new OuterTransaction(step, result);
-    Spring.listen(outer::beforeCommit, outer::ended);
+    Spring.onCompletion(outer::beforeCommit, outer::ended);
   }
 
   private void beforeCommit() {
@@ -53,7 +53,7 @@ final class OuterTransaction {
       Blocked loss = new Blocked(
           step.name, "unrepeatable", "the transaction around it did not commit; " + REMEDY);
       Background.LOG.log(Level.WARNING, "writes of step " + step.name + " may be lost; " + REMEDY);
-      step.progress.retract(loss);
+      step.progress.retract(step.name, loss);
       return;
     }
     try {

@@ -1,10 +1,10 @@
 package oncegate;
 
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import oncegate.JournalException.Blocked;
 import oncegate.JournalException.Superseded;
 
 /** What an attempt reads from its journal and writes to it. Results are JSON text. */
@@ -14,6 +14,8 @@ final class Recorder {
   static final String TRANSACTION = "transaction";
   static final String KEYED_CALL = "keyed_call";
   static final String FAILED = "failed";
+  /** A transaction whose work has provably written nothing. */
+  static final String READ = "read";
 
   static final Set<String> KEYED = Set.of(CALL, KEYED_CALL);
 
@@ -21,26 +23,33 @@ final class Recorder {
   private final JournalHeader request;
   private final Map<String, Object> own;
   private final StoredJournal journal;
+  private final boolean isNew;
 
   /** Creates the request's journal or takes it over. */
   Recorder(Connections pool, JournalHeader request) {
     this.pool = pool;
     this.request = request;
     own = request.newAttempt();
-    if (request.finished() > 0) {
-      journal = pool.use(this::takeOver).filter(it -> !it.isBehind(request)).orElseThrow(() ->
-          new Blocked(null, "behind", "finished steps are missing; is this the same database?"));
-    } else {
-      journal = pool.use(it -> create(it).or(() -> takeOver(it)).or(() -> create(it))).orElseThrow(
-          () -> new Blocked(null, "pruned", "it is older than the retention, and has no journal"));
+    if (request.isRequired()) {
+      own.put(Session.PIN, request.database());
     }
-    if (journal.state().equals("closed")) {
-      throw new Blocked(null, "closed", "an operator has closed the journal");
-    }
-    if (journal.since() > request.since() || !journal.digest().equals(request.digest())) {
-      throw new Blocked(null, "reused", "the journal belongs to another request");
-    }
-    asHolder(own.get("attempt").equals(journal.holder()));
+    Opening opening = new Opening(request, own);
+    journal = pool.use(opening::open);
+    isNew = opening.hasCreated();
+  }
+
+  /** Returns whether an earlier attempt may have made a call of which the journal has no row. */
+  boolean mayHaveLost(String kind) {
+    return request.isLost() || request.isContinued() && isNew && KEYED.contains(kind);
+  }
+
+  Map<String, Ledger.Nesting> nestings() {
+    Map<String, Object> values = Map.of("key", request.key(), "began", journal.began());
+    Map<String, Ledger.Nesting> byName = new HashMap<>();
+    pool.use(session -> session.query(Statements.NESTED, values, row -> byName.put(
+        row.getString("name"),
+        new Ledger.Nesting(row.getString("parent"), row.getString("payload")))));
+    return byName;
   }
 
   /** Returns the journal as it was when the attempt began. */
@@ -70,10 +79,6 @@ final class Recorder {
     return JournalHeader.providerKey(request.key(), journal.began(), name);
   }
 
-  void start(Session session, String statement, String name, Map<String, ?> values) {
-    asHolder(session.changes(statement, step(name, values)));
-  }
-
   void restart(String name) {
     asHolder(changes(Statements.RESTART, name, Map.of()));
   }
@@ -84,10 +89,6 @@ final class Recorder {
 
   void withdraw(String name) {
     pool.persist(session -> session.run(Statements.WITHDRAW, step(name, Map.of())));
-  }
-
-  void recordWithin(Session transaction, String name, String result) {
-    asHolder(transaction.changes(Statements.RECORD, step(name, Map.of("result", result))));
   }
 
   /** Returns the first result to be recorded. */
@@ -121,34 +122,17 @@ final class Recorder {
     asHolder(pool.changes(Statements.FINISH, own));
   }
 
-  private Optional<StoredJournal> create(Session session) {
-    long since = request.since();
-    StoredJournal empty = new StoredJournal(
-        attempt(), "open", since, since, request.digest(), Map.of(), Map.of(), Map.of());
-    return session.changes(Statements.CREATE, own) ? Optional.of(empty) : Optional.empty();
-  }
-
-  private Optional<StoredJournal> takeOver(Session session) {
-    if (request.isReleased()) {
-      session.run(Statements.REVIVE, own);
-    }
-    if (!session.changes(Statements.TAKE_OVER, own) && request.finished() == 0
-        && session.changes(Statements.REPLACE, own)) {
-      session.run(Statements.CLEAR, own);
-    }
-    return StoredJournal.load(session, request.key());
-  }
-
   private Optional<String> result(Session session, String name) {
     return session.query(Statements.RESULT, step(name, Map.of()), row -> row.getString("result"))
         .stream().filter(Objects::nonNull).findFirst();
   }
 
-  private Map<String, Object> step(String name, Map<String, ?> more) {
+  /** Returns the parameters of a statement about a step. */
+  Map<String, Object> step(String name, Map<String, ?> more) {
     return Json.with(Json.with(own, more), Map.of("began", journal.began(), "name", name));
   }
 
-  private static void asHolder(boolean isHolder) {
+  static void asHolder(boolean isHolder) {
     if (!isHolder) {
       throw new Superseded();
     }

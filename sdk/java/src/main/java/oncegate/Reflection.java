@@ -5,11 +5,25 @@ import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.List;
+import java.util.Map;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /** Calls libraries on which this one does not depend. */
 final class Reflection {
+  private static final ClassValue<Map<String, List<Method>>> METHODS = new ClassValue<>() {
+    @Override
+    protected Map<String, List<Method>> computeValue(Class<?> type) {
+      return Stream.of(type.getMethods()).collect(Collectors.groupingBy(Method::getName));
+    }
+  };
+
   private Reflection() {}
+
+  /** Returns whether the type is the named class or extends it. */
+  static boolean isA(Class<?> type, String name) {
+    return type != null && (type.getName().equals(name) || isA(type.getSuperclass(), name));
+  }
 
   /** Returns null if the class is missing. It is not initialized. */
   static Class<?> find(String name, ClassLoader loader) {
@@ -24,8 +38,9 @@ final class Reflection {
   static Object call(Object target, String name, Object... arguments) {
     Class<?> type = target instanceof Class<?> itself ? itself : target.getClass();
     try {
-      for (Method method : type.getMethods()) {
-        if (method.getName().equals(name) && accepts(method.getParameterTypes(), arguments)) {
+      for (Method method : METHODS.get(type).getOrDefault(name, List.of())) {
+        if (accepts(method.getParameterTypes(), arguments)) {
+          method.trySetAccessible(); // The method is public, but its class need not be.
           return method.invoke(target, arguments);
         }
       }
@@ -60,7 +75,8 @@ final class Reflection {
   private static boolean accepts(Class<?>[] parameters, Object[] arguments) {
     boolean fits = parameters.length == arguments.length;
     for (int index = 0; fits && index < arguments.length; index++) {
-      fits = parameters[index].isInstance(arguments[index]);
+      fits = parameters[index].isInstance(arguments[index])
+          || parameters[index] == int.class && arguments[index] instanceof Integer;
     }
     return fits;
   }

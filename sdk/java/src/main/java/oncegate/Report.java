@@ -10,6 +10,8 @@ import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
 import oncegate.Journal.Step;
 import oncegate.JournalException.Blocked;
 
@@ -23,8 +25,8 @@ final class Report {
 
   private final ObjectNode head = JsonNodeFactory.instance.objectNode();
   private final Map<String, ObjectNode> steps = new LinkedHashMap<>();
+  private final Set<String> warnings = new TreeSet<>();
   private boolean isWanted;
-  private boolean hasBegun;
   private boolean hasDetails;
 
   synchronized void requested(JournalHeader request) {
@@ -35,7 +37,7 @@ final class Report {
   }
 
   synchronized void began(StoredJournal journal) {
-    hasBegun = true;
+    head.put("began", journal.began());
     journal.steps().values().forEach(step -> loaded(journal, step));
   }
 
@@ -43,8 +45,17 @@ final class Report {
     hasDetails = true;
   }
 
+  /** Keeps the first fate, because a transaction that runs again meets the decision twice. */
   synchronized void decided(String fate) {
-    head.put("decision", fate);
+    head.putIfAbsent("decision", head.textNode(fate));
+  }
+
+  synchronized void warned(String code) {
+    warnings.add(code);
+  }
+
+  synchronized void forgetFailure() {
+    head.remove(List.of("step", "error", "message"));
   }
 
   synchronized void interrupted() {
@@ -60,7 +71,11 @@ final class Report {
   synchronized void pending(String name, String kind) {
     ObjectNode step = head.objectNode().put("name", name).put("state", "pending");
     if (!kind.equals(Recorder.FAILED)) {
-      step.put("kind", kind.equals(Recorder.KEYED_CALL) ? Recorder.CALL : kind);
+      step.put("kind", switch (kind) {
+        case Recorder.KEYED_CALL -> Recorder.CALL;
+        case Recorder.READ -> Recorder.TRANSACTION;
+        default -> kind;
+      });
     }
     steps.put(name, step);
   }
@@ -107,15 +122,19 @@ final class Report {
 
   /** Adds the report to a marker, if the server has asked for it. */
   synchronized String appendTo(String marker) {
-    if (!head.has("verify") && (!isWanted || marker.startsWith(Attempt.COMPLETE))) {
+    boolean isSettled = marker.startsWith(Attempt.COMPLETE) && !marker.contains("; effects");
+    if (!head.has("verify") && (!isWanted || isSettled)) {
       return marker;
     }
     ObjectNode report = head.deepCopy();
-    if (!marker.equals(Attempt.INCOMPLETE)) {
+    if (head.has("verify") && !warnings.isEmpty()) {
+      warnings.forEach(report.putArray("warnings")::add);
+    }
+    if (!marker.startsWith(Attempt.INCOMPLETE)) {
       report.remove(List.of("error", "message"));
     }
     ArrayNode list = report.arrayNode();
-    if (hasBegun) {
+    if (head.has("began")) {
       steps.values().forEach(step -> list.add(step.deepCopy()));
       report.put("finished", list.findValues("result").size()).set("steps", list);
     }

@@ -3,6 +3,8 @@ package oncegate;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.lang.reflect.Type;
+import java.util.Optional;
+import java.util.stream.Stream;
 import oncegate.Journal.Step;
 import oncegate.JournalException.Blocked;
 
@@ -11,13 +13,20 @@ abstract class RunningStep {
   final Journal journal;
   final Progress progress;
   final Report report;
-  final FinalRules rules;
+  final Ledger ledger;
+  final StepOptions options;
   /** Null if the request has no journal. */
   final Recorder recorder;
   final String name;
   final String kind;
   final long started = System.nanoTime();
+  private final Attempt attempt;
+  private final FinalRules rules;
   private final Type type;
+  /** Null unless the step is a call inside a transaction. */
+  TransactionWithCalls parent;
+  Ledger.Nesting nesting = Ledger.Nesting.NONE;
+  String storedKind;
   /** Null unless an earlier attempt has started the step. */
   Step known;
   String startedBy;
@@ -34,8 +43,12 @@ abstract class RunningStep {
     journal = attempt.journal;
     progress = attempt.progress;
     report = progress.report;
-    rules = attempt.rules;
+    ledger = progress.ledger;
+    options = attempt.options;
+    rules = options.rules();
     recorder = progress.recorder();
+    storedKind = kind;
+    this.attempt = attempt;
     this.name = name;
     this.kind = kind;
     this.type = type;
@@ -44,20 +57,40 @@ abstract class RunningStep {
   /** Does the work and records its outcome. Throws the work's exception unless that is final. */
   abstract StoredOutcome execute() throws Exception;
 
+  /** Checks what the step needs even if it is replayed. */
+  void prepare() {
+    if (!Spring.isInTransaction() && Jpa.hasUnsavedChanges()) {
+      refuseOrWarn("unsaved-changes", "an entity was changed outside a step, so every attempt"
+          + " would save that change again; load and change it inside a transaction step");
+    }
+  }
+
+  /** Enters the step as open if the database may have lost its start. Returns whether it has. */
+  boolean adoptLostStart(String start) {
+    return false;
+  }
+
+  /** Returns whether a finished journal may have ended with this step's rollback. */
+  boolean mayRepeatRejection() {
+    return false;
+  }
+
   final <T> T run() {
-    progress.enter(name);
+    if (this instanceof CallStep && progress.currentStep() instanceof TransactionWithCalls outer) {
+      parent = outer;
+      parent.prepareCall(); // Its failure is the transaction's, since the call has not begun.
+    }
+    progress.enter(this);
     T value = null;
     Throwable refusal = null;
     try {
-      if (recorder == null || !recorder.journal().steps().containsKey(name)) {
-        report.pending(name, kind);
-      }
-      journal.checkOutsideTransaction(name);
-      if (recorder != null) {
-        visit();
-      }
+      findOutcome();
       isReplayed = outcome.isKnown();
-      outcome = isReplayed ? outcome : execute();
+      if (!isReplayed) {
+        journal.values().resultTypes().flawOf(type).ifPresent(this::refuseResultType);
+        outcome = execute();
+      }
+      ledger.put(name, storedKind, nesting, outcome);
       report.ended(name, awaitsOuterCommit ? new StoredOutcome(null, outcome.error()) : outcome);
       crashAt("after");
       if (outcome.result() == null) {
@@ -67,12 +100,12 @@ abstract class RunningStep {
       }
     } catch (Throwable error) {
       // Only a rejection says anything about the request as a whole.
-      if (!progress.leaveFailed(error, isRolledBack) || ErrorPolicy.isNothingSent(error, started)) {
+      if (!progress.leaveFailed(this, error) || ErrorPolicy.isNothingSent(error, started)) {
         ErrorPolicy.escape(error);
       }
       throw Reflection.rethrow(error);
     }
-    progress.leave(known == null ? kind : known.kind(), outcome);
+    progress.leave(this, refusal);
     if (refusal != null) {
       throw Reflection.rethrow(refusal);
     }
@@ -100,10 +133,28 @@ abstract class RunningStep {
         () -> new Blocked(name, "unrecordable", "its recorded error cannot be decoded"));
   }
 
-  /** Records an exception if it is final, and throws it otherwise. */
-  final StoredOutcome settle(Exception error, String statement, String key) throws Exception {
-    String stored = rules.describe(error, started, journal.errorValues())
-        .orElseThrow(() -> error);
+  /** Returns the stored form of the first of the error's forms that is final. */
+  final Optional<String> describeFinal(Exception error, Stream<Throwable> forms) {
+    if (Temporary.isCancellation(error) || Temporary.isOurs(error)) {
+      return Optional.empty();
+    }
+    for (Throwable form : forms.toList()) {
+      Optional<String> stored = rules.describe(form, started, journal.errorValues());
+      if (stored.isPresent()) {
+        Throwable original = ErrorPolicy.unwrap(form);
+        if (!rules.isFaithful(original, rebuild(stored.get()))) {
+          warn("unfaithful-error", "the recorded copy of " + original.getClass().getName()
+              + " differs from it; throw a FinalException with the data that you need");
+        }
+        return stored;
+      }
+    }
+    return Optional.empty();
+  }
+
+  /** Records a final error, and returns the outcome that counts. */
+  final StoredOutcome settle(Exception error, String stored, String statement, String key)
+      throws Exception {
     if (recorder == null) {
       return new StoredOutcome(null, stored);
     }
@@ -157,43 +208,118 @@ abstract class RunningStep {
     if (isInterruptedAt("error")) {
       throw new RuntimeException("oncegate verify has injected this error");
     }
-    return work.run(argument);
+    Runnable unbind = Ambient.bind(AttemptSlot.holding(attempt.view(StepOptions.NONE)));
+    try {
+      return work.run(argument);
+    } finally {
+      unbind.run();
+    }
+  }
+
+  /** Returns whether the handler has opted into the refusal of doubtful steps. */
+  final boolean isStrict() {
+    return progress.isRequired() || options.hasCalls() || parent != null
+        || journal.adapter() != null && journal.adapter().isStrict();
+  }
+
+  final void refuseOrWarn(String code, String problem) {
+    if (isStrict()) {
+      throw new JournalException("step " + name + ": " + problem);
+    }
+    warn(code, problem);
+  }
+
+  final void warn(String code, String problem) {
+    report.warned(code);
+    Background.warnOnce(name, problem);
+  }
+
+  /** Holds a new step back until it cannot be a recorded one under another name. */
+  final void checkMayStart() {
+    progress.awaitRecordedSteps(this);
+    if (recorder.isFinished() && !mayRepeatRejection()) {
+      throw new Blocked(name, "new", "the journal finished without it");
+    }
   }
 
   final void refresh() {
     StoredJournal stored = journal.pool().use(recorder::reload);
-    adopt(stored);
+    read(stored);
     if (known == null) {
+      ledger.remove(name);
       report.pending(name, kind);
     } else {
       report.loaded(stored, known);
     }
   }
 
-  private void adopt(StoredJournal stored) {
+  private void read(StoredJournal stored) {
     known = stored.steps().get(name);
     startedBy = stored.starts().get(name);
     outcome = stored.outcome(name);
   }
 
-  /** Finds the recorded outcome, which stays unknown if the work may run. */
-  private void visit() {
-    crashAt("before");
-    adopt(recorder.journal());
-    if (known != null && !outcome.isKnown()) {
-      refresh(); // Its attempt may have recorded or withdrawn it meanwhile.
+  private void refuseResultType(ResultTypes.Flaw flaw) {
+    if (flaw.isEntity() && !isStrict()) {
+      warn("orm-result", flaw.message());
+    } else if (ledger.mayHaveEffects()) {
+      throw new Blocked(name, "unrecordable", flaw.message());
+    } else {
+      throw new JournalException("step " + name + ": " + flaw.message());
     }
-    var decision = recorder.request().decision().filter(it -> it.step().equals(name));
+  }
+
+  /** Finds the recorded outcome, which stays unknown if the work may run. */
+  private void findOutcome() {
+    Optional<Ledger.Entry> entry = ledger.find(name);
+    if (entry.isEmpty()) {
+      report.pending(name, kind);
+    }
+    if (parent == null) {
+      checkOutsideTransaction();
+    }
+    crashAt("before");
+    prepare();
+
+    if (entry.isPresent() && entry.get().isOpen()) {
+      refresh(); // Its attempt may have recorded or withdrawn it meanwhile.
+    } else if (entry.isPresent()) {
+      outcome = entry.get().outcome();
+      storedKind = entry.get().kind();
+    }
+    if (ledger.find(name).filter(recorded -> !recorded.nesting().equals(nesting)).isPresent()) {
+      throw new Blocked(name, "changed", "it began with another payload, or in another step; an ID"
+          + " from a sequence changes after a rollback, so send providers none");
+    }
+    if (recorder != null) {
+      checkMayRun();
+    }
+  }
+
+  /** A transaction around a step could roll back writes that the journal has recorded as done. */
+  private void checkOutsideTransaction() {
+    TransactionAdapter adapter = journal.adapter();
+    String problem = "a transaction is open around the step; " + OuterTransaction.REMEDY
+        + ", or make the transaction a step with @JournalStep or withCalls";
+    if (adapter != null && adapter.isInTransaction()) {
+      throw new JournalException("step " + name + ": " + problem);
+    }
+    if (adapter == null && journal.hasDatabase() && Spring.isInTransaction()) {
+      refuseOrWarn("foreign-session", problem);
+    }
+  }
+
+  private void checkMayRun() {
+    var decision = recorder.request().decision().filter(given -> given.step().equals(name));
+    String start = decision.map(Decision::start).orElse(recorder.attempt());
+    if (known == null && !outcome.isKnown() && adoptLostStart(start)) {
+      refresh();
+    }
     if (decision.isPresent() && decision.get().applyTo(this) || outcome.isKnown()) {
       return;
     }
     if (known == null) {
-      progress.awaitRecordedSteps();
-      boolean repeatsRejection =
-          kind.equals(Recorder.TRANSACTION) && recorder.journal().steps().isEmpty();
-      if (recorder.isFinished() && !repeatsRejection) {
-        throw new Blocked(name, "new", "the journal finished without it");
-      }
+      checkMayStart();
     } else if (!keepsItsKey()) {
       throw new Blocked(name, "unrepeatable", "it may have taken effect, and cannot be repeated");
     } else if (known.age().toMillis() >= recorder.request().provider() / 10 * 9) {

@@ -5,14 +5,21 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
-import javax.sql.DataSource;
 
-/** Creates the journal's tables, and adds the columns that older ones lack. */
+/** Creates the journal's tables, and adds what older ones lack. */
 final class Schema {
-  static final String ADVICE = "final errors and your own provider keys need these columns"
-      + " (in MySQL, use longtext for text):\n" + Statements.ADD_COLUMNS.strip();
+  private static final String COLUMNS = Statements.ADD_COLUMNS + Statements.ADD_NESTING_COLUMNS;
 
+  static final String ADVICE = "final errors, your own provider keys and calls inside transactions"
+      + " need these columns (in MySQL, use longtext for text):\n" + COLUMNS.strip();
+  static final String TABLE_ADVICE = "a table of the journal is missing; run Journal.SCHEMA or"
+      + " Journal.SCHEMA_MYSQL as a migration, or let createTables create it";
+
+  private static final String STEPS = "oncegate_steps";
+  private static final List<String> NEWER_TABLES = List.of("oncegate_database", "oncegate_marks");
   private static final int MIGRATION_TRIES = 3;
   private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(2);
 
@@ -23,38 +30,60 @@ final class Schema {
         && ("42703".equals(refusal.getSQLState()) || "42S22".equals(refusal.getSQLState()));
   }
 
-  static void apply(DataSource source) {
+  static boolean lacksTable(Throwable error) {
+    return error instanceof SQLException refusal
+        && ("42P01".equals(refusal.getSQLState()) || "42S02".equals(refusal.getSQLState()));
+  }
+
+  static void apply(Connections pool) {
+    transact(pool, session -> createIfMissing(session, STEPS, statement -> true));
+
+    // Handlers that use neither the newer tables nor the newer columns work without them.
+    migrate(pool, TABLE_ADVICE, session -> NEWER_TABLES.forEach(
+        table -> createIfMissing(session, table, statement -> statement.contains(table))));
+    migrate(pool, ADVICE, session -> {
+      List<String> present = columns(session, STEPS);
+      COLUMNS.lines()
+          .filter(line -> present.stream().noneMatch(name -> line.contains("COLUMN " + name + " ")))
+          .forEach(line -> alter(session, line));
+    });
+  }
+
+  private static void migrate(Connections pool, String advice, Consumer<Session> change) {
     for (int tries = 1; tries <= MIGRATION_TRIES; tries++) {
-      try (Borrowed borrowed = new Borrowed(source, false)) {
-        if (apply(new Session(borrowed.connection()), tries == MIGRATION_TRIES)) {
-          borrowed.connection().commit();
-          return;
-        }
-      } catch (SQLException error) {
-        throw Session.failed(error);
+      try {
+        transact(pool, change);
+        return;
+      } catch (JournalException error) {
+        Background.LOG.log(tries == MIGRATION_TRIES ? Level.WARNING : Level.DEBUG, advice, error);
       }
     }
   }
 
-  private static boolean apply(Session session, boolean isLastTry) {
+  private static void transact(Connections pool, Consumer<Session> change) {
+    try (Borrowed borrowed = new Borrowed(pool, false)) {
+      change.accept(new Session(borrowed.connection()));
+      borrowed.connection().commit();
+    } catch (SQLException error) {
+      throw Session.failed(error);
+    }
+  }
+
+  private static void createIfMissing(Session session, String table, Predicate<String> isNeeded) {
+    if (!columns(session, table).isEmpty()) {
+      return;
+    }
+    if (!session.isMySql()) {
+      session.run(Statements.LOCK_SCHEMA, Map.of());
+    }
+    String script = session.isMySql() ? Journal.SCHEMA_MYSQL : Journal.SCHEMA;
+    Stream.of(script.strip().split(";")).filter(isNeeded)
+        .forEach(statement -> session.run(statement, Map.of()));
+  }
+
+  private static List<String> columns(Session session, String table) {
     String list = session.isMySql() ? Statements.COLUMNS_MYSQL : Statements.COLUMNS;
-    List<String> columns = session.query(list, Map.of(), row -> row.getString(1));
-    if (columns.isEmpty()) {
-      String script = session.isMySql()
-          ? Statements.SCHEMA_MYSQL
-          : Statements.LOCK_SCHEMA + ";" + Statements.SCHEMA;
-      Stream.of(script.strip().split(";")).forEach(it -> session.run(it, Map.of()));
-      return true;
-    }
-    try {
-      Statements.ADD_COLUMNS.lines()
-          .filter(it -> columns.stream().noneMatch(name -> it.contains("COLUMN " + name + " ")))
-          .forEach(it -> alter(session, it));
-      return true;
-    } catch (JournalException error) {
-      Background.LOG.log(isLastTry ? Level.WARNING : Level.DEBUG, ADVICE, error);
-      return false;
-    }
+    return session.query(list, Map.of("table", table), row -> row.getString(1));
   }
 
   private static void alter(Session session, String statement) {

@@ -5,33 +5,17 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Types;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.regex.Pattern;
+import java.util.Optional;
 
 /** Runs statements in the notation of the journal contract, on PostgreSQL or MySQL. */
 record Session(Connection connection) {
-  private static final String NOW = "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)";
-  private static final String NOW_MYSQL =
-      "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000)";
-  /** With FOR UPDATE in its subquery, MySQL's DELETE also removes the journal. */
-  private static final Pattern INNER_LOCK = Pattern.compile("FOR UPDATE(?=\\s*\\))");
-  private static final String CREATE_MYSQL = Statements.CREATE.replace("INSERT", "INSERT IGNORE")
-      .replace("WHERE", "FROM DUAL WHERE").replace("ON CONFLICT DO NOTHING", "");
-  /** The commit of START or FINISH syncs this row before anything relies on it. */
-  private static final String CREATE_UNSYNCED = Statements.CREATE.replace(
-      "ON CONFLICT", "AND set_config('synchronous_commit', 'off', true) IS NOT NULL ON CONFLICT");
-  private static final String LIMITED_LOCK =
-      Statements.LIMIT.replace("SELECT", "AND") + "IS NOT NULL FOR UPDATE";
-  private static final Pattern PLACEHOLDER = Pattern.compile(":([a-z_]+)");
-  /** Statements depend on the code and its settings, and never on a request. */
-  private static final Map<String, Translation> TRANSLATIONS = new ConcurrentHashMap<>();
-
-  /** A statement as each driver takes it, with the names of its parameters in order. */
-  private record Translation(String postgres, String mySql, List<String> names) {}
+  /** Statements whose parameters include this one check the database's identity. */
+  static final String PIN = "database";
 
   interface Reader<T> {
     T read(ResultSet row) throws SQLException;
@@ -48,9 +32,21 @@ record Session(Connection connection) {
 
   /** Returns the number of rows that the statement changed. */
   int run(String statement, Map<String, ?> values) {
-    try (PreparedStatement prepared = prepare(statement)) {
-      bind(prepared, statement, values).execute();
-      return prepared.getUpdateCount();
+    return runAll(List.of(statement), values).get(0);
+  }
+
+  /** Returns how many rows each statement changed. PostgreSQL takes them in one round trip. */
+  List<Integer> runAll(List<String> statements, Map<String, ?> values) {
+    if (statements.isEmpty() || statements.size() > 1 && isMySql()) {
+      return statements.stream().map(statement -> run(statement, values)).toList();
+    }
+    try (PreparedStatement prepared = execute(statements, values)) {
+      List<Integer> counts = new ArrayList<>(List.of(prepared.getUpdateCount()));
+      while (counts.size() < statements.size()) {
+        prepared.getMoreResults();
+        counts.add(prepared.getUpdateCount());
+      }
+      return counts;
     } catch (SQLException error) {
       throw failed(error);
     }
@@ -61,15 +57,18 @@ record Session(Connection connection) {
   }
 
   <T> List<T> query(String statement, Map<String, ?> values, Reader<T> reader) {
-    try (PreparedStatement prepared = prepare(statement);
-        ResultSet rows = bind(prepared, statement, values).executeQuery()) {
-      List<T> all = new ArrayList<>();
-      while (rows.next()) {
-        all.add(reader.read(rows));
-      }
-      return all;
+    try (PreparedStatement prepared = execute(List.of(statement), values)) {
+      return readAll(prepared.getResultSet(), reader);
     } catch (SQLException error) {
       throw failed(error);
+    }
+  }
+
+  /** Commits, and reads one column outside the transaction, in one round trip to PostgreSQL. */
+  List<String> commitAndQuery(String statement, Map<String, ?> values) throws SQLException {
+    try (PreparedStatement prepared = execute(List.of("COMMIT", statement), values)) {
+      prepared.getMoreResults();
+      return readAll(prepared.getResultSet(), row -> row.getString(1));
     }
   }
 
@@ -102,38 +101,41 @@ record Session(Connection connection) {
     };
   }
 
-  /** Makes PostgreSQL do the work of LIMIT in the statement that starts a step. */
-  static String withLimit(String start) {
-    return start.replace("FOR UPDATE", LIMITED_LOCK);
-  }
-
-  private static Translation translate(String statement) {
-    boolean isCreate = statement.equals(Statements.CREATE);
-    String postgres = (isCreate ? CREATE_UNSYNCED : statement).replace("NOW_MS", NOW);
-    String mySql = INNER_LOCK.matcher(isCreate ? CREATE_MYSQL : statement)
-        .replaceAll("LOCK IN SHARE MODE").replace("NOW_MS", NOW_MYSQL);
-    return new Translation(
-        PLACEHOLDER.matcher(postgres).replaceAll("?"),
-        PLACEHOLDER.matcher(mySql).replaceAll("?"),
-        PLACEHOLDER.matcher(statement).results().map(it -> it.group(1)).toList());
-  }
-
-  private static Translation translation(String statement) {
-    return TRANSLATIONS.computeIfAbsent(statement, Session::translate);
-  }
-
-  private PreparedStatement prepare(String statement) throws SQLException {
-    Translation texts = translation(statement);
-    return connection.prepareStatement(isMySql() ? texts.mySql() : texts.postgres());
-  }
-
-  private static PreparedStatement bind(
-      PreparedStatement prepared, String statement, Map<String, ?> values) throws SQLException {
-    int index = 1;
-    for (String name : translation(statement).names()) {
-      prepared.setObject(index++, values.get(name));
+  private PreparedStatement execute(List<String> statements, Map<String, ?> values)
+      throws SQLException {
+    Translation texts = Translation.of(statements, values.containsKey(PIN));
+    PreparedStatement prepared =
+        connection.prepareStatement(isMySql() ? texts.mySql() : texts.postgres());
+    try {
+      int index = 1;
+      for (String name : texts.names()) {
+        // Only text can be null. Without a type, the driver would first ask the server for it.
+        if (values.get(name) == null) {
+          prepared.setNull(index++, Types.VARCHAR);
+        } else {
+          prepared.setObject(index++, values.get(name));
+        }
+      }
+      prepared.execute();
+      return prepared;
+    } catch (SQLException | RuntimeException error) {
+      try (prepared) {
+        throw error;
+      }
     }
-    return prepared;
+  }
+
+  private static <T> List<T> readAll(ResultSet rows, Reader<T> reader) throws SQLException {
+    List<T> all = new ArrayList<>();
+    while (rows.next()) {
+      all.add(reader.read(rows));
+    }
+    return all;
+  }
+
+  static Optional<SQLException> sqlCause(Throwable error) {
+    return ErrorPolicy.causes(error).stream()
+        .filter(SQLException.class::isInstance).map(SQLException.class::cast).findFirst();
   }
 
   /** Returns whether PostgreSQL refused a statement because an earlier one had failed. */
@@ -143,6 +145,9 @@ record Session(Connection connection) {
   }
 
   static JournalException failed(Exception cause) {
+    if (Schema.lacksTable(cause)) {
+      return new JournalException(Schema.TABLE_ADVICE, cause);
+    }
     String problem = Schema.lacksColumns(cause) ? Schema.ADVICE : "the journal's database failed";
     return new JournalException(problem, cause);
   }

@@ -5,9 +5,11 @@ import static oncegate.Reflection.call;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 
 /** Spring's transactions, if the application has them. They belong to the current thread. */
@@ -19,8 +21,13 @@ final class Spring {
   private static final Class<?> MANAGER = find("jdbc.datasource.DataSourceTransactionManager");
   private static final Class<?> CONNECTIONS = find("jdbc.datasource.DataSourceUtils");
   private static final Class<?> PROXY = find("jdbc.datasource.TransactionAwareDataSourceProxy");
+  private static final Class<?> REQUESTS = find("web.context.request.RequestContextHolder");
   private static final int STATUS_COMMITTED = 0;
+  private static final int SCOPE_REQUEST = 0;
+  private static final int MYSQL_DUPLICATE = 1062;
 
+  static final boolean IS_PRESENT = STATE != null;
+  static final boolean HAS_ANNOTATIONS = find("aop.Advisor") != null;
   /** An ORM's transaction manager refuses to work inside a transaction of plain JDBC. */
   static final boolean HAS_ORM = find("orm.ObjectRetrievalFailureException") != null;
   static final boolean HAS_ONLY_JDBC = MANAGER != null && !HAS_ORM;
@@ -34,6 +41,47 @@ final class Spring {
   /** Unlike {@link #isInTransaction}, this is false in the listeners of one that has ended. */
   static boolean isUndecided() {
     return isInTransaction() && (Boolean) call(STATE, "isSynchronizationActive");
+  }
+
+  static boolean isReadOnly() {
+    return (Boolean) call(STATE, "isCurrentTransactionReadOnly");
+  }
+
+  static boolean hasIsolation() {
+    return call(STATE, "getCurrentTransactionIsolationLevel") != null;
+  }
+
+  static void noteIsolation(int level) {
+    call(STATE, "setCurrentTransactionIsolationLevel", level);
+  }
+
+  static List<?> listeners() {
+    return (List<?>) call(STATE, "getSynchronizations");
+  }
+
+  /** Spring MVC also binds its request to the thread of a handler's Callable. */
+  static Object requestAttribute(String name) {
+    Object scope = REQUESTS == null ? null : call(REQUESTS, "getRequestAttributes");
+    return scope == null ? null : call(scope, "getAttribute", name, SCOPE_REQUEST);
+  }
+
+  /** Returns what JdbcTemplate would throw for a violated constraint. JPA is less exact. */
+  static Stream<Throwable> translations(Throwable error) {
+    return Session.sqlCause(error).stream()
+        .filter(cause -> IS_PRESENT && String.valueOf(cause.getSQLState()).startsWith("23"))
+        .map(Spring::translate);
+  }
+
+  private static Throwable translate(SQLException violation) {
+    boolean isDuplicate =
+        violation.getSQLState().equals("23505") || violation.getErrorCode() == MYSQL_DUPLICATE;
+    String name = isDuplicate ? "DuplicateKeyException" : "DataIntegrityViolationException";
+    try {
+      return (Throwable) find("dao." + name).getConstructor(String.class, Throwable.class)
+          .newInstance(violation.getMessage(), violation);
+    } catch (ReflectiveOperationException unsupported) {
+      return violation;
+    }
   }
 
   /** Returns the holders of this thread's connections and sessions, by their sources. */
@@ -73,26 +121,32 @@ final class Spring {
   }
 
   /** Observes an undecided transaction. The second action learns whether it has committed. */
-  static void listen(Runnable beforeCommit, Consumer<Boolean> ended) {
+  static void onCompletion(Runnable beforeCommit, Consumer<Boolean> ended) {
+    listen(0, Map.of(
+        "beforeCommit", arguments -> beforeCommit.run(),
+        "afterCompletion", arguments -> ended.accept(arguments[0].equals(STATUS_COMMITTED))));
+  }
+
+  /** The action comes before every other listener, so that it can still refuse by throwing. */
+  static void onSuspension(Runnable action) {
+    listen(Integer.MIN_VALUE, Map.of("suspend", arguments -> action.run()));
+  }
+
+  private static void listen(int order, Map<String, Consumer<Object[]>> actions) {
     InvocationHandler listener = (proxy, method, arguments) -> switch (method.getName()) {
-      case "beforeCommit" -> {
-        beforeCommit.run();
-        yield null;
-      }
-      case "afterCompletion" -> {
-        ended.accept(arguments[0].equals(STATUS_COMMITTED));
-        yield null;
-      }
-      case "getOrder", "hashCode" -> 0;
+      case "getOrder", "hashCode" -> order;
       case "equals" -> proxy == arguments[0];
       case "toString" -> "oncegate";
-      default -> null;
+      default -> {
+        actions.getOrDefault(method.getName(), ignored -> {}).accept(arguments);
+        yield null;
+      }
     };
     call(STATE, "registerSynchronization",
         Proxy.newProxyInstance(LISTENER.getClassLoader(), new Class<?>[] {LISTENER}, listener));
   }
 
-  private static Class<?> find(String name) {
+  static Class<?> find(String name) {
     return Reflection.find("org.springframework." + name, Spring.class.getClassLoader());
   }
 }

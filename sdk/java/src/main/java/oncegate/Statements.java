@@ -24,8 +24,18 @@ final class Statements {
           result text,
           provider_key varchar(255),
           error text,
+          parent varchar(128),
+          payload varchar(64),
           PRIMARY KEY (journal_key, began, name),
           FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+      );
+      CREATE TABLE IF NOT EXISTS oncegate_database (id integer PRIMARY KEY,
+          token varchar(32) NOT NULL);
+      CREATE TABLE IF NOT EXISTS oncegate_marks (
+          mark varchar(300) PRIMARY KEY,
+          attempt varchar(64) NOT NULL,
+          CONSTRAINT oncegate_step_must_not_commit FOREIGN KEY (attempt)
+              REFERENCES oncegate_marks (mark) DEFERRABLE INITIALLY DEFERRED
       );
       """;
 
@@ -51,14 +61,57 @@ final class Statements {
           result longtext,
           provider_key varchar(255),
           error longtext,
+          parent varchar(128),
+          payload varchar(64),
           PRIMARY KEY (journal_key, began, name),
           FOREIGN KEY (journal_key) REFERENCES oncegate_journals (journal_key) ON DELETE CASCADE
+      ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+      CREATE TABLE IF NOT EXISTS oncegate_database (
+          id integer PRIMARY KEY,
+          token varchar(32) NOT NULL
+      ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+      CREATE TABLE IF NOT EXISTS oncegate_marks (
+          mark varchar(300) PRIMARY KEY,
+          attempt varchar(64) NOT NULL
       ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
       """;
 
   static final String ADD_COLUMNS = """
       ALTER TABLE oncegate_steps ADD COLUMN provider_key varchar(255);
       ALTER TABLE oncegate_steps ADD COLUMN error text;
+      """;
+
+  static final String ADD_NESTING_COLUMNS = """
+      ALTER TABLE oncegate_steps ADD COLUMN parent varchar(128);
+      ALTER TABLE oncegate_steps ADD COLUMN payload varchar(64);
+      """;
+
+  static final String DATABASE_ID = """
+      (SELECT concat_ws('-', token, (pg_control_system()).system_identifier, (SELECT oid FROM
+          pg_database WHERE datname = current_database()), tableoid,
+          left(pg_walfile_name(pg_current_wal_lsn()), 8)) FROM oncegate_database WHERE id = 1)
+      """;
+
+  static final String DATABASE_ID_MYSQL = """
+      (SELECT CONCAT_WS('-', token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
+          LEFT(SHA2(DATABASE(), 256), 8)) FROM oncegate_database WHERE id = 1)
+      """;
+
+  static final String WRITES = """
+      (SELECT CASE WHEN every(relkind = 'r' AND relam = 2 AND relname <> 'pg_dist_partition')
+          THEN CAST(sum(pg_stat_get_xact_tuples_inserted(oid) +
+          pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid)) AS text)
+          END FROM pg_catalog.pg_class WHERE relkind IN ('r', 'f') AND relname NOT IN
+          ('oncegate_steps', 'oncegate_marks') AND current_setting('track_counts') = 'on' AND
+          (SELECT pg_relation_size('pg_catalog.pg_class')) <= 2097152)
+      """;
+
+  static final String IDENTIFY = """
+      SELECT DATABASE_ID
+      """;
+
+  static final String ENROLL = """
+      INSERT INTO oncegate_database (id, token) VALUES (1, :attempt) ON CONFLICT DO NOTHING
       """;
 
   static final String CREATE = """
@@ -192,6 +245,44 @@ final class Statements {
       SELECT set_config('idle_in_transaction_session_timeout', :idle_ms, true)
       """;
 
+  static final String ADOPT = """
+      INSERT INTO oncegate_steps
+          (journal_key, began, name, kind, started_by, started_at, provider_key)
+      SELECT journal_key, began, :name, :kind, :start, began, :provider_key FROM oncegate_journals
+      WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+      FOR UPDATE
+      """;
+
+  static final String CONFIRM = """
+      SELECT kind FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began AND name = :name AND started_by = :attempt
+      """;
+
+  static final String MARK = """
+      INSERT INTO oncegate_marks (mark, attempt) VALUES (:mark, :attempt) ON CONFLICT DO NOTHING
+      """;
+
+  static final String UNMARK = """
+      DELETE FROM oncegate_marks WHERE mark = :mark AND attempt = :attempt
+      """;
+
+  static final String FENCE = """
+      INSERT INTO oncegate_steps (journal_key, began, name, kind, started_by, started_at, result)
+      SELECT journal_key, began, :name, 'transaction', holder, NOW_MS, :result
+      FROM oncegate_journals
+      WHERE journal_key = :key AND holder = :attempt AND state = 'open'
+      FOR UPDATE
+      """;
+
+  static final String NESTED = """
+      SELECT name, parent, payload FROM oncegate_steps
+      WHERE journal_key = :key AND began = :began AND parent IS NOT NULL
+      """;
+
+  static final String LEFT_MARK = """
+      SELECT 1 FROM oncegate_marks WHERE mark = :mark
+      """;
+
   static final String FINISH = """
       UPDATE oncegate_journals
       SET state = 'finished', holder = NULL,
@@ -234,12 +325,12 @@ final class Statements {
       """;
 
   static final String COLUMNS = """
-      SELECT attname FROM pg_attribute WHERE attrelid = to_regclass('oncegate_steps')
+      SELECT attname FROM pg_attribute WHERE attrelid = to_regclass(:table)
       """;
 
   static final String COLUMNS_MYSQL = """
       SELECT column_name FROM information_schema.columns
-      WHERE table_schema = DATABASE() AND table_name = 'oncegate_steps'
+      WHERE table_schema = DATABASE() AND table_name = :table
       """;
 
   static final String LOCK_SCHEMA = """

@@ -46,6 +46,10 @@ record StoredJournal(
         : StoredOutcome.UNKNOWN;
   }
 
+  boolean isReopened() {
+    return state.equals("open") && holder == null;
+  }
+
   /** Returns whether it lacks results that oncegate has seen. */
   boolean isBehind(JournalHeader request) {
     long results = steps.values().stream().filter(it -> it.result().isPresent()).count();

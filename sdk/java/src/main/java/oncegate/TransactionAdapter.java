@@ -22,4 +22,17 @@ public interface TransactionAdapter {
   default boolean isInTransaction() {
     return Spring.isInTransaction();
   }
+
+  /**
+   * Returns whether the adapter keeps the isolation levels that the work declares, and wants steps
+   * to refuse what they otherwise only warn of, such as an entity as their result.
+   */
+  default boolean isStrict() {
+    return false;
+  }
+
+  /** Returns whether the work is suspending the step's transaction for one that only reads. */
+  default boolean isSuspendingToRead() {
+    return false;
+  }
 }

@@ -4,18 +4,27 @@ import java.lang.reflect.Type;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import oncegate.Attempt.Work;
 import oncegate.JournalException.Blocked;
 
-/** A step whose statements commit together with its result. */
-final class TransactionStep extends RunningStep {
+/** A step whose statements commit together with its result. It takes its fence first. */
+class TransactionStep extends RunningStep {
+  final boolean isEnclosed = journal.adapter() == null && Spring.isUndecided();
+  /** Null unless the step's transaction is one of Spring's. */
+  SpringWatch watch;
+
   private final Work<Connection, ?, ?> work;
-  private final boolean isEnclosed = journal.adapter() == null && Spring.isUndecided();
   /** Whether the JdbcTemplates of the journal's source join the step, without an adapter. */
   private boolean isShared = journal.adapter() == null && Spring.HAS_ONLY_JDBC && !isEnclosed;
   private boolean isEntered;
+  private boolean countsWrites;
+  private boolean isConfirmed;
   /** Set once only the commit is left. */
   private String result;
   private Exception workError;
@@ -38,26 +47,30 @@ final class TransactionStep extends RunningStep {
   }
 
   @Override
-  StoredOutcome execute() throws Exception {
-    Connections.Loan loan = journal.pool().request(journal.adapter() == null);
+  boolean mayRepeatRejection() {
+    return ledger.isEmpty();
+  }
+
+  @Override
+  final StoredOutcome execute() throws Exception {
+    boolean mayUnshare = isShared && !isStrict();
+    Connections.Loan loan = journal.transactionPool().request(journal.adapter() == null);
     try (loan) {
       adapter().transact(connection -> enter(loan, connection));
     } catch (Abort abort) {
-      if (isShared && Session.isAborted(abort.reason)) {
+      if (mayUnshare && Session.isAborted(abort.reason)) {
         return executeUnshared();
       }
       if (abort.reason != workError) {
         throw abort.reason;
       }
-      isRolledBack = !FinalRules.isCancellation(workError)
-          && !(workError instanceof OncegateException);
-      return settle(workError, Statements.START_WITH, null);
+      return judgeRollback(workError);
     } catch (Exception error) {
-      if (isShared && error.getClass().getSimpleName().equals("UnexpectedRollbackException")) {
+      if (mayUnshare && error.getClass().getSimpleName().equals("UnexpectedRollbackException")) {
         return executeUnshared();
       }
       if (result != null) {
-        return settleCommit(error);
+        return judgeCommit(error);
       }
       if (!isEntered) {
         throw loan.refusal(error);
@@ -65,10 +78,10 @@ final class TransactionStep extends RunningStep {
       // Without a clean rollback, the work may only have noticed a lost connection.
       throw workError != null ? workError : Session.failed(error);
     }
-    boolean needsProof = journal.adapter() != null && recorder != null;
-    if (result == null || needsProof && !recorder.hasResult(name)) {
-      throw new JournalException("the TransactionAdapter has not committed the step " + name
-          + "; it must begin a transaction of its own, in the journal's database");
+
+    if (result == null || recorder != null && !isConfirmed && !confirmInPool()) {
+      throw new JournalException("the database has not committed the step " + name
+          + "; a TransactionAdapter must begin its own transaction, in the journal's database");
     }
     if (awaitsOuterCommit) {
       report.started(name, recorder.attempt(), null);
@@ -77,12 +90,68 @@ final class TransactionStep extends RunningStep {
     return new StoredOutcome(result, null);
   }
 
+  Duration idleTimeout() {
+    return journal.idleTimeout();
+  }
+
+  /** Sends the transaction's first statements, together with the one that starts the step. */
+  void start(Session session, List<String> statements, Map<String, Object> values) {
+    if (recorder.isFinished()) {
+      session.runAll(statements, values);
+      return;
+    }
+    statements.add(startStatement(null));
+    Recorder.asHolder(session.runAll(statements, values).get(statements.size() - 1) > 0);
+  }
+
+  /** Throws if the transaction that has begun cannot serve the step. */
+  void checkTransaction() {
+    boolean hasUnseenSettings = watch != null && Spring.HAS_ANNOTATIONS
+        && (journal.adapter() == null || !journal.adapter().isStrict());
+    if (hasUnseenSettings && options.isolation() == null && !Spring.hasIsolation()) {
+      warn("isolation", "a @Transactional method that joins the step loses its isolation level;"
+          + " use the Spring Boot starter, which checks it, or state it with Attempt.isolation");
+    }
+  }
+
+  /** Throws if work that has returned must not commit. */
+  void checkReturned() {}
+
+  void record(Session session, Map<String, Object> values, boolean mayBeRead) {
+    if (!session.changes(mayBeRead ? Variants.RECORD_PROVEN : Statements.RECORD, values)) {
+      throw new JournalException("the transaction of step " + name + " has ended before its work,"
+          + " as it does after a deadlock; the work must not catch that error");
+    }
+  }
+
+  StoredOutcome judgeRollback(Exception error) throws Exception {
+    isRolledBack = !Temporary.isCancellation(error)
+        && ErrorPolicy.causes(error).stream().noneMatch(OncegateException.class::isInstance);
+    return failFinally(error, describe(error).orElseThrow(() -> error));
+  }
+
+  /** A deferred constraint can refuse the commit. If it succeeded after all, the result wins. */
+  StoredOutcome judgeCommit(Exception error) throws Exception {
+    Exception cause = error.getCause() instanceof SQLException ofDriver ? ofDriver : error;
+    return failFinally(error, describe(error).orElseThrow(() -> Session.failed(cause)));
+  }
+
+  StoredOutcome failFinally(Exception error, String stored) throws Exception {
+    return settle(error, stored, Statements.START_WITH, null);
+  }
+
+  /** A rollback undoes everything, so the rule may name any of the exception's causes. */
+  private Optional<String> describe(Exception error) {
+    return describeFinal(
+        error, Stream.concat(ErrorPolicy.causes(error).stream(), Spring.translations(error)));
+  }
+
   /**
    * The work has caught an error that dooms a shared transaction, which is now rolled back. Work
    * written for 0.4.0 may do so, because its templates had connections of their own.
    */
   private StoredOutcome executeUnshared() throws Exception {
-    Background.warnOnce(name, "the work catches a database error, so JdbcTemplate cannot join the"
+    warn("foreign-session", "the work catches a database error, so JdbcTemplate cannot join the"
         + " step and a crash can repeat its writes; use finalOn, and catch it outside the step");
     isShared = false;
     isEntered = false;
@@ -96,20 +165,20 @@ final class TransactionStep extends RunningStep {
       return journal.adapter();
     }
     if (isShared) {
-      return step -> Spring.transact(journal.pool().source(), step);
+      return step -> Spring.transact(journal.transactionPool().source(), step);
     }
     if (Spring.HAS_ORM) {
-      Background.warnOnce(name, "repositories and JdbcTemplate write outside the step's"
-          + " transaction, so a crash can repeat their writes; set Journal.transactions");
+      warn("foreign-session", "repositories and JdbcTemplate write outside the step's transaction,"
+          + " so a crash can repeat their writes; set Journal.transactions");
     }
     return this::transactWithJdbc;
   }
 
   private void transactWithJdbc(Consumer<Connection> step) throws SQLException {
-    try (Borrowed borrowed = new Borrowed(journal.pool().source(), false)) {
+    try (Borrowed borrowed = new Borrowed(journal.transactionPool(), false)) {
       try {
         step.accept(borrowed.connection());
-        borrowed.connection().commit();
+        commit(new Session(borrowed.connection()));
       } catch (Abort abort) {
         borrowed.connection().rollback();
         throw abort;
@@ -119,15 +188,29 @@ final class TransactionStep extends RunningStep {
     }
   }
 
-  /** A flush or a deferred constraint can refuse the commit. Spring wraps the driver's error. */
-  private StoredOutcome settleCommit(Exception error) throws Exception {
-    for (Throwable candidate : new Throwable[] {error, error.getCause()}) {
-      if (candidate instanceof Exception refusal
-          && rules.describe(refusal, started, journal.errorValues()).isPresent()) {
-        return settle(refusal, Statements.START_WITH, null);
-      }
+  /** PostgreSQL's driver does not report a COMMIT that has rolled back. MySQL's always does. */
+  private void commit(Session session) throws SQLException {
+    if (recorder == null || session.isMySql()) {
+      session.connection().commit();
+      isConfirmed = !awaitsOuterCommit;
+    } else {
+      isConfirmed = accept(session.commitAndQuery(confirmation(), recorder.step(name, Map.of())));
     }
-    throw Session.failed(error.getCause() instanceof SQLException cause ? cause : error);
+  }
+
+  private boolean confirmInPool() {
+    Map<String, Object> values = recorder.step(name, Map.of());
+    return accept(journal.pool().use(
+        session -> session.query(confirmation(), values, row -> row.getString(1))));
+  }
+
+  private String confirmation() {
+    return awaitsOuterCommit ? Statements.CONFIRM : Variants.CONFIRM_RESULT;
+  }
+
+  private boolean accept(List<String> confirmedKinds) {
+    confirmedKinds.forEach(confirmed -> storedKind = confirmed);
+    return !confirmedKinds.isEmpty();
   }
 
   private void enter(Connections.Loan loan, Connection connection) {
@@ -136,12 +219,13 @@ final class TransactionStep extends RunningStep {
     }
     isEntered = true;
     loan.grant();
-    try {
+    try (SpringWatch opened = Spring.isUndecided() && !isEnclosed ? new SpringWatch(this) : null) {
+      watch = opened;
+      journal.pool().pooler().adapt(connection);
       Session session = new Session(connection);
       session.checkInTransaction();
-      if (recorder != null) {
-        startLimited(session);
-      }
+      checkTransaction();
+      open(session);
       result = perform(session);
     } catch (Exception error) {
       throw new Abort(error);
@@ -153,52 +237,71 @@ final class TransactionStep extends RunningStep {
   }
 
   /** Starts the step, and makes the database end the transaction if this process freezes. */
-  private void startLimited(Session session) {
-    Duration idle = journal.idleTimeout();
-    Map<String, String> values = Map.of("kind", kind, "idle_ms", Long.toString(idle.toMillis()));
-    String start = startStatement(null);
+  private void open(Session session) {
+    List<String> statements = new ArrayList<>();
+    if (options.isolation() != null) {
+      statements.add(options.isolation().statement());
+      if (watch != null) {
+        Spring.noteIsolation(options.isolation().level());
+      }
+    }
+    if (recorder == null) {
+      session.runAll(statements, Map.of());
+      return;
+    }
+
     if (session.isMySql()) {
-      Runnable restore = session.override("wait_timeout", idle);
-      if (Spring.isUndecided() && !isEnclosed) {
-        Spring.listen(() -> {}, isCommitted -> restore.run());
+      Runnable restore = session.override("wait_timeout", idleTimeout());
+      if (watch != null) {
+        Spring.onCompletion(() -> {}, isCommitted -> restore.run());
       } else {
         restoreLimit = restore;
       }
-    } else if (recorder.isFinished()) {
-      session.run(Statements.LIMIT, values);
     } else {
-      start = Session.withLimit(start);
+      statements.add(Statements.LIMIT);
+      countsWrites = seesAllWrites() && !recorder.request().stores()
+          && !ledger.has(Ledger.Entry::isEffect);
+      if (countsWrites) {
+        statements.add(Variants.COUNT_WRITES);
+      }
     }
-    if (!recorder.isFinished()) {
-      recorder.start(session, start, name, values);
-    }
+    String idle = Long.toString(idleTimeout().toMillis());
+    start(session, statements, recorder.step(name, Map.of("kind", kind, "idle_ms", idle)));
+  }
+
+  /** An unknown library may write when it commits, and Spring outside the step's transaction. */
+  private boolean seesAllWrites() {
+    return watch != null || journal.adapter() == null && !Spring.IS_PRESENT;
   }
 
   private String perform(Session session) throws Exception {
-    boolean repeatsRejection = recorder != null && recorder.isFinished();
+    List<?> earlierListeners = watch == null ? List.of() : Spring.listeners();
     Object value;
-    try {
-      value = invoke(work, session.connection());
+    try (StepConnection connection = new StepConnection(session.connection(), options.hasCalls())) {
+      value = invoke(work, connection.handle());
+      if (watch != null) {
+        Jpa.flush();
+      }
     } catch (Exception error) {
       workError = error;
       throw error;
     }
     crashAt("inside");
-    if (Spring.sourcesInUse().size() > 1) {
-      Background.warnOnce(name, "the work has used another DataSource, whose writes do not commit"
-          + " with the step; give Journal.transactions the transaction manager of that source");
-    }
+    checkReturned();
+    boolean isContained = watch == null || watch.review(earlierListeners);
+
     String encoded = encode(value);
     awaitsOuterCommit = recorder != null && isEnclosed && !OuterTransaction.isUnchanged();
     if (unrecordable != null) {
       throw unrecordable;
-    } else if (repeatsRejection) {
+    } else if (recorder != null && recorder.isFinished()) {
       throw new Blocked(name, "new", "the request was rejected, but the step would now succeed");
     } else if (recorder == null || awaitsOuterCommit) {
       // If the work swallowed an error, this fails, whereas a commit could silently roll back.
       session.checkUsable();
     } else {
-      recorder.recordWithin(session, name, encoded);
+      boolean mayBeRead = countsWrites && isContained && !ledger.has(Ledger.Entry::isEffect);
+      record(session, recorder.step(name, Map.of("result", encoded)), mayBeRead);
     }
     return encoded;
   }

@@ -31,6 +31,7 @@ import java.time.LocalTime;
 import java.time.OffsetDateTime;
 import java.time.YearMonth;
 import java.time.ZonedDateTime;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
@@ -40,9 +41,11 @@ import java.util.function.Function;
 final class Values {
   private final ObjectMapper results;
   private final ObjectMapper payloads;
+  private final ResultTypes resultTypes;
 
   Values(ObjectMapper mapper) {
     results = mapper;
+    resultTypes = new ResultTypes(mapper);
     // Equal payloads must have equal JSON in every process, and different ones different JSON.
     SimpleModule comparable = new SimpleModule("oncegate-payloads");
     write(comparable, Optional.class, it -> ((Optional<?>) it).orElse(null));
@@ -77,6 +80,15 @@ final class Values {
 
   RawValue payload(Object value) {
     return new RawValue(text(payloads, value));
+  }
+
+  /** Returns the SHA-256 of a payload's JSON with sorted keys, in hexadecimal. */
+  String digest(Object payload) {
+    return HexFormat.of().formatHex(Keys.sha256(Json.canonical(text(payloads, payload))));
+  }
+
+  ResultTypes resultTypes() {
+    return resultTypes;
   }
 
   RawValue encode(Object value) {

@@ -6,13 +6,19 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.stripe.model.StripeObject;
+import com.stripe.model.PaymentIntent;
+import com.stripe.model.StripeError;
+import com.stripe.net.ApiResource;
 import java.io.IOException;
 import java.math.BigInteger;
+import java.net.SocketTimeoutException;
+import java.net.http.HttpTimeoutException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.TimeUnit;
 import java.util.logging.Logger;
 import oncegate.JournalException.Blocked;
@@ -22,7 +28,9 @@ import org.junit.jupiter.api.Test;
 
 /** How results and final errors pass through their stored form. */
 class StepOutcomeTest {
-  private static final String JSON = "{\"decline_code\":\"lost_card\"}";
+  private static final String JSON = """
+      {"decline_code": "lost_card", "payment_intent": {"client_secret": "pi_1_secret"}}""";
+  private static final StripeError DETAILS = ApiResource.GSON.fromJson(JSON, StripeError.class);
   private static final Logger LOGGER = Logger.getLogger("oncegate");
 
   private final Journal journal = JournalTest.unreachable();
@@ -33,7 +41,7 @@ class StepOutcomeTest {
   static class ProviderException extends Exception {
     final String code;
     final Comparable<?> status = TimeUnit.DAYS;
-    final transient StripeObject details = new StripeObject(JSON);
+    final transient StripeError details = DETAILS;
     final Map<String, String> context = Map.of("Authorization", "sk_1", "order", "7");
     final String body = "x".repeat(100_000);
     String apiKey = "sk_1";
@@ -76,20 +84,57 @@ class StepOutcomeTest {
     Attempt view = attempt.finalOn(ProviderException.class, it -> !it.code.equals("704"));
     var copy = assertThrows(CardException.class, () -> charge(view, new CardException("expired")));
     assertEquals("declined; code: expired", copy.getMessage());
-    assertEquals(List.of(TimeUnit.DAYS, JSON, Map.of("order", "7")),
-        List.of(copy.status, copy.details.toJson(), copy.context));
+    assertEquals(List.of(TimeUnit.DAYS, DETAILS, Map.of("order", "7")),
+        List.of(copy.status, copy.details, copy.context));
     assertNull(copy.apiKey);
     assertEquals("own", attempt.call("refund", "own", String.class, key -> key));
     attempt.finish(402);
-    assertEquals(List.of(), log);
+    assertEquals(1, log.size());
+    assertTrue(log.get(0).contains("throw a FinalException"), "the large body is lost");
+  }
+
+  @Test
+  void stripesDeclineKeepsItsClientSecret() {
+    var decline = new com.stripe.exception.CardException(
+        "declined", "req_1", "card_declined", null, "lost_card", null, 402, null);
+    decline.setStripeError(DETAILS);
+    var copy = assertThrows(
+        decline.getClass(), () -> charge(attempt.finalOn(decline.getClass()), decline));
+    assertEquals("pi_1_secret", copy.getStripeError().getPaymentIntent().getClientSecret());
+    assertEquals(List.of("lost_card", List.of()), List.of(copy.getDeclineCode(), log));
+  }
+
+  @Test
+  void aTemporaryFailureIsNeverFinal() {
+    for (Exception cause : List.of(new SocketTimeoutException(), new HttpTimeoutException(""),
+        new CancellationException(), new OncegateException.InProgress(""))) {
+      Exception explicit = new FinalException("Declined", "", null).causedBy(cause);
+      for (Exception error : List.of(cause, new IOException(cause), explicit)) {
+        Attempt view = journal.beginHeader(null).finalOn(Exception.class);
+        assertEquals(error, assertThrows(Exception.class, () -> charge(view, error)));
+        assertThrows(JournalException.class, view::startOver);
+      }
+    }
+  }
+
+  @Test
+  void theFinalErrorOfAnotherStepLeavesACallOpen() {
+    var soldOut = assertThrows(FinalException.class, () -> attempt.call("hold", int.class, key -> {
+      throw new FinalException("SoldOut", "", null);
+    }));
+    attempt.startOver();
+    Exception joined = new CompletionException(soldOut);
+    assertEquals(joined, assertThrows(Exception.class, () -> charge(attempt, joined)));
+    assertThrows(JournalException.class, attempt::startOver);
   }
 
   @Test
   void aStoredClassNeedsARuleThatCoversIt() {
-    String stored = attempt.finalOn(Exception.class).rules
+    String stored = attempt.finalOn(Exception.class).options.rules()
         .describe(new CardException("expired"), 0, journal.values()).orElseThrow();
     assertFalse(stored.contains("sk_1"));
-    var other = attempt.finalOn(IOException.class).rules.rebuild(stored, true, journal.values());
+    var other = attempt.finalOn(IOException.class).options.rules()
+        .rebuild(stored, true, journal.values());
     assertEquals("CardException", ((FinalException) other.orElseThrow()).type());
   }
 
@@ -109,8 +154,8 @@ class StepOutcomeTest {
   @Test
   void aWorkerEndsWithTheFinalErrorOfAStep() {
     var jobs = OncegateClient.inMemory().operation("jobs", String.class);
-    assertThrows(FinalException.class, () -> jobs.finalOn(CardException.class).run("k", 1,
-        it -> charge(journal.begin(it).finalOn(CardException.class), new CardException("lost"))));
+    assertThrows(FinalException.class, () -> jobs.finalOn(IOException.class).run("k", 1,
+        it -> charge(journal.begin().finalOn(IOException.class), new IOException("lost"))));
     assertTrue(assertThrows(FinalException.class, () -> jobs.run("k", 1, it -> "")).replayed());
   }
 
@@ -118,8 +163,8 @@ class StepOutcomeTest {
   void aLossyResultWarnsAndAnUnrecordableOneBlocks() {
     BigInteger large = BigInteger.TEN.pow(40);
     assertEquals(large, attempt.callOnce("large", Object.class, () -> large));
-    StripeObject intent = new StripeObject(JSON);
-    assertEquals(JSON, attempt.callOnce("intent", StripeObject.class, () -> intent).toJson());
+    PaymentIntent intent = DETAILS.getPaymentIntent();
+    assertEquals(intent, attempt.callOnce("intent", PaymentIntent.class, () -> intent));
     assertEquals(List.of(), log);
     Receipt receipt = new Receipt();
     receipt.cents = 500;

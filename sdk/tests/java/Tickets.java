@@ -4,7 +4,7 @@ import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.core.JdbcTemplate;
 
 /** The README's handler. */
-record Shop(JdbcTemplate jdbc, Provider provider) {
+record Tickets(JdbcTemplate jdbc, Provider provider) {
   record Order(int seat) {}
 
   @SuppressWarnings("serial")
@@ -31,6 +31,7 @@ record Shop(JdbcTemplate jdbc, Provider provider) {
       return 201;
     } catch (DuplicateKeyException seatTaken) {
       attempt.call("refund", String.class, key -> provider.refund(chargeId, key));
+      attempt.startOver();
       return 409;
     }
   }

@@ -1,0 +1,106 @@
+package oncegate;
+
+import java.util.Map;
+import java.util.Optional;
+import oncegate.JournalException.Blocked;
+import oncegate.JournalException.Superseded;
+import oncegate.JournalException.WrongDatabase;
+
+/** Makes an attempt the holder of its request's journal, or finds out why it cannot be. */
+final class Opening {
+  private final JournalHeader request;
+  private final Map<String, Object> own;
+  private boolean hasCreated;
+
+  Opening(JournalHeader request, Map<String, Object> own) {
+    this.request = request;
+    this.own = own;
+  }
+
+  /** Returns the database's identity, which it gets when it is first asked. */
+  static String identify(Session session) {
+    return readIdentity(session).or(() -> {
+      session.run(Statements.ENROLL, Map.of("attempt", JournalHeader.randomId()));
+      return readIdentity(session);
+    }).orElseThrow(() -> new JournalException("the table oncegate_database does not keep its row"));
+  }
+
+  boolean hasCreated() {
+    return hasCreated;
+  }
+
+  StoredJournal open(Session session) {
+    try {
+      return checkHeld(request.demandsJournal() ? resume(session) : createOrResume(session));
+    } catch (Blocked | Superseded refusal) {
+      // What another database holds or lacks says nothing about the request.
+      if (request.isRequired()) {
+        String actual = identify(session);
+        if (!actual.equals(request.database())) {
+          throw new WrongDatabase(actual);
+        }
+      }
+      throw refusal;
+    }
+  }
+
+  private static Optional<String> readIdentity(Session session) {
+    return Optional.ofNullable(
+        session.query(Statements.IDENTIFY, Map.of(), row -> row.getString(1)).get(0));
+  }
+
+  private StoredJournal createOrResume(Session session) {
+    return create(session).or(() -> takeOver(session)).or(() -> create(session)).orElseThrow(
+        () -> new Blocked(null, "pruned", "it is older than the retention, and has no journal"));
+  }
+
+  private StoredJournal resume(Session session) {
+    // An operator who has closed and reopened the journal may have discarded its open step.
+    boolean isRepaired = !request.open().isEmpty()
+        && StoredJournal.load(session, request.key()).filter(StoredJournal::isReopened).isPresent();
+    return takeOver(session)
+        .filter(journal -> !journal.isBehind(request))
+        .filter(journal -> isRepaired || journal.steps().keySet().containsAll(request.open()))
+        .orElseThrow(Opening::behind);
+  }
+
+  private StoredJournal checkHeld(StoredJournal journal) {
+    if (journal.state().equals("closed")) {
+      throw new Blocked(null, "closed", "an operator has closed the journal");
+    }
+    if (journal.since() > request.since() || !journal.digest().equals(request.digest())) {
+      throw new Blocked(null, "reused", "the journal belongs to another request");
+    }
+    if (request.began().filter(began -> began != journal.began()).isPresent()) {
+      throw behind(); // Its calls would get other provider keys.
+    }
+    if (!own.get("attempt").equals(journal.holder())) {
+      throw new Superseded();
+    }
+    return journal;
+  }
+
+  private Optional<StoredJournal> create(Session session) {
+    hasCreated = session.changes(Variants.CREATE, own);
+    if (!hasCreated) {
+      return Optional.empty();
+    }
+    return Optional.of(new StoredJournal((String) own.get("attempt"), "open",
+        (Long) own.get("began"), request.since(), request.digest(), Map.of(), Map.of(), Map.of()));
+  }
+
+  private Optional<StoredJournal> takeOver(Session session) {
+    if (request.isReleased()) {
+      session.run(Statements.REVIVE, own);
+    }
+    if (!session.changes(Statements.TAKE_OVER, own) && !request.demandsJournal()
+        && session.changes(Variants.REPLACE, own)) {
+      session.run(Variants.CLEAR, own);
+    }
+    return StoredJournal.load(session, request.key());
+  }
+
+  private static Blocked behind() {
+    return new Blocked(null, "behind", "reported steps are missing; is this the same database?");
+  }
+}

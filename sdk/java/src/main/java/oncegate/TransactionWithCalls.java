@@ -1,0 +1,145 @@
+package oncegate;
+
+import java.lang.reflect.Type;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import oncegate.Attempt.Work;
+import oncegate.JournalException.Blocked;
+
+/**
+ * A transaction step whose work makes calls. They need the journal's lock, so it takes its fence
+ * last. Until then a mark, which any rollback destroys, shows that the transaction is still whole.
+ */
+final class TransactionWithCalls extends TransactionStep {
+  private static final Duration IDLE_TIMEOUT = Duration.ofMinutes(2);
+  private static final String COMMIT_CONSTRAINT = "oncegate_step_must_not_commit";
+
+  private boolean isMySql;
+
+  TransactionWithCalls(Attempt attempt, String name, Type type, Work<Connection, ?, ?> work) {
+    super(attempt, name, type, work);
+  }
+
+  /** Lets a taken seat fail before the charge. */
+  void prepareCall() {
+    if (watch != null) {
+      watch.checkNotRefused();
+      Jpa.flush();
+    }
+  }
+
+  @Override
+  void prepare() {
+    super.prepare();
+    if (recorder != null && !recorder.journal().steps().isEmpty()) {
+      recorder.nestings().forEach(ledger::nest);
+    }
+  }
+
+  @Override
+  boolean mayRepeatRejection() {
+    return ledger.hasOnlyFailures();
+  }
+
+  @Override
+  Duration idleTimeout() {
+    return Collections.max(List.of(IDLE_TIMEOUT, super.idleTimeout()));
+  }
+
+  @Override
+  void start(Session session, List<String> statements, Map<String, Object> values) {
+    isMySql = session.isMySql();
+    statements.add(Statements.MARK);
+    if (session.runAll(statements, withMark(values)).get(statements.size() - 1) == 0) {
+      throw committed();
+    }
+    if (isMySql) {
+      // MySQL cannot refuse a commit by the work, so a superseded attempt must not reach it.
+      journal.pool().use(recorder::reload);
+    }
+  }
+
+  @Override
+  void checkTransaction() {
+    if (isEnclosed || journal.adapter() == null && Spring.HAS_ORM) {
+      throw new JournalException("step " + name + ": Spring's writes would not commit with the"
+          + " step; use the Spring Boot starter, or " + OuterTransaction.REMEDY);
+    }
+    boolean sharesPool = journal.adapter() == null
+        ? journal.transactionPool().source() == journal.pool().source()
+        : Spring.sourcesInUse().contains(journal.pool().source());
+    if (sharesPool) {
+      throw new JournalException("step " + name + ": its calls need a pool that transactions cannot"
+          + " exhaust; use new Journal(journalPool, applicationPool)");
+    }
+    super.checkTransaction();
+  }
+
+  @Override
+  void checkReturned() {
+    progress.checkCallsEnded(name);
+  }
+
+  @Override
+  void record(Session session, Map<String, Object> values, boolean mayBeRead) {
+    String fence = mayBeRead ? Variants.FENCE_PROVEN : Statements.FENCE;
+    List<Integer> rows = session.runAll(List.of(Statements.UNMARK, fence), withMark(values));
+    if (rows.get(0) == 0) {
+      throw committed();
+    }
+    Recorder.asHolder(rows.get(1) > 0);
+  }
+
+  @Override
+  StoredOutcome judgeRollback(Exception error) throws Exception {
+    boolean triedToCommit = Session.sqlCause(error)
+        .filter(cause -> String.valueOf(cause.getMessage()).contains(COMMIT_CONSTRAINT))
+        .isPresent();
+    if (triedToCommit || isMySql && hasLeftMark()) {
+      throw committed();
+    }
+    return super.judgeRollback(error);
+  }
+
+  /** The database has rolled back if it names a constraint (class 23) or a conflict (class 40). */
+  @Override
+  StoredOutcome judgeCommit(Exception error) throws Exception {
+    boolean isRefused = Session.sqlCause(error).map(SQLException::getSQLState)
+        .filter(state -> state.matches("23...|40001|40P01")).isPresent();
+    // The exception can also come from a listener that ran after the commit.
+    if (isRefused && recorder != null && !recorder.hasResult(name)) {
+      return judgeRollback(error);
+    }
+    throw error;
+  }
+
+  @Override
+  StoredOutcome failFinally(Exception error, String stored) throws Exception {
+    progress.checkCallsEnded(name);
+    if (!progress.startsOver() && ledger.has(call -> call.isInside(name) && call.hasResult())) {
+      throw new Blocked(name, "effects", "it has failed with " + error.getClass().getSimpleName()
+          + " after a call took effect; undo the call and use startOver before you throw");
+    }
+    return super.failFinally(error, stored);
+  }
+
+  private boolean hasLeftMark() {
+    Map<String, Object> values = withMark(recorder.step(name, Map.of()));
+    return !journal.pool().use(session -> session.query(Statements.LEFT_MARK, values, row -> true))
+        .isEmpty();
+  }
+
+  private Map<String, Object> withMark(Map<String, Object> values) {
+    String mark = values.get("key") + " " + values.get("began") + " " + name;
+    return Json.with(values, Map.of("mark", mark));
+  }
+
+  private Blocked committed() {
+    return new Blocked(name, "committed", "its work has ended the transaction by itself, so a part"
+        + " of its writes may be saved; the work must neither commit nor roll back");
+  }
+}
