@@ -42,7 +42,6 @@ MISTAKES = {
     "branch": ('crash before "charge"', LOST, "another branch"),
     "early-branch": ('crash before "charge"', LOST, "before its journal began"),
     "swallowed": ('error in "charge"', WAITS, "swallows an error"),
-    "swallowed-inside": ('failed call in "charge"', LOST, "swallows an error"),
     "all-final": ('error in "charge"', LOST, "any error as final"),
     "unjournaled": ("steps", "not checked", "Begin a journal"),
     "blind": ("gateway dies", TWICE, "does not find a request that ran"),
@@ -80,7 +79,7 @@ def verify(policy: Path, url: str, path: str, body: str, *counts: str) -> dict[s
 def assert_ran_once(scenarios: dict[str, Any]) -> None:
     del scenarios["refreshed credential"], scenarios["second caller"]
     assert [it for it in scenarios.values() if it["verdict"] != "ran once" or it["advice"]] == []
-    assert len(scenarios) == 20
+    assert len(scenarios) == 19
 
 
 def verify_shop(databases: Servers, folder: Path, names: list[str], **env: str) -> dict[str, Any]:

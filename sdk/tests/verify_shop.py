@@ -55,17 +55,12 @@ def lookup() -> dict[str, bool]:
     return {"paid": rows(order=request.args["key"]) > 0}  # No row has the key.
 
 
-def charge(mistake: str, key: str) -> str | None:
+def charge(mistake: str, key: str) -> str:
     form = {"amount": 1200, "metadata[order]": mistake}
     if mistake == "timestamp":
         form["metadata[at]"] = int(time.time())
     headers = {} if mistake in ("key", "uncounted") else {"idempotency-key": key}
-    try:
-        response = http.post(f"{provider.url}/v1/payment_intents", data=form, headers=headers)
-    except httpx.HTTPError:
-        if mistake == "swallowed-inside":
-            return None
-        raise
+    response = http.post(f"{provider.url}/v1/payment_intents", data=form, headers=headers)
     return response.raise_for_status().json()["id"]
 
 

@@ -1,19 +1,35 @@
 //! `oncegate verify`: injects faults into requests to a user's API, and counts their effects.
 //!
 //! ```text
-//! scenarios ──▶ temporary gateway ──▶ relay ──▶ the API
+//! scenarios ──▶ temporary gateway ──▶ relay ──▶ the API ──▶ relays ──▶ its providers
 //! ```
 //!
-//! The gateway is the ordinary one. Only the relay cuts connections and asks for interruptions, so
+//! The gateway is the ordinary one. Only the relays cut connections and ask for interruptions, so
 //! no server has code that could.
+//!
+//! `scenarios`, `crashes`, `lookups` and `prefix` choose what to test. `rig` and `faults` play one
+//! request and leave a `trace`, which `verdict` and `refusals` judge, and `causes` explains.
 
 mod advice;
+mod application;
+mod body;
+mod calls;
+mod causes;
 mod counts;
+mod crashes;
+mod faults;
+mod gaps;
+mod listener;
 mod lookups;
+mod pattern;
+mod prefix;
+mod providers;
+mod refusals;
 mod relay;
 mod report;
 mod rig;
 mod scenarios;
+mod server;
 mod shell;
 mod template;
 mod trace;
@@ -26,10 +42,13 @@ use clap::Args;
 use http::{HeaderName, HeaderValue, Uri};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::application::Application;
 use self::counts::Counts;
+use self::providers::{ProviderArg, Providers};
 use self::relay::Relay;
 use self::report::Report;
 use self::rig::Rig;
+use self::server::Server;
 use self::template::Template;
 use super::CliError;
 use super::dev::parse_upstream_arg;
@@ -46,12 +65,13 @@ type Header = (HeaderName, HeaderValue);
 #[derive(Debug, Args)]
 #[command(
     after_help = "In the path, headers and body, {id} is a new number and {uuid} a new UUID \
-    in each scenario.\nThe key is added where the policy reads it. Start an API that keeps a \
-    journal with ONCEGATE_VERIFY=1.\n\n\
+    in each scenario.\nThe key is added where the policy reads it. Without --run, start an API \
+    that keeps a journal with ONCEGATE_VERIFY=1.\n\n\
     Example:\n  \
     oncegate verify policy.toml POST /payments --upstream http://127.0.0.1:3000 \\\n    \
     -H 'Authorization: Bearer test' --body '{\"order\":\"{id}\",\"cents\":1200}' \\\n    \
-    --count 'psql -Atc \"select count(*) from payments\"' --accept-effects\n\n\
+    --run 'uvicorn app:app --port 3000' --provider 12111=http://127.0.0.1:9000 \\\n    \
+    --count ./count-charges --count ./count-rows --accept-effects\n\n\
     Exit status: 0 no scenario failed, 1 one failed or the run could not finish, 2 usage error"
 )]
 pub(super) struct VerifyArgs {
@@ -63,6 +83,17 @@ pub(super) struct VerifyArgs {
     /// A shell command that prints how many effects exist, such as rows or charges; repeatable
     #[arg(long = "count", value_name = "COMMAND", required = true)]
     counts: Vec<String>,
+    /// A shell command that serves the API at --upstream. It gets ONCEGATE_VERIFY=1, and its
+    /// process group is killed and started again. Implies --strict
+    #[arg(long, value_name = "COMMAND")]
+    run: Option<String>,
+    /// Relay a loopback port to a provider's test server, and inject faults into each call. Point
+    /// the API at http://127.0.0.1:PORT; repeatable
+    #[arg(long = "provider", value_name = "PORT=URL")]
+    providers: Vec<String>,
+    /// Also fail if a crash that applies was not tested, or if the journal's library warns
+    #[arg(long)]
+    strict: bool,
     /// Confirm that dozens of real requests may execute, some of them twice or in part
     #[arg(long)]
     accept_effects: bool,
@@ -79,7 +110,8 @@ pub(super) struct VerifyArgs {
     /// How long an effect can take to appear after its response [default: measured]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     settle: Option<Duration>,
-    /// Timeout of each request and command
+    /// Timeout of each request, command and start. A provider's reply is withheld for up to a
+    /// quarter of it
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "60s")]
     timeout: Duration,
     /// The gateway's "strip_prefix" setting
@@ -95,7 +127,20 @@ pub(super) struct VerifyArgs {
     json: bool,
 }
 
+impl VerifyArgs {
+    /// For how long a provider's reply is withheld. The handler needs the rest of the timeout.
+    fn withholding(&self) -> Duration {
+        self.timeout / 4
+    }
+}
+
 pub(super) fn run(args: &VerifyArgs) -> Result<(), CliError> {
+    let providers = args.providers.iter().map(|text| ProviderArg::parse(text));
+    let providers =
+        Result::<Vec<_>, _>::from_iter(providers).unwrap_or_else(|error| misused(&error));
+    if args.run.as_ref().is_some_and(|command| command.trim().is_empty()) {
+        misused("--run needs the command that starts the API");
+    }
     if !args.accept_effects {
         misused(&format!(
             "this sends dozens of real requests to {}, and interrupts most of them. Use a test \
@@ -103,14 +148,14 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), CliError> {
             args.upstream
         ));
     }
-    let mut report = Report::new(args.json);
+    let mut report = Report::new(args);
     let runtime = http_runtime(1)?;
     // Everything that the run has started ends when its future is dropped.
     let result = runtime.block_on(async {
         let mut signals = Signals::install().map_err(failed)?;
         let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
         tokio::select! {
-            result = Box::pin(verify(args, &mut report)) => return result,
+            result = Box::pin(verify(args, &providers, &mut report)) => return result,
             () = signals.next() => {}
             _ = hangup.recv() => {}
         }
@@ -120,16 +165,41 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), CliError> {
     report.finish(result)
 }
 
-async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), CliError> {
+async fn verify(
+    args: &VerifyArgs,
+    providers: &[ProviderArg],
+    report: &mut Report,
+) -> Result<(), CliError> {
     let (policy, text) = args.request.load_policy()?;
     let template = Template::new(args, &policy).await?;
     let tls = args.tls.tls(&args.upstream)?;
-    let relay = Relay::start(args, tls.clone()).await?;
+    let api = Server {
+        option: "--upstream".to_owned(),
+        url: args.upstream.clone(),
+        tls: tls.clone(),
+        timeout: args.timeout,
+    };
+
+    // The application may call a provider while it starts, and may create the counted tables.
+    let providers = Providers::start(providers, args.timeout).await?;
+    let application = Application::start(args, api.clone()).await?;
     let counts = Counts::start(args).await?;
+
+    let relay = Relay::start(args, api).await?;
     let reconciler = ReconcilerSettings { secrets_dir: args.secrets_dir.clone(), tls };
     let cluster = TemporaryCluster::start(&args.request.policy, &policy, text, reconciler).await?;
     let gateway = cluster.gateway(&relay.url, args.request.source()).await?;
-    let rig = Rig { args, template, relay, counts, gateway, cluster, is_lookup_blind: false };
+    let rig = Rig {
+        args,
+        application,
+        providers,
+        template,
+        relay,
+        counts,
+        gateway,
+        cluster,
+        lookup_lag: None,
+    };
     scenarios::run(rig, report).await
 }
 

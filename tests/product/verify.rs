@@ -309,6 +309,62 @@ fn what_cannot_be_measured_is_an_error() {
 }
 
 #[test]
+fn run_needs_a_command_that_serves_a_free_port() {
+    run(async {
+        let shop = Shop::start(&[AUTH, PAY]).await;
+        shop.verify(&["--run", "touch started"]).await.stopped("already listens");
+        assert!(!shop.file("started").exists());
+
+        let shop = Shop { address: crate::support::cluster::Node::reserve().api, ..shop };
+        let command = "echo variable=$ONCEGATE_VERIFY >&2; exit 3";
+        shop.verify(&["--run", command]).await.stopped("(exit status: 3)\nvariable=1");
+        shop.verify(&["--run", "sleep 100", "--timeout", "1s"]).await.stopped("did not listen");
+    });
+}
+
+#[test]
+fn invalid_provider_is_refused_without_showing_its_url() {
+    run(async {
+        let shop = Shop::start(&[AUTH, PAY]).await;
+        let address = shop.address;
+        for (value, problem) in [
+            (format!("http://{address}/secret"), "must be PORT=URL"),
+            (format!("0=http://{address}/secret"), "must be PORT=URL"),
+            (format!("12111=http://user:secret@{address}"), "must be http://HOST"),
+            (format!("{}=http://{address}/secret", address.port()), "relay to itself"),
+        ] {
+            let output = shop.command(&["--provider", &value]).output().unwrap();
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(2), "{message}");
+            assert!(message.contains(problem) && !message.contains("secret"), "{message}");
+        }
+    });
+}
+
+#[test]
+fn last_line_names_a_provider_that_was_never_called() {
+    run(async {
+        let shop = Shop::start(&[AUTH, PAY]).await;
+        let port = crate::support::cluster::Node::reserve().api.port();
+        let mut command = shop.oncegate(&format!(
+            "verify policy.toml POST /pay --accept-effects --strict -H Authorization:a \
+             --upstream http://{0} --provider {port}=http://{0}",
+            shop.address
+        ));
+        command.args(["--count", "grep -c . effects"]);
+        let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+
+        let text = String::from_utf8_lossy(&output.stdout);
+        let expected = format!(
+            "Not tested: faults of --provider {port} (point the application at \
+             http://127.0.0.1:{port}); real kills (add --run); "
+        );
+        assert!(text.lines().last().is_some_and(|line| line.starts_with(&expected)), "{output:?}");
+        assert_eq!(output.status.code(), Some(1));
+    });
+}
+
+#[test]
 fn interrupt_leaves_no_file_and_no_process() {
     run(async {
         let shop = Shop::start(&[AUTH, PAY]).await;

@@ -33,17 +33,9 @@ pub(super) const SWALLOWED: &str = "The handler swallows an error of \"STEP\" an
     stuck while the error lasts. Let the error propagate, or declare it final if it proves that \
     nothing happened.";
 
-pub(super) const SWALLOWED_IN_STEP: &str = "The work of \"STEP\" swallows an error, so the \
-    journal recorded a call that failed as done. Let the error leave the step, and the next \
-    attempt makes the call.";
-
 pub(super) const ALL_FINAL: &str = "\"STEP\" treats any error as final, so it also swallows a \
     timeout after which the effect may exist. Make only those errors final that prove that \
     nothing happened, such as a decline.";
-
-pub(super) const REFUSAL_AFTER_ERROR: &str = "The handler refused the request when \"STEP\" \
-    got an invalid key. That is right if the provider refused the key. If the step swallows \
-    errors instead, a timeout would pass for a decline: let them leave the step.";
 
 pub(super) const RESEND_FAILS: &str = "The handler fails whenever it runs again. It may \
     repeat a write outside a step, or need a value that only a step's work sets. Put each write \
@@ -56,7 +48,8 @@ pub(super) const JOURNAL_LOST: &str = "The journal blocked the request. Check th
     attempt uses the same database, and that its clock is right.";
 
 pub(super) const CLEAN_FAILS: &str = "The handler cannot finish the request even without a \
-    fault, so no scenario ran. The API's log has the error.";
+    fault, so no scenario ran. The API's log has the error. To keep that log with --run, add \
+    >>app.log 2>&1 to the command.";
 
 pub(super) const LOCKED: &str = "If it is about a lock, \"STEP\" probably writes outside the \
     step's transaction, through the ORM's own session. Use the one that the step receives.";
@@ -140,4 +133,138 @@ pub(super) const UNSTEADY: &str = "Each request must move the counts by the same
     nothing else may. Stop other traffic to the instance. If effects come later, pass their delay \
     as --settle.";
 
-pub(super) const UNCOUNTED: &str = "Unless such a step only reads, add a --count for its effect.";
+pub(super) const UNCOUNTED: &str = "Unless it only reads, add a --count for its effect.";
+
+pub(super) const BACKWARDS: &str = "A count has moved the wrong way. Either an effect was undone \
+    twice, or the count reads what a kill erases, or other traffic reaches the instance.";
+
+pub(super) const NO_KEY: &str = "The provider acted on a repeated call. Unless that call only \
+    reads, send an idempotency key that is the same in every attempt, such as the one that a call \
+    step receives. Checking your own database first is not enough, because a crash can come \
+    between the call and the write.";
+
+pub(super) const OTHER_KEY: &str = "A provider takes a call with another key for a new one, and \
+    its library may invent a key if it gets none. Pass a key that is the same in every attempt, \
+    such as the one that a call step receives.";
+
+pub(super) const OTHER_BODY: &str = "A provider refuses a key that comes back with other values, \
+    even if its test server does not. Compute a timestamp or a random ID once, in an earlier \
+    step, or leave it out.";
+
+pub(super) const REPEATED_AFTER_FAULT: &str = "The resend repeated an effect. Give each effect a \
+    step of its own, send providers the step's key, and keep nothing in memory between \
+    attempts.";
+
+pub(super) const REFUSED_AFTER_EFFECT: &str = "The client was refused, but an effect stands. A \
+    provider's 5xx or a timeout is no decline, because the charge may exist: let the error \
+    propagate, or refund before you refuse. If what remains is harmless, such as an order that is \
+    marked as failed, leave it out of --count.";
+
+pub(super) const STORED_ERROR: &str = "An effect stands, but the error was stored, so every retry \
+    gets it and no operator sees the request. Answer an unknown outcome with 502, or set store = \
+    { \"500\" = \"unknown\" } in the operation.";
+
+pub(super) const REFUNDED_SUCCESS: &str = "One attempt refunded the charge, and the next one went \
+    on with it. Refund only after a final error, in a step, so that every attempt takes that \
+    branch.";
+
+pub(super) const SWALLOWED_CALL: &str = "The handler swallows an error of this call, and takes \
+    the call for done. Let the error propagate, so that the next attempt makes the call. If a \
+    queue retries it later, pass that delay as --settle.";
+
+pub(super) const LEFT_BEHIND: &str = "The resend was refused, probably because of a lock or a \
+    flag that the killed attempt left behind. A kill runs no finally block. Take the lock in a \
+    transaction step, or let the same request take it again. If it expires, pass that time as \
+    --settle.";
+
+pub(super) const AFTER_RESPONSE: &str = "An effect follows the response, and the kill lost it. \
+    Finish it before you respond, or write it to an outbox table in the request's transaction. If \
+    a queue makes up for it later, pass that delay as --settle.";
+
+pub(super) const SKIPPED_REST: &str = "The resend saw a part of the first attempt's work, and \
+    skipped the rest. Deduplicate each effect by itself, or use on_unknown = \"resume\" with a \
+    journal.";
+
+pub(super) const LOOKUP_MISSES_PART: &str = "The lookup does not find a request that has run in \
+    part, so \"release_after\" runs it again. Make every effect safe to repeat, or make \
+    \"not_found\" exclude such a request.";
+
+pub(super) const REBUILT: &str = "After a crash, the client gets the rebuilt response. That is \
+    harmless for a timestamp, but an ID from outside a step names something that was never saved. \
+    Build the response only from the results of steps, or from what the first attempt saved.";
+
+pub(super) const CHANGED_PAYLOAD: &str = "The payload of \"STEP\" changed when its transaction \
+    ran again. Send the provider no timestamp and no ID from a sequence, because a rollback does \
+    not bring those back.";
+
+pub(super) const COMMITTED: &str = "The work of \"STEP\" commits or rolls back by itself. Leave \
+    that to the step.";
+
+pub(super) const FINAL_AFTER_CALL: &str = "\"STEP\" has a final error after one of its calls took \
+    effect. Make only those errors final that come before the call, or refund and then start \
+    over.";
+
+pub(super) const NO_WRAPPER: &str = "The policy has journal = \"required\", but no library \
+    answered the prefixed path. Wrap the whole application in the journal's middleware, from a \
+    client of 0.6.0 or later, and list this route in it.";
+
+pub(super) const WRONG_DATABASE: &str = "The attempts of one request reached different databases. \
+    Keep the journal in one database, which outlives a restart of the application.";
+
+pub(super) const SKIPS_AUTHENTICATION: &str = "The journal's prefix gets past your \
+    authentication, which probably selects its routes by path. Put the journal's middleware \
+    outside everything that routes or authorizes, and give a proxy the same rules for the \
+    prefixed path.";
+
+pub(super) const CATCH_ALL: &str = "A route runs this request whatever comes before its path. A \
+    replica without the journal would therefore repeat its effects on every resend. Make the \
+    route match only its own path.";
+
+pub(super) const FALLBACK_PAGE: &str = "A fallback answers unknown paths with a success. On a \
+    replica without the journal, each request would therefore wait for an operator. Answer 404 \
+    under /.oncegate.";
+
+/// The remedy for the `reason` of a `refused` marker.
+pub(super) fn refusal(reason: &str) -> &'static str {
+    match reason {
+        "route" => {
+            "The journal's middleware does not list this route. Add it to the middleware's \
+             routes."
+        }
+        "position" => {
+            "Something routes or authorizes before the journal's middleware. Wrap the whole \
+             application in it."
+        }
+        _ => {
+            "The journal's middleware got the request without its path prefix or its \
+             Idempotency-Journal header. Make every proxy pass both on."
+        }
+    }
+}
+
+/// The remedy for a warning of the journal's library.
+pub(super) fn warning(code: &str) -> &'static str {
+    match code {
+        "after-commit" => {
+            "A step leaves work to an after-commit hook, which a crash just after the commit \
+             would skip for good. Give that work a step of its own, or write it to an outbox \
+             table."
+        }
+        "foreign-session" | "requires-new" => {
+            "A step writes outside the step's transaction, so a crash can repeat or lose that \
+             write. Use the session that the step receives."
+        }
+        "temporary-result" => {
+            "A call returns a provider's temporary failure as its result, which every attempt \
+             then replays. Raise an error instead."
+        }
+        "unfaithful-error" => {
+            "A final error cannot be recorded as it is, so the handler may not recognize its \
+             copy. Raise a FinalError with the data that you need."
+        }
+        _ => {
+            "The journal's library has found code that may behave differently after a crash. The \
+             API's log has the step and the remedy."
+        }
+    }
+}

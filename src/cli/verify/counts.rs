@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
+use super::server::START_WAIT;
 use super::{VerifyArgs, excerpt, failed, shell};
 use crate::cli::CliError;
 
@@ -28,7 +29,14 @@ pub(super) struct Counts<'a> {
 
 impl<'a> Counts<'a> {
     pub(super) async fn start(args: &'a VerifyArgs) -> Result<Self, CliError> {
-        Ok(Self { args, last: read_all(args).await?, lag: Duration::ZERO })
+        let deadline = Instant::now() + START_WAIT.min(args.timeout);
+        loop {
+            match read_all(args).await {
+                // A server such as gunicorn listens before its application has created any table.
+                Err(_) if args.run.is_some() && Instant::now() < deadline => sleep(POLL).await,
+                result => return Ok(Self { args, last: result?, lag: Duration::ZERO }),
+            }
+        }
     }
 
     /// Leaves out of the next measurement whatever has happened so far.
@@ -167,4 +175,9 @@ pub(super) fn excess(moved: &[Amount], expected: &[Amount]) -> Vec<Amount> {
         _ => (moved - expected) * expected.signum(),
     };
     moved.iter().zip(expected).map(excess).collect()
+}
+
+/// Whether any count has moved that a clean request moves.
+pub(super) fn has_effect(moved: &[Amount], clean: &[Amount]) -> bool {
+    moved.iter().zip(clean).any(|(moved, clean)| *moved != 0 && *clean != 0)
 }

@@ -1,6 +1,6 @@
 //! Tests a reconciler's lookup, and skips the minutes for which it waits before a release.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use protocol::RecordName;
 use protocol::internal::command::Verdict as Resolution;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::advice;
 use super::report::{Line, Verdict};
 use super::rig::{RETRY_PAUSE, Rig, Run};
-use super::trace::Trace;
+use super::trace::{Attempt, Trace};
 use crate::cli::CliError;
 use crate::service::reconciler::try_lookup;
 
@@ -23,9 +23,9 @@ impl Rig<'_> {
     /// Looks one request up before and after it runs. The API has other requests by then, which
     /// the lookup must not take for this one.
     pub(super) async fn test_lookup(&mut self) -> Result<(Run, [Line; 2]), CliError> {
-        let (mut run, call) = self.begin(self.gateway.address).await?;
+        let (mut run, exchange) = self.begin(self.gateway.address).await?;
         let record = self.record().await?;
-        let before = match self.look_up(&record, false).await {
+        let before = match self.look_up(&record, Duration::ZERO).await {
             Ok(Ok(Finding::NotFound)) => Line::new(Verdict::Once).detail("not found"),
             Ok(Ok(Finding::Found(_))) => {
                 Line::new(Verdict::Lost).detail("found").fail(advice::LOOKUP_FINDS_OTHERS)
@@ -33,11 +33,12 @@ impl Rig<'_> {
             Ok(other) => undecided(other).advise(advice::LOOKUP_PROVES_NO_MISS),
             Err(error) => unsent(error),
         };
-        let response = self.forward(&mut run, &call, "").await?;
-        call.respond(response);
+        let response = self.forward(&mut run, &exchange.request, "").await?;
+        exchange.respond(response);
         self.finish(&mut run).await?;
-        let lookup = self.look_up(&record, true).await;
-        self.is_lookup_blind = !matches!(lookup, Ok(Ok(Finding::Found(_))));
+        let finished = Instant::now();
+        let lookup = self.look_up(&record, self.counts.timeout()).await;
+        self.lookup_lag = matches!(lookup, Ok(Ok(Finding::Found(_)))).then(|| finished.elapsed());
         let after = match lookup {
             Ok(Ok(Finding::Found(_))) => Line::new(Verdict::Once).detail("found"),
             Ok(Ok(Finding::NotFound))
@@ -61,8 +62,13 @@ impl Rig<'_> {
         if !matches!(record.1.state, State::Indeterminate { .. }) {
             return Ok(false);
         }
-        let has_run = trace.attempts.iter().any(|it| it.is_finished());
-        let verdict = match self.look_up(&record, has_run && !self.is_lookup_blind).await {
+        let wait = match self.lookup_lag.filter(|_| !trace.attempts.is_empty()) {
+            None => Duration::ZERO,
+            Some(_) if trace.attempts.iter().any(Attempt::has_outcome) => self.counts.timeout(),
+            // An attempt that stopped halfway may have left nothing to find.
+            Some(lag) => self.args.settle.unwrap_or(lag * 2),
+        };
+        let verdict = match self.look_up(&record, wait).await {
             Ok(Ok(Finding::Found(response))) if !trace.is_found => {
                 trace.is_found = true;
                 Resolution::Completed(response)
@@ -89,17 +95,18 @@ impl Rig<'_> {
         self.template.settings.reconcile.as_ref().is_some_and(|it| it.release.is_some())
     }
 
-    /// If the request `has_run`, this gives an index that lags some time to show it.
+    /// Gives an index that lags up to `wait` to show the request.
     async fn look_up(
         &self,
         (name, generation): &(RecordName, Generation),
-        has_run: bool,
+        wait: Duration,
     ) -> Lookup {
-        let (cluster, deadline) = (&self.cluster, Instant::now() + self.counts.timeout());
+        let cluster = &self.cluster;
+        let deadline = Instant::now() + wait;
         loop {
             let settings = &cluster.context.options.reconciler;
             let finding = try_lookup(&cluster.policy, settings, name, generation).await?;
-            if !has_run || matches!(finding, Ok(Finding::Found(_))) || Instant::now() > deadline {
+            if matches!(finding, Ok(Finding::Found(_))) || Instant::now() >= deadline {
                 return Ok(finding);
             }
             sleep(RETRY_PAUSE).await;

@@ -5,7 +5,9 @@ use std::time::Instant;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::VerifyArgs;
 use super::counts::{self, Amount};
+use super::gaps::Gap;
 use crate::cli::CliError;
 use crate::cli::output::wrap;
 use crate::telemetry::text::printable;
@@ -13,6 +15,10 @@ use crate::telemetry::text::printable;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Once,
+    /// The client was told of a failure, and no effect remains.
+    Refused,
+    /// A request that nothing should serve has reached the handler.
+    Admitted,
     Twice,
     Lost,
     Waits,
@@ -20,11 +26,21 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    const ALL: [Self; 5] = [Self::Once, Self::Twice, Self::Lost, Self::Waits, Self::Unchecked];
+    const ALL: [Self; 7] = [
+        Self::Once,
+        Self::Refused,
+        Self::Admitted,
+        Self::Twice,
+        Self::Lost,
+        Self::Waits,
+        Self::Unchecked,
+    ];
 
     fn text(self) -> &'static str {
         match self {
             Self::Once => "ran once",
+            Self::Refused => "refused",
+            Self::Admitted => "reached the handler",
             Self::Twice => "ran twice",
             Self::Lost => "lost an effect",
             Self::Waits => "would wait for an operator",
@@ -48,6 +64,10 @@ pub(super) struct Line {
     pub(super) detail: Option<String>,
     pub(super) advice: Option<String>,
     moved: Option<Vec<f64>>,
+    #[serde(skip)]
+    pub(super) fails_if_strict: bool,
+    #[serde(skip)]
+    gaps: Vec<Gap>,
 }
 
 impl Line {
@@ -59,6 +79,8 @@ impl Line {
             detail: None,
             advice: None,
             moved: None,
+            fails_if_strict: false,
+            gaps: Vec::new(),
         }
     }
 
@@ -77,18 +99,37 @@ impl Line {
     pub(super) fn fail(self, advice: impl Into<String>) -> Self {
         Self { failed: true, ..self.advise(advice) }
     }
+
+    pub(super) fn failing_if_strict(self) -> Self {
+        Self { fails_if_strict: true, ..self }
+    }
+
+    /// Adds to what the last line lists as untested.
+    pub(super) fn leaving(mut self, gap: Gap) -> Self {
+        self.gaps.push(gap);
+        self
+    }
 }
 
 pub(super) struct Report {
     is_json: bool,
+    is_strict: bool,
     began: Instant,
     clean: Value,
     lines: Vec<Line>,
+    gaps: Vec<Gap>,
 }
 
 impl Report {
-    pub(super) fn new(is_json: bool) -> Self {
-        Self { is_json, began: Instant::now(), clean: Value::Null, lines: Vec::new() }
+    pub(super) fn new(args: &VerifyArgs) -> Self {
+        Self {
+            is_json: args.json,
+            is_strict: args.strict || args.run.is_some(),
+            began: Instant::now(),
+            clean: Value::Null,
+            lines: Vec::new(),
+            gaps: Vec::new(),
+        }
     }
 
     pub(super) fn begin(&mut self, operation: &str, status: u16, moved: &[Amount]) {
@@ -107,12 +148,25 @@ impl Report {
         }
     }
 
+    pub(super) fn leave_untested(&mut self, gap: Gap) {
+        if !self.gaps.contains(&gap) {
+            self.gaps.push(gap);
+        }
+    }
+
     /// Each advice is printed once, under the first line that has it.
-    pub(super) fn add(&mut self, name: &str, line: Line) {
+    pub(super) fn add(&mut self, name: &str, mut line: Line) {
+        line.failed |= self.is_strict && line.fails_if_strict;
+        for gap in std::mem::take(&mut line.gaps) {
+            if line.failed {
+                line.advice.get_or_insert_with(|| format!("To test {}, {}.", gap.what, gap.how));
+            }
+            self.leave_untested(gap);
+        }
         if !self.is_json {
             let mark = match line.verdict {
                 _ if line.failed => "FAIL",
-                Verdict::Once => "ok",
+                Verdict::Once | Verdict::Refused => "ok",
                 _ => "-",
             };
             let mut text = format!("{mark:<5}{name:<34} {}", line.verdict.text());
@@ -130,18 +184,26 @@ impl Report {
         let passed = result.is_ok() && self.lines.iter().all(|it| !it.failed);
         if self.is_json {
             let error = result.as_ref().err().map(CliError::to_string);
-            let (clean, lines) = (&self.clean, &self.lines);
-            let report =
-                json!({"passed": passed, "error": error, "clean": clean, "scenarios": lines});
+            let report = json!({
+                "passed": passed,
+                "strict": self.is_strict,
+                "error": error,
+                "clean": self.clean,
+                "scenarios": self.lines,
+                "untested": self.gaps,
+            });
             println!("{report:#}");
         } else if result.is_ok() {
             let totals = Verdict::ALL.into_iter().filter_map(|verdict| {
                 let count = self.lines.iter().filter(|it| it.verdict == verdict).count();
                 (count > 0).then(|| format!("{count} {}", verdict.text()))
             });
-            let (totals, seconds) = (Vec::from_iter(totals), self.began.elapsed().as_secs());
+            let totals = Vec::from_iter(totals).join(", ");
+            let gaps = self.gaps.iter().map(|gap| format!("{} ({})", gap.what, gap.how));
+            let gaps = Vec::from_iter(gaps).join("; ");
+            let seconds = self.began.elapsed().as_secs();
             let word = if passed { "No failure" } else { "FAILED" };
-            println!("\n{word} in {seconds} s: {}.", totals.join(", "));
+            println!("\n{word} in {seconds} s: {totals}.\nNot tested: {}.", printable(&gaps));
         }
         result.and(if passed { Ok(()) } else { Err(CliError::Printed) })
     }

@@ -1,4 +1,4 @@
-//! Plays a client that retries, and injects one fault into the first attempt of its request.
+//! Plays a client that retries, and carries the attempts of its request to the API.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -11,22 +11,23 @@ use protocol::internal::Command;
 use protocol::internal::command::Grant;
 use protocol::internal::record::Generation;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use super::application::Application;
 use super::counts::Counts;
-use super::relay::{Call, Relay};
+use super::listener::Exchange;
+use super::providers::Providers;
+use super::relay::{self, Relay};
 use super::template::{Ids, Template};
-use super::trace::{Attempt, Point, Scenario, Trace, problem};
+use super::trace::{Attempt, Marker, Scenario, Trace, problem};
 use super::{VerifyArgs, excerpt, failed};
 use crate::cli::CliError;
 use crate::cli::dev::temporary::{TemporaryCluster, TemporaryGateway};
 use crate::net::client::Client;
+use crate::protocols::REPLAYED;
+use crate::protocols::effect::journal::JOURNAL;
 
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-const DUPLICATES: usize = 4;
-
-/// Long enough for a timestamp in seconds to change.
-const CLOCK_TICK: Duration = Duration::from_millis(1100);
 
 /// A handler cannot finish a request if it has failed this often, and for this long.
 const FAILURES_MAX: usize = 4;
@@ -37,13 +38,15 @@ pub(super) type Clients = JoinSet<Result<Response<Bytes>, String>>;
 
 pub(super) struct Rig<'a> {
     pub(super) args: &'a VerifyArgs,
+    pub(super) application: Application<'a>,
+    pub(super) providers: Providers,
     pub(super) template: Template<'a>,
     pub(super) relay: Relay<'a>,
     pub(super) counts: Counts<'a>,
     pub(super) gateway: TemporaryGateway,
     pub(super) cluster: TemporaryCluster,
-    /// Whether the lookup has already failed to find a request that ran.
-    pub(super) is_lookup_blind: bool,
+    /// How long the lookup took to find a request that ran, if it did.
+    pub(super) lookup_lag: Option<Duration>,
 }
 
 /// One scenario's request.
@@ -51,27 +54,51 @@ pub(super) struct Run {
     pub(super) request: Request<Bytes>,
     pub(super) clients: Clients,
     pub(super) trace: Trace,
-    ids: Ids,
+    pub(super) ids: Ids,
+}
+
+impl Run {
+    pub(super) fn send(&mut self, gateway: SocketAddr) {
+        let request = self.request.clone();
+        self.clients.spawn(async move { Client::connect(gateway).await?.request(request).await });
+    }
 }
 
 impl Rig<'_> {
     /// Sends a new request, and holds its first attempt back from the API.
-    pub(super) async fn begin(&mut self, gateway: SocketAddr) -> Result<(Run, Call), CliError> {
+    pub(super) async fn begin(&mut self, gateway: SocketAddr) -> Result<(Run, Exchange), CliError> {
+        self.application.keep_running().await?;
         let ids = Ids::new();
         let mut request = self.template.prepare(&ids).await?;
         if self.args.prepare.is_some() {
             self.counts.reset().await?;
         }
+        // The calls so far belong to no request.
+        self.providers.take_calls()?;
+
         self.relay.admit(&mut request);
         let mut run = Run { request, clients: Clients::new(), trace: Trace::default(), ids };
+        let exchange = self.next_attempt(&mut run, gateway).await?;
+        run.trace.requires_journal = relay::requires_journal(&exchange.request);
+        Ok((run, exchange))
+    }
+
+    async fn next_attempt(
+        &mut self,
+        run: &mut Run,
+        gateway: SocketAddr,
+    ) -> Result<Exchange, CliError> {
         let deadline = Instant::now() + self.counts.timeout();
         loop {
-            run.clients.spawn(send(gateway, run.request.clone()));
+            if run.clients.is_empty() {
+                run.send(gateway);
+            }
             let response = tokio::select! {
-                call = self.relay.next() => return Ok((run, call)),
+                exchange = self.relay.next() => return Ok(exchange),
                 response = next_response(&mut run.clients) => response?,
             };
-            if problem(&response).is_none_or(|it| !it.1) || Instant::now() > deadline {
+            let is_retryable = problem(&response).is_some_and(|(_, is_retryable)| is_retryable);
+            if !is_retryable || Instant::now() > deadline {
                 return Err(refused(&response));
             }
             sleep(RETRY_PAUSE).await;
@@ -87,42 +114,27 @@ impl Rig<'_> {
             _ => None,
         };
         let address = doomed.as_ref().unwrap_or(&self.gateway).address;
-        let (mut run, call) = self.begin(address).await?;
-        let response = match scenario {
-            Scenario::CutBefore => None,
-            Scenario::CutAfter => self.forward(&mut run, &call, "").await?.and(None),
-            Scenario::GatewayDies => {
-                self.forward(&mut run, &call, "").await?;
-                drop(doomed);
-                run.clients.join_next().await;
-                self.end_lease().await?;
-                None
-            }
-            Scenario::Interrupt(point, step) => {
-                let (name, at) = (point.names().0, run.ids.fill(&step.name));
-                self.forward(&mut run, &call, &format!("; interrupt={name}; at=\"{at}\"")).await?;
-                if *point == Point::Inside && step.kind == "call" {
-                    sleep(CLOCK_TICK).await;
-                } else if matches!(point, Point::Before | Point::After) {
-                    run.trace.at_crash = self.counts.peek().await?;
-                }
-                None
-            }
-            Scenario::LostResponse => {
-                run.clients.shutdown().await;
-                self.forward(&mut run, &call, "").await?
-            }
-            Scenario::Concurrent => {
-                for _ in 0..DUPLICATES {
-                    run.clients.spawn(send(address, run.request.clone()));
-                }
-                // With `wait`, no duplicate gets a response before the first request does.
-                drop(timeout(CLOCK_TICK, run.clients.join_next()).await);
-                self.forward(&mut run, &call, "").await?
-            }
-            _ => self.forward(&mut run, &call, "").await?,
-        };
-        call.respond(response);
+        let (mut run, mut exchange) = self.begin(address).await?;
+        let mut response = self.inject(scenario, &mut run, &exchange.request).await?;
+
+        // Such an attempt only tells the gateway which database to pin. The fault is for the next.
+        if run.trace.last().marker == Some(Marker::WrongDatabase) {
+            exchange.respond(response);
+            run.trace.attempts.clear();
+            exchange = self.next_attempt(&mut run, address).await?;
+            response = self.inject(scenario, &mut run, &exchange.request).await?;
+        }
+        if run.trace.is_unserved() {
+            relay::block(exchange);
+            return Ok(run);
+        }
+
+        if let Some(gateway) = doomed {
+            drop(gateway);
+            run.clients.join_next().await;
+            self.end_lease().await?;
+        }
+        exchange.respond(response.filter(|_| !scenario.cuts_connection()));
         self.finish(&mut run).await?;
         Ok(run)
     }
@@ -135,20 +147,20 @@ impl Rig<'_> {
         run.trace.response = None;
         loop {
             if run.clients.is_empty() {
-                run.clients.spawn(send(self.gateway.address, run.request.clone()));
+                run.send(self.gateway.address);
             }
             tokio::select! {
-                call = self.relay.next() => {
+                exchange = self.relay.next() => {
                     let failures = run.trace.attempts.len() - earlier;
                     if failures >= FAILURES_MAX && began.elapsed() > failing_max {
                         return Ok(());
                     }
-                    let response = self.forward(run, &call, "").await?;
+                    let response = self.forward(run, &exchange.request, "").await?;
                     // The gateway would stop resuming, which would spoil the later scenarios.
-                    if bypasses_journal(&call, &run.trace) {
+                    if bypasses_journal(&exchange.request, &run.trace) {
                         return Ok(());
                     }
-                    call.respond(response);
+                    exchange.respond(response);
                     deadline = self.deadline();
                 }
                 response = next_response(&mut run.clients) => {
@@ -170,19 +182,42 @@ impl Rig<'_> {
     }
 
     pub(super) async fn forward(
-        &self,
+        &mut self,
         run: &mut Run,
-        call: &Call,
+        request: &Request<Bytes>,
         parameters: &str,
     ) -> Result<Option<Response<Bytes>>, CliError> {
-        let response = self.relay.forward(call, parameters).await?;
-        let mut attempt = response.as_ref().map(Attempt::of).unwrap_or_default();
+        self.application.keep_running().await?;
+        run.trace.calls.extend(self.providers.take_writes()?);
+        let began = Instant::now();
+        let response = self.relay.forward(request, parameters).await?;
+        run.trace.duration = began.elapsed();
+        self.end_attempt(run, response.as_ref()).await?;
+        Ok(response)
+    }
+
+    /// Traces an attempt, and starts the application again if that has ended with it.
+    pub(super) async fn end_attempt(
+        &mut self,
+        run: &mut Run,
+        response: Option<&Response<Bytes>>,
+    ) -> Result<(), CliError> {
+        if response.is_none() {
+            // It may be dying by itself, as Node.js does after an unhandled rejection.
+            self.application.kill();
+            self.providers.drain(self.counts.timeout()).await;
+        }
+        let calls = self.providers.take_calls()?;
+        let mut attempt = response.map(Attempt::of).unwrap_or_default();
+        attempt.calls = calls.len();
+        run.trace.calls.extend(calls);
+
         let report = &mut attempt.report;
         for name in report.steps.iter_mut().map(|it| &mut it.name).chain([&mut report.step]) {
             *name = run.ids.hide(name);
         }
         run.trace.attempts.push(attempt);
-        Ok(response)
+        self.application.keep_running().await
     }
 
     async fn is_final(
@@ -197,9 +232,18 @@ impl Rig<'_> {
             }
             Some(("outcome-indeterminate", _)) => true,
             Some((_, is_retryable)) => return Ok(!is_retryable),
-            None => return Ok(true),
+            None => return Ok(!(trace.is_faulted && self.invites_retry(response, trace))),
         };
         Ok(trace.waits)
+    }
+
+    /// Whether a client would retry after this response from the API, and might get another one.
+    fn invites_retry(&self, response: &Response<Bytes>, trace: &Trace) -> bool {
+        let is_temporary = matches!(response.status().as_u16(), 408 | 409 | 425 | 429 | 500..);
+        let is_redelivered = self.template.settings.webhook && !response.status().is_success();
+        (is_temporary || is_redelivered)
+            && !response.headers().contains_key(REPLAYED)
+            && trace.last().marker != Some(Marker::Complete)
     }
 
     /// Does what the expiry of a dead gateway's lease would do, without waiting for it.
@@ -229,15 +273,13 @@ impl Rig<'_> {
     }
 }
 
-/// Whether a resend has succeeded without the journal that the first attempt began.
-fn bypasses_journal(call: &Call, trace: &Trace) -> bool {
+/// Whether a resend has succeeded without the journal that the first attempt may have begun.
+fn bypasses_journal(request: &Request<Bytes>, trace: &Trace) -> bool {
     let [first, .., last] = &trace.attempts[..] else { return false };
-    let is_resend = call.request.headers().get("idempotency-attempt").is_some_and(|it| it != "1");
-    is_resend && first.marker.is_some() && last.marker.is_none() && last.status / 100 == 2
-}
-
-async fn send(gateway: SocketAddr, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-    Client::connect(gateway).await?.request(request).await
+    let headers = request.headers();
+    let is_resend = headers.get("idempotency-attempt").is_some_and(|number| number != "1");
+    let may_have_begun = first.has_begun() || (first.status == 0 && headers.contains_key(JOURNAL));
+    is_resend && may_have_begun && !last.has_begun() && last.status / 100 == 2
 }
 
 async fn next_response(clients: &mut Clients) -> Result<Response<Bytes>, CliError> {

@@ -1,5 +1,6 @@
 //! Measures a clean request, and runs each scenario that applies to the operation.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::HeaderMap;
@@ -7,52 +8,51 @@ use http::HeaderMap;
 use super::counts::{self, Amount, WATCH};
 use super::report::{Line, Report, Verdict};
 use super::rig::{Rig, Run};
-use super::trace::{Attempt, Point, Scenario, Step, Trace};
-use super::verdict::{self, Baseline};
-use super::{Header, advice, failed};
+use super::trace::{Attempt, Point, Scenario, Trace};
+use super::verdict::Baseline;
+use super::{Header, advice, causes, failed, gaps};
 use crate::cli::CliError;
 
-struct Session<'a> {
-    rig: Rig<'a>,
-    clean: Baseline,
+pub(super) struct Session<'a> {
+    pub(super) rig: Rig<'a>,
+    pub(super) clean: Baseline,
+    pub(super) report: &'a mut Report,
+    /// The codes of the warnings that the journal's library has reported.
+    warnings: BTreeSet<String>,
 }
 
 pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), CliError> {
-    let (args, settings) = (rig.args, rig.template.settings.clone());
     rig.counts.expect_still(Duration::ZERO).await?;
-    let Some((attempt, moved)) = measure_clean(&mut rig, report).await? else { return Ok(()) };
-    report.begin(&rig.template.operation, attempt.status, &moved);
-    let outside = vec![0; moved.len()];
-    let clean = Baseline { settings: settings.clone(), attempt, moved, outside };
-    let mut session = Session { rig, clean };
+    let Some([earlier, latest]) = measure_clean(&mut rig, report).await? else { return Ok(()) };
+    let requires_journal = latest.requires_journal;
+    let warnings = BTreeSet::from_iter(earlier.last().report.warnings);
+    let clean = Baseline::new(rig.template.settings.clone(), earlier, latest);
+    report.begin(&rig.template.operation, clean.attempt.status, &clean.moved);
+
+    let mut session = Session { rig, clean, report, warnings };
     for scenario in
         [Scenario::Retry, Scenario::Concurrent, Scenario::LostResponse, Scenario::Respelled]
     {
-        report.add(&scenario.name(), session.check(&scenario).await?.0);
+        session.report_on(&scenario).await?;
     }
-    if settings.reconcile.is_some() {
-        let (mut run, [before, after]) = session.rig.test_lookup().await?;
-        session.measure(&mut run.trace).await?;
-        let plain = session.clean.compare(&Scenario::Clean, &run.trace);
-        report.add("lookup before the request ran", before);
-        report.add("lookup after the request ran", if plain.failed { plain } else { after });
+    if session.clean.settings.reconcile.is_some() {
+        session.check_lookup().await?;
     }
+    let mut recovers = false;
     for scenario in [Scenario::CutBefore, Scenario::CutAfter, Scenario::GatewayDies] {
-        report.add(&scenario.name(), session.check(&scenario).await?.0);
+        recovers |= !session.report_on(&scenario).await?.waits;
     }
-    for (scenario, headers, hint) in [
-        (Scenario::Refreshed, &args.refreshed, "needs --refreshed"),
-        (Scenario::SecondCaller, &args.second_caller, "needs --second-caller"),
-    ] {
-        if !headers.is_empty() {
-            report.add(&scenario.name(), session.change_credential(&scenario, headers).await?);
-        } else if !settings.callers.ignores_credentials {
-            report.add(&scenario.name(), Line::new(Verdict::Unchecked).detail(hint));
-        }
+    session.check_crashes(recovers).await?;
+    session.check_credentials().await?;
+    if requires_journal {
+        session.check_prefix().await?;
     }
-    if settings.resume.is_some() {
-        session.interrupt_steps(report).await?;
+
+    for code in &session.warnings {
+        let line = Line::new(Verdict::Unchecked).advise(advice::warning(code));
+        session.report.add(&format!("warning {code}"), line.failing_if_strict());
     }
+    session.report.leave_untested(gaps::other_branches());
     session.rig.counts.expect_still(WATCH).await
 }
 
@@ -61,14 +61,15 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
 async fn measure_clean(
     rig: &mut Rig<'_>,
     report: &mut Report,
-) -> Result<Option<(Attempt, Vec<Amount>)>, CliError> {
+) -> Result<Option<[Trace; 2]>, CliError> {
     let mut seen: Vec<(u16, Vec<Amount>)> = Vec::new();
+    let mut earlier = Trace::default();
     while seen.len() < 3 {
         let mut trace = rig.play(&Scenario::Clean).await?.trace;
-        let attempt = trace.attempts.pop().unwrap_or_default();
-        if !attempt.is_finished() {
-            let first = trace.attempts.first().unwrap_or(&attempt);
-            report.add(&Scenario::Clean.name(), verdict::unfinished_clean(first, &attempt));
+        let attempt = trace.last();
+        if !attempt.is_finished() || trace.is_unserved() {
+            let line = causes::unfinished_clean(&trace).leaving(gaps::everything());
+            report.add(&Scenario::Clean.name(), line);
             return Ok(None);
         }
         let is_complete = |moved: &[Amount]| match seen.last() {
@@ -91,9 +92,12 @@ async fn measure_clean(
                 "{which} clean request moved no count, and got {answer}\n{advice}"
             )));
         }
+        trace.moved.clone_from(&result.1);
+        trace.calls.extend(rig.providers.take_writes()?);
         if seen.last() == Some(&result) {
-            return Ok(Some((attempt, result.1)));
+            return Ok(Some([earlier, trace]));
         }
+        earlier = trace;
         seen.push(result);
     }
     let seen = Vec::from_iter(seen.iter().map(|it| format!("{} ({})", it.0, counts::text(&it.1))));
@@ -101,7 +105,14 @@ async fn measure_clean(
 }
 
 impl Session<'_> {
-    async fn check(&mut self, scenario: &Scenario) -> Result<(Line, Trace), CliError> {
+    /// Checks a scenario, and adds its line to the report.
+    pub(super) async fn report_on(&mut self, scenario: &Scenario) -> Result<Trace, CliError> {
+        let (line, trace) = self.check(scenario).await?;
+        self.report.add(&scenario.name(), line);
+        Ok(trace)
+    }
+
+    pub(super) async fn check(&mut self, scenario: &Scenario) -> Result<(Line, Trace), CliError> {
         let mut run = self.rig.play(scenario).await?;
         let mut retries = Vec::new();
         if *scenario == Scenario::Respelled {
@@ -115,6 +126,13 @@ impl Session<'_> {
             self.rig.finish(&mut run).await?;
         }
         self.measure(&mut run.trace).await?;
+
+        // The library's own injected error is no concern of the handler.
+        let has_injected_error = matches!(scenario, Scenario::Interrupt(Point::Error, _));
+        let codes = run.trace.attempts.iter().flat_map(|attempt| attempt.report.warnings.clone());
+        self.warnings
+            .extend(codes.filter(|code| !has_injected_error || code != "unfaithful-error"));
+
         let line = self.clean.compare(scenario, &run.trace);
         Ok((self.confirm(line).await?, run.trace))
     }
@@ -130,7 +148,8 @@ impl Session<'_> {
     async fn measure(&mut self, trace: &mut Trace) -> Result<(), CliError> {
         let clean = &self.clean;
         let has_run = |it: &Attempt| it.is_finished() && it.status == clean.attempt.status;
-        let expects_all = trace.attempts.iter().any(has_run);
+        // After a fault, a handler may accept the request and leave the rest to its queue.
+        let expects_all = trace.attempts.iter().any(has_run) || trace.status() == Some(202);
         let is_complete = |moved: &[Amount]| {
             !expects_all || counts::excess(moved, &clean.moved).iter().all(|it| *it >= 0)
         };
@@ -138,6 +157,34 @@ impl Session<'_> {
             true => clean.moved.clone(),
             false => self.rig.counts.measure(Duration::ZERO, is_complete).await?,
         };
+        trace.calls.extend(self.rig.providers.take_writes()?);
+        Ok(())
+    }
+
+    async fn check_lookup(&mut self) -> Result<(), CliError> {
+        let (mut run, [before, after]) = self.rig.test_lookup().await?;
+        self.measure(&mut run.trace).await?;
+        let plain = self.clean.compare(&Scenario::Clean, &run.trace);
+        self.report.add("lookup before the request ran", before);
+        self.report.add("lookup after the request ran", if plain.failed { plain } else { after });
+        Ok(())
+    }
+
+    async fn check_credentials(&mut self) -> Result<(), CliError> {
+        let args = self.rig.args;
+        for (scenario, headers, option) in [
+            (Scenario::Refreshed, &args.refreshed, "--refreshed"),
+            (Scenario::SecondCaller, &args.second_caller, "--second-caller"),
+        ] {
+            let name = scenario.name();
+            if !headers.is_empty() {
+                let line = self.change_credential(&scenario, headers).await?;
+                self.report.add(&name, line);
+            } else if !self.clean.settings.callers.ignores_credentials {
+                let line = Line::new(Verdict::Unchecked).detail(format!("needs {option}"));
+                self.report.add(&name, line.leaving(gaps::credential(&name, option)));
+            }
+        }
         Ok(())
     }
 
@@ -179,49 +226,5 @@ impl Session<'_> {
             }
         }
         self.confirm(line).await
-    }
-
-    async fn interrupt_steps(&mut self, report: &mut Report) -> Result<(), CliError> {
-        let Attempt { marker, report: listed, .. } = self.clean.attempt.clone();
-        let unchecked = Line::new(Verdict::Unchecked);
-        if marker.is_none() {
-            report.add("steps", unchecked.detail("no journal").fail(advice::NO_JOURNAL));
-        } else if !listed.verify {
-            report.add("steps", unchecked.advise(advice::NO_INTERRUPTIONS));
-        } else if listed.steps.is_empty() {
-            report.add("steps", unchecked.detail("the handler has none"));
-        } else if listed.omitted > 0 {
-            report.add(&format!("last {} steps", listed.omitted), unchecked.detail("too many"));
-        }
-        for step in listed.steps {
-            self.interrupt(&step, report).await?;
-        }
-        Ok(())
-    }
-
-    /// The crashes on either side of a step run first, because they show which effects are its own.
-    async fn interrupt(&mut self, step: &Step, report: &mut Report) -> Result<(), CliError> {
-        let at = |point| Scenario::Interrupt(point, step.clone());
-        let (line, before) = self.check(&at(Point::Before)).await?;
-        report.add(&at(Point::Before).name(), line);
-        let (line, after) = self.check(&at(Point::After)).await?;
-        report.add(&at(Point::After).name(), line);
-        self.clean.outside = counts::excess(&before.moved, &self.clean.moved);
-        let points: &[Point] = match step.kind.as_str() {
-            "call" => &[Point::Inside, Point::Error, Point::Unsendable],
-            // The work of a step with a final error never returns.
-            "" => &[],
-            _ => &[Point::Inside, Point::Error],
-        };
-        for point in points {
-            let (mut line, _) = self.check(&at(*point)).await?;
-            let is_uncounted = before.at_crash == after.at_crash && *point != Point::Error;
-            if is_uncounted && line.verdict == Verdict::Once && line.advice.is_none() {
-                line = line.detail("no count moves in this step").advise(advice::UNCOUNTED);
-                line.verdict = Verdict::Unchecked;
-            }
-            report.add(&at(*point).name(), line);
-        }
-        Ok(())
     }
 }

@@ -1,12 +1,16 @@
 //! What a scenario does to a request, and what it observes.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::Response;
-use protocol::internal::journal::Marker;
+use http::header::LOCATION;
+use protocol::internal::journal::{parameter, word};
 use serde::Deserialize;
 
+use super::calls::{Call, Target};
 use super::counts::Amount;
 use crate::problem::PROBLEM;
 use crate::protocols::effect::journal::JOURNAL;
@@ -24,6 +28,50 @@ pub(super) enum Scenario {
     Refreshed,
     SecondCaller,
     Interrupt(Point, Step),
+    Call(CallFault, Target),
+    Kill(Kill),
+}
+
+/// What can happen to a call to a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CallFault {
+    KillBefore,
+    KillAfter,
+    /// The application gets 503, and the provider gets nothing.
+    Unavailable,
+    /// The provider acts, and the application gets 504.
+    GatewayTimeout,
+    /// The provider acts, and the application gets nothing.
+    NoReply,
+}
+
+impl CallFault {
+    pub(super) fn kills(self) -> bool {
+        matches!(self, Self::KillBefore | Self::KillAfter)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::KillBefore => "kill before",
+            Self::KillAfter => "kill after",
+            Self::Unavailable => "503 from",
+            Self::GatewayTimeout => "504 from",
+            Self::NoReply => "no reply to",
+        }
+    }
+}
+
+/// When the application is killed, apart from its calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kill {
+    /// After this part of the time that a clean request takes.
+    During {
+        percent: u32,
+        delay: Duration,
+    },
+    /// When the handler has ended. The response is lost with it.
+    BeforeResponse,
+    AfterResponse,
 }
 
 /// The interruptions of the journal contract.
@@ -33,7 +81,6 @@ pub(super) enum Point {
     Inside,
     After,
     Error,
-    Unsendable,
 }
 
 impl Point {
@@ -44,7 +91,6 @@ impl Point {
             Self::Inside => ("inside", "crash inside"),
             Self::After => ("after", "crash after"),
             Self::Error => ("error", "error in"),
-            Self::Unsendable => ("unsendable", "failed call in"),
         }
     }
 }
@@ -65,7 +111,29 @@ impl Scenario {
             Self::Interrupt(point, step) => {
                 return format!("{} \"{}\"", point.names().1, step.name);
             }
+            Self::Call(fault, target) => return format!("{} {}", fault.name(), target.name),
+            Self::Kill(Kill::During { percent, .. }) => {
+                return format!("kill {percent}% into the handler");
+            }
+            Self::Kill(Kill::BeforeResponse) => "kill before the response",
+            Self::Kill(Kill::AfterResponse) => "kill after the response",
         })
+    }
+
+    /// Whether the gateway never gets the response to the first attempt.
+    pub(super) fn cuts_connection(&self) -> bool {
+        match self {
+            Self::CutBefore | Self::CutAfter | Self::GatewayDies | Self::Interrupt(..) => true,
+            Self::Kill(kill) => *kill != Kill::AfterResponse,
+            _ => false,
+        }
+    }
+
+    pub(super) fn kills(&self) -> bool {
+        match self {
+            Self::Call(fault, _) => fault.kills(),
+            other => matches!(other, Self::Kill(_)),
+        }
     }
 }
 
@@ -81,11 +149,44 @@ pub(super) struct Trace {
     pub(super) is_found: bool,
     pub(super) is_released: bool,
     pub(super) moved: Vec<Amount>,
-    /// How far the counts had moved at a crash before or after a step.
+    /// How far the counts had moved at a crash before or after a step or a call.
     pub(super) at_crash: Vec<Amount>,
+    /// Whether the handler came to the scenario's interruption, kill or failing call.
+    pub(super) is_faulted: bool,
+    /// Whether the application waited for a reply for longer than that could be withheld.
+    pub(super) outwaited_fault: bool,
+    /// What the providers have received.
+    pub(super) calls: Vec<Call>,
+    /// How long the API took for the latest attempt that was not disturbed.
+    pub(super) duration: Duration,
+    /// Whether the attempts had the prefix of `journal = "required"`.
+    pub(super) requires_journal: bool,
 }
 
 impl Trace {
+    pub(super) fn first(&self) -> Attempt {
+        self.attempts.first().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn last(&self) -> Attempt {
+        self.attempts.last().cloned().unwrap_or_default()
+    }
+
+    /// The calls of the first attempt.
+    pub(super) fn first_calls(&self) -> impl Iterator<Item = &Call> {
+        self.calls.iter().take(self.first().calls)
+    }
+
+    /// Whether no library has accepted the latest attempt of a required journal.
+    pub(super) fn is_unserved(&self) -> bool {
+        let last = self.last();
+        self.requires_journal
+            && match last.marker {
+                None => last.has_outcome(),
+                Some(marker) => matches!(marker, Marker::Refused(_) | Marker::WrongDatabase),
+            }
+    }
+
     /// The code of oncegate's own error, if the client got one.
     pub(super) fn problem(&self) -> Option<&str> {
         Some(problem(self.response.as_ref()?)?.0)
@@ -103,6 +204,40 @@ pub(super) fn problem(response: &Response<Bytes>) -> Option<(&str, bool)> {
     Some((value.split(';').next()?, value.contains("retryable=?1")))
 }
 
+/// The state of a journal, as its library has sent it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Marker {
+    Complete,
+    Incomplete,
+    Blocked,
+    NotBegun,
+    WrongDatabase,
+    /// With its reason.
+    Refused(String),
+}
+
+impl Marker {
+    pub(super) fn of(response: &Response<Bytes>) -> Option<Self> {
+        let text = marker_text(response)?;
+        Some(match word(text) {
+            "complete" => Self::Complete,
+            "incomplete" => Self::Incomplete,
+            "blocked" => Self::Blocked,
+            "not-begun" => Self::NotBegun,
+            "wrong-database" => Self::WrongDatabase,
+            "refused" => Self::Refused(parameter(text, "reason").unwrap_or_default().to_owned()),
+            _ => return None,
+        })
+    }
+}
+
+fn marker_text(response: &Response<Bytes>) -> Option<&str> {
+    // Connect sends trailers as headers, with a prefix.
+    let mut headers = response.headers().iter();
+    let (_, value) = headers.find(|(name, _)| name.as_str().ends_with(JOURNAL.as_str()))?;
+    value.to_str().ok()
+}
+
 /// The API's response to one attempt.
 #[derive(Clone, Default)]
 pub(super) struct Attempt {
@@ -111,6 +246,10 @@ pub(super) struct Attempt {
     pub(super) body: Bytes,
     pub(super) marker: Option<Marker>,
     pub(super) report: StepReport,
+    /// The `Location` header, without its query.
+    pub(super) location: String,
+    /// How many calls providers received while it ran.
+    pub(super) calls: usize,
 }
 
 /// A marker's report. Unlike the one in a record, it is whole, and says what was interrupted.
@@ -124,6 +263,7 @@ pub(super) struct StepReport {
     pub(super) step: String,
     pub(super) reason: String,
     pub(super) error: String,
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -132,20 +272,33 @@ pub(super) struct Step {
     pub(super) name: String,
     pub(super) kind: String,
     pub(super) state: String,
+    pub(super) key: String,
+}
+
+impl Step {
+    pub(super) fn is_call(&self) -> bool {
+        matches!(self.kind.as_str(), "call" | "call_once")
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.state == "finished"
+    }
 }
 
 impl Attempt {
     pub(super) fn of(response: &Response<Bytes>) -> Self {
-        // Connect sends trailers as headers, with a prefix.
-        let header = response.headers().iter().find(|it| it.0.as_str().ends_with(JOURNAL.as_str()));
-        let marker = header.and_then(|it| it.1.to_str().ok()).unwrap_or_default();
-        let report = marker.rsplit_once("report=\"").and_then(|(_, rest)| {
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(rest.split('"').next()?).ok()?).ok()
+        let report = marker_text(response).and_then(|marker| {
+            let json = URL_SAFE_NO_PAD.decode(parameter(marker, "report")?).ok()?;
+            serde_json::from_slice(&json).ok()
         });
+        let location = response.headers().get(LOCATION);
+        let location = location.and_then(|value| value.to_str().ok()?.split('?').next());
         Self {
             status: response.status().as_u16(),
             body: response.body().clone(),
-            marker: Marker::parse(marker),
+            marker: Marker::of(response),
+            location: location.unwrap_or_default().to_owned(),
+            calls: 0,
             report: report.unwrap_or_default(),
         }
     }
@@ -155,7 +308,17 @@ impl Attempt {
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        matches!(self.marker, None | Some(Marker::Complete))
+        matches!(self.marker, None | Some(Marker::Complete | Marker::NotBegun))
+    }
+
+    /// Whether the handler has ended with a success or a rejection.
+    pub(super) fn has_outcome(&self) -> bool {
+        self.is_finished() && (200..500).contains(&self.status)
+    }
+
+    /// Whether the handler has begun its journal.
+    pub(super) fn has_begun(&self) -> bool {
+        matches!(self.marker, Some(Marker::Complete | Marker::Incomplete | Marker::Blocked))
     }
 
     pub(super) fn describe(&self) -> String {

@@ -1,38 +1,87 @@
-//! Compares a scenario with the clean request, and finds the likely cause of a difference.
+//! Compares a scenario with the clean request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use protocol::internal::journal::Marker;
 use serde_json::Value;
 
-use super::advice;
+use super::calls::CleanCalls;
+use super::causes::{blocked, not_repeatable};
 use super::counts::{self, Amount};
+use super::pattern::PathPattern;
 use super::report::{Line, Verdict};
-use super::trace::{Attempt, Point, Scenario, Step, Trace};
+use super::trace::{Attempt, Marker, Point, Scenario, Trace};
+use super::{advice, body, gaps};
 use crate::config::OperationSettings;
-use crate::protocols::Protocol;
 
 /// What a request does without a fault.
 pub(super) struct Baseline {
     pub(super) settings: Arc<OperationSettings>,
     pub(super) attempt: Attempt,
     pub(super) moved: Vec<Amount>,
-    /// The excess after a crash just before the current step, which is not that step's doing.
+    pub(super) calls: CleanCalls,
+    pub(super) duration: Duration,
+    /// The page to which it redirects, if it does.
+    pub(super) redirect: Option<PathPattern>,
+    pub(super) step: StepFacts,
+}
+
+/// What the crashes on either side of the step that is being tested have shown.
+#[derive(Default)]
+pub(super) struct StepFacts {
+    /// The excess after a crash just before the step, which is not that step's doing.
     pub(super) outside: Vec<Amount>,
+    /// Whether it moves a count.
+    pub(super) is_counted: bool,
+    /// Whether it calls a `--provider`.
+    pub(super) is_relayed: bool,
 }
 
 impl Baseline {
+    /// Takes two clean requests, whose differences show which values are IDs.
+    pub(super) fn new(settings: Arc<OperationSettings>, earlier: Trace, latest: Trace) -> Self {
+        let attempt = latest.last();
+        let page = PathPattern::common(&earlier.last().location, &attempt.location);
+        Self {
+            settings,
+            redirect: page.filter(|_| attempt.status / 100 == 3),
+            attempt,
+            moved: latest.moved,
+            calls: CleanCalls::common(earlier.calls, latest.calls),
+            duration: latest.duration.min(earlier.duration),
+            step: StepFacts::default(),
+        }
+    }
+
     pub(super) fn compare(&self, scenario: &Scenario, trace: &Trace) -> Line {
         let mut line =
             self.unchecked(scenario, trace).unwrap_or_else(|| self.verdict(scenario, trace));
         if line.failed && line.detail.is_none() && trace.moved != self.moved {
-            let (moved, expected) = (counts::text(&trace.moved), counts::text(&self.moved));
-            line = line.detail(format!("counted {moved} instead of {expected}"));
+            let expected = counts::text(&self.moved);
+            line = line
+                .detail(format!("counted {} instead of {expected}", counts::text(&trace.moved)));
         }
+        line = self.with_repetition(line, scenario, trace);
         if let (Scenario::Interrupt(_, step), Some(advice)) = (scenario, &mut line.advice) {
             *advice = advice.replace("STEP", &step.name);
         }
         line.moved(&trace.moved)
+    }
+
+    /// Adds what the providers' relays have seen, which a lenient test server would hide.
+    fn with_repetition(&self, mut line: Line, scenario: &Scenario, trace: &Trace) -> Line {
+        let Some(repetition) = self.calls.repetition(&trace.calls) else { return line };
+        // Steps locate a cause better than calls do.
+        let is_better_advice = match line.failed {
+            true => repetition.is_mistake && matches!(scenario, Scenario::Call(..)),
+            false => repetition.is_mistake || line.advice.is_none(),
+        };
+        if is_better_advice {
+            line = line.advise(repetition.advice);
+        }
+        line.failed |= repetition.is_mistake;
+        let details = line.detail.take().into_iter().chain([repetition.detail]);
+        line.detail(Vec::from_iter(details).join("; "))
     }
 
     /// The line of a scenario that says nothing about the handler.
@@ -40,114 +89,63 @@ impl Baseline {
         let (first, last) = trace.attempts.first().zip(trace.attempts.last())?;
         let line = Line::new(Verdict::Unchecked);
         let differs = trace.moved != self.moved;
-        let is_unusual = !first.report.interrupted && first.status != self.attempt.status;
+        let is_unusual = !trace.is_faulted && first.status != self.attempt.status;
         if last.status == 429 || (is_unusual && (differs || last.status != self.attempt.status)) {
             let answer = if is_unusual { first } else { last }.describe();
             return Some(line.detail(format!("the API answered {answer}")).fail(advice::REFUSED));
         }
-        let runs_backwards = trace.moved.iter().zip(&self.moved).any(|it| it.0.signum() * it.1 < 0);
-        if runs_backwards || (differs && trace.attempts.len() == 1 && first.is_finished()) {
+        let mut counts = trace.moved.iter().zip(&self.moved);
+        if counts.any(|(moved, clean)| moved.signum() * clean < 0) {
+            return Some(line.fail(advice::BACKWARDS));
+        }
+        if trace.is_faulted {
+            return None;
+        }
+        if differs && trace.attempts.len() == 1 && first.is_finished() {
             return Some(line.fail(advice::UNSTEADY));
         }
-        let Scenario::Interrupt(point, step) = scenario else { return None };
-        // A handler may refuse a request after a rollback, and a provider may refuse an odd key.
-        let is_refusal = first.marker == Some(Marker::Complete) && !self.is_usual(first);
-        let is_repeated = counts::excess(&trace.moved, &self.moved).iter().any(|it| *it > 0);
-        match point {
-            _ if !first.report.interrupted => Some(line.detail("the handler did not get there")),
-            Point::Error if is_refusal && step.kind == "transaction" => {
-                Some(line.detail(format!("the handler gave up with {}", first.status)))
-            }
-            Point::Unsendable if is_refusal => Some(line.advise(advice::REFUSAL_AFTER_ERROR)),
-            Point::Unsendable if is_repeated && !first.is_finished() => {
-                Some(line.detail("the two attempts had different keys"))
-            }
-            _ => None,
-        }
-    }
-
-    /// GraphQL and JSON-RPC report errors with the status of a success.
-    fn is_usual(&self, attempt: &Attempt) -> bool {
-        attempt.status == self.attempt.status
-            && (self.settings.protocol == Protocol::Http || self.missing(&attempt.body).is_none())
+        let gap = match scenario {
+            Scenario::Interrupt(_, step) => gaps::unreached_step(&step.name),
+            Scenario::Call(_, target) => gaps::unreached_call(&target.name),
+            _ => return None,
+        };
+        Some(line.detail("the handler did not get there").leaving(gap).failing_if_strict())
     }
 
     fn verdict(&self, scenario: &Scenario, trace: &Trace) -> Line {
         let excess = counts::excess(&trace.moved, &self.moved);
-        let is_short = excess.iter().any(|it| *it < 0);
+        let is_short = excess.iter().any(|excess| *excess < 0);
         let stuck = Line::new(if is_short { Verdict::Lost } else { Verdict::Waits });
-        let last = trace.attempts.last().cloned().unwrap_or_default();
-        if let Scenario::Interrupt(point, step) = scenario
-            && let Some(advice) = self.swallowed(*point, step, trace)
+        let last = trace.last();
+        if let Scenario::Interrupt(Point::Error, step) = scenario
+            && let Some(advice) = self.swallowed(step, &trace.first(), is_short)
         {
             return stuck.fail(advice);
         }
-        if excess.iter().any(|it| *it > 0) {
+        if let Some(line) = self.judge_refusal(scenario, trace) {
+            return line;
+        }
+        if excess.iter().any(|excess| *excess > 0) {
             return Line::new(Verdict::Twice).fail(self.repeated(scenario, trace, &excess));
         }
-        if trace.response.is_none() {
+
+        let is_turned_away = trace.waits && trace.attempts.len() > 1 && self.skips_journal(&last);
+        if trace.response.is_none() || is_turned_away {
             return stuck.fail(self.stuck(scenario, &last));
         }
         if trace.waits {
-            return match (&last.marker, blocked(&last)) {
-                (Some(Marker::Blocked(_)), Some(advice)) => stuck.fail(advice),
-                (Some(Marker::Blocked(_)), None) => {
-                    Line::new(Verdict::Waits).advise(advice::CALL_ONCE)
-                }
-                _ if self.settings.resume.is_some() || self.settings.reconcile.is_some() => {
-                    Line::new(Verdict::Waits)
-                }
-                _ => Line::new(Verdict::Waits).advise(advice::FAILS_CLOSED),
+            let waits = Line::new(Verdict::Waits);
+            return match (&last.marker, blocked(scenario, &last)) {
+                (_, Some(advice)) => stuck.fail(advice),
+                (Some(Marker::Blocked), None) => waits.advise(advice::CALL_ONCE),
+                _ if self.settings.resume.is_some() || self.settings.reconcile.is_some() => waits,
+                _ => waits.advise(advice::FAILS_CLOSED),
             };
         }
         if is_short {
-            return stuck.fail(lost(scenario, trace, &last));
+            return stuck.fail(self.lost(scenario, trace));
         }
         self.compare_response(scenario, trace, &last)
-    }
-
-    /// The advice for a handler that has hidden an injected error.
-    fn swallowed(&self, point: Point, step: &Step, trace: &Trace) -> Option<&'static str> {
-        let first = trace.attempts.first()?;
-        let is_short = counts::excess(&trace.moved, &self.moved).iter().any(|it| *it < 0);
-        let is_success = first.status < 400 && self.settings.protocol == Protocol::Http;
-        let claims_outcome = is_success || first.status == 402;
-        match (point, first.step(&step.name).state.as_str()) {
-            (Point::Error | Point::Unsendable, "failed") if is_short => Some(advice::ALL_FINAL),
-            (Point::Unsendable, "finished") if is_short => Some(advice::SWALLOWED_IN_STEP),
-            (Point::Error, _) if claims_outcome && !first.is_finished() => Some(advice::SWALLOWED),
-            _ => None,
-        }
-    }
-
-    fn repeated(&self, scenario: &Scenario, trace: &Trace, excess: &[Amount]) -> &'static str {
-        let is_own =
-            excess.iter().zip(&self.outside).any(|(all, outside)| *all > (*outside).max(0));
-        match scenario {
-            Scenario::Respelled => advice::RESPELLED,
-            Scenario::Retry | Scenario::Concurrent | Scenario::LostResponse => advice::RELEASED,
-            _ if self.attempt.marker.is_none() && trace.is_released => advice::LOOKUP_MISSES,
-            _ if self.settings.resume.is_none() => advice::TAKEOVER,
-            _ if self.attempt.marker.is_none() => advice::NO_JOURNAL,
-            Scenario::Interrupt(Point::Inside, step) if is_own => match step.kind.as_str() {
-                "transaction" => advice::OTHER_TRANSACTION,
-                _ => advice::IGNORED_KEY,
-            },
-            _ => advice::OUTSIDE_STEP,
-        }
-    }
-
-    /// The advice for a request whose every resend fails.
-    fn stuck(&self, scenario: &Scenario, last: &Attempt) -> String {
-        let advice = match scenario {
-            _ if self.settings.resume.is_none() => advice::TAKEOVER,
-            _ if last.marker.is_none() => advice::BEFORE_JOURNAL,
-            Scenario::Interrupt(Point::Inside, step) if step.name == last.report.step => {
-                not_repeatable(step)
-            }
-            _ => advice::RESEND_FAILS,
-        };
-        format!("{advice} The resend ended with {}.", failure(last))
     }
 
     /// The line of a request that had the right effects.
@@ -181,14 +179,19 @@ impl Baseline {
                     if is_looked_up { advice::LOOKUP_RESPONSE } else { advice::OTHER_RESPONSE };
                 line.detail(format!("the response lacks {member}")).advise(advice)
             }
-            None => line,
+            None => match rebuilt_difference(trace) {
+                Some(member) => line
+                    .detail(format!("the rebuilt response differs in {member}"))
+                    .advise(advice::REBUILT),
+                None => line,
+            },
         }
     }
 
     /// A JSON member that only the clean response has.
     fn missing(&self, body: &[u8]) -> Option<String> {
         let parse = |body: &[u8]| serde_json::from_slice::<Value>(body).ok();
-        missing(&parse(&self.attempt.body)?, &parse(body)?)
+        body::missing(&parse(&self.attempt.body)?, &parse(body)?)
     }
 
     /// The line of a finished request that was sent again with another credential. `trace` has
@@ -230,66 +233,12 @@ impl Baseline {
     }
 }
 
-/// The line of a request that its handler cannot finish even without a fault.
-pub(super) fn unfinished_clean(first: &Attempt, last: &Attempt) -> Line {
-    let step = first.step(&first.report.step);
-    let advice = match &last.marker {
-        Some(Marker::Blocked(_)) if let Some(advice) = blocked(last) => advice,
-        _ if first.status < 500 && !step.name.is_empty() => advice::SWALLOWED.to_owned(),
-        _ if step.kind == "transaction" => [advice::CLEAN_FAILS, advice::LOCKED].join(" "),
-        _ => advice::CLEAN_FAILS.to_owned(),
-    };
-    Line::new(Verdict::Waits).detail(failure(first)).fail(advice.replace("STEP", &step.name))
-}
-
-/// The advice for a blocked attempt, unless even a correct handler has to block.
-fn blocked(attempt: &Attempt) -> Option<String> {
-    let report = &attempt.report;
-    let advice = match (report.reason.as_str(), attempt.step(&report.step).kind.as_str()) {
-        ("unrepeatable", "transaction") => advice::OTHER_TRANSACTION,
-        ("unrepeatable", _) => return None,
-        ("unrecordable", _) => advice::UNRECORDABLE,
-        ("skipped" | "new" | "", _) => advice::BRANCH,
-        (reason, _) => return Some(format!("{} The reason is {reason}.", advice::JOURNAL_LOST)),
-    };
-    Some(advice.replace("STEP", &report.step))
-}
-
-/// The advice for a request that has ended without all its effects.
-fn lost(scenario: &Scenario, trace: &Trace, last: &Attempt) -> &'static str {
-    match scenario {
-        _ if trace.attempts.is_empty() => advice::LOOKUP_FINDS_OTHERS,
-        _ if !last.is_finished() => advice::LOOKUP_FINDS_UNFINISHED,
-        Scenario::Interrupt(Point::Inside, step)
-            if last.step(&step.name).state == "failed"
-                || (step.kind == "call" && last.status >= 400) =>
-        {
-            not_repeatable(step)
-        }
-        _ => advice::SKIPPED_EFFECT,
+/// Where the responses differ, if the handler has finished one request twice.
+fn rebuilt_difference(trace: &Trace) -> Option<String> {
+    let [first, .., last] = &trace.attempts[..] else { return None };
+    if !first.has_outcome() || first.status != last.status {
+        return None;
     }
-}
-
-/// The advice for a step whose work fails the second time.
-fn not_repeatable(step: &Step) -> &'static str {
-    if step.kind == "transaction" { advice::OTHER_TRANSACTION } else { advice::CHANGING_VALUE }
-}
-
-fn failure(attempt: &Attempt) -> String {
-    match (attempt.report.error.as_str(), attempt.report.step.as_str()) {
-        ("", _) if attempt.status == 0 => attempt.describe(),
-        ("", _) => format!("status {}", attempt.status),
-        (error, "") => error.to_owned(),
-        (error, step) => format!("{error} in \"{step}\""),
-    }
-}
-
-/// A name with digits may be an ID, which differs between requests.
-fn missing(expected: &Value, found: &Value) -> Option<String> {
-    let members = expected.as_object()?.iter();
-    let mut members = members.filter(|it| !it.1.is_null() && !it.0.contains(char::is_numeric));
-    members.find_map(|(name, value)| match &found[name] {
-        Value::Null => Some(format!("/{name}")),
-        found => Some(format!("/{name}{}", missing(value, found)?)),
-    })
+    let member = body::difference(&body::parse(&first.body), &body::parse(&last.body));
+    member.or_else(|| (first.location != last.location).then(|| "Location".to_owned()))
 }
