@@ -12,6 +12,8 @@ mod config;
 mod decisions;
 #[path = "journal_model/handler.rs"]
 mod handler;
+#[path = "journal_model/proof.rs"]
+mod proof;
 #[path = "journal_model/stored.rs"]
 mod stored;
 #[path = "journal_model/world.rs"]

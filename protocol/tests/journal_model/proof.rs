@@ -1,0 +1,196 @@
+//! Model-checks one key against old code, second databases, failovers and operators who end
+//! journals, and verifies that removing any rule is detected.
+//!
+//! The shard, the reading of markers and the header's values are the production code. An attempt
+//! runs in one step, up to any point: the main model covers attempts that overlap in one database.
+
+#[path = "proof/application.rs"]
+mod application;
+#[path = "proof/world.rs"]
+mod world;
+
+use application::{Code, Ending};
+use stateright::{Checker, HasDiscoveries, Model, Property};
+use world::{Event, Step, World};
+
+use super::{AT_MOST_ONCE, REJECTION, SUCCESS};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    Prefix,
+    Declaration,
+    LibraryChecksPin,
+    PinStays,
+    UnmarkedMayHaveRun,
+    UnmarkedIsNotStored,
+    UnmarkedSuccessStops,
+    NeedsComplete,
+    LostAdoptsCalls,
+    LostKeepsBegan,
+    BackupKnowsDatabase,
+    ModeForLife,
+    OperationShowsMarker,
+    ReconcilerSkips,
+    OperatorEndsJournal,
+    CountOutlivesRecord,
+    OpenStepsAreSent,
+    RevivalNeedsJournal,
+    SameBody,
+    StartsOver,
+}
+
+/// What can happen in one run of the checker.
+#[derive(Clone, Copy)]
+struct Run {
+    is_required: bool,
+    /// Whether workers make the attempts, in place of a gateway.
+    has_workers: bool,
+    has_two_databases: bool,
+    attempts: usize,
+    codes: &'static [Code],
+    endings: &'static [Ending],
+    /// They happen in this order, at any time.
+    events: &'static [Event],
+    removed: Option<Rule>,
+}
+
+impl Run {
+    fn has(&self, rule: Rule) -> bool {
+        self.removed != Some(rule)
+    }
+}
+
+const BASE: Run = Run {
+    is_required: true,
+    has_workers: false,
+    has_two_databases: false,
+    attempts: 3,
+    codes: &[Code::Journaled],
+    endings: &[Ending::Success, Ending::Crash(2), Ending::Crash(4), Ending::Error(2)],
+    events: &[],
+    removed: None,
+};
+const FLEET: Run = Run {
+    has_two_databases: true,
+    codes: &[Code::Journaled, Code::Old, Code::MarkerDropped, Code::DatabaseDown],
+    endings: &[Ending::Success, Ending::Crash(4), Ending::Rejection],
+    ..BASE
+};
+const WORKERS: Run = Run { has_workers: true, codes: &[Code::Journaled, Code::Old], ..FLEET };
+const CATCH_ALL: Run = Run { codes: &[Code::CatchAll], events: &[Event::Complete], ..BASE };
+const EARLY_RETURN: Run = Run { codes: &[Code::Journaled, Code::EarlyReturn], ..BASE };
+const INFERRED: Run = Run { is_required: false, events: &[Event::Lookup], ..EARLY_RETURN };
+const FAILOVER: Run = Run { events: &[Event::Failover, Event::Accept], attempts: 4, ..BASE };
+const RESTORE: Run = Run { events: &[Event::Backup, Event::Restore, Event::Failover], ..BASE };
+const ROLLBACK: Run = Run {
+    codes: &[Code::Journaled, Code::Old],
+    events: &[Event::Unrequire, Event::Release],
+    ..BASE
+};
+const ABANDON: Run =
+    Run { is_required: false, events: &[Event::Abandon, Event::Erase, Event::Expire], ..BASE };
+const COMPLETE: Run = Run { events: &[Event::Complete, Event::Forget, Event::Expire], ..BASE };
+const BEHIND: Run = Run {
+    is_required: false,
+    endings: &[Ending::Success, Ending::Error(4), Ending::Rejection],
+    events: &[Event::LoseCommits, Event::Accept],
+    attempts: 4,
+    ..BASE
+};
+const REJECTIONS: Run = Run {
+    endings: &[Ending::Success, Ending::Rejection, Ending::Refund],
+    events: &[Event::ChangeBody, Event::Abandon],
+    attempts: 4,
+    ..BASE
+};
+
+impl Model for Run {
+    type State = World;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<World> {
+        ["", "a", "b"].map(World::with_hint).into()
+    }
+
+    fn actions(&self, world: &World, steps: &mut Vec<Step>) {
+        world.steps(self, steps);
+    }
+
+    fn next_state(&self, world: &World, step: Step) -> Option<World> {
+        let mut next = world.clone();
+        next.take(self, step).map(|()| next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(AT_MOST_ONCE, |_, world: &World| !world.application.has_repeated()),
+            Property::always(SUCCESS, |_, world: &World| {
+                world.stored != Some(201) || world.application.effects == [1, 1]
+            }),
+            Property::always(REJECTION, |_, world: &World| {
+                world.stored != Some(404) || world.application.effects == [0, 0]
+            }),
+            Property::sometimes(
+                "the request succeeds after every event",
+                |run: &Self, world: &World| {
+                    world.stored == Some(201) && world.events == run.events.len()
+                },
+            ),
+        ]
+    }
+}
+
+#[test]
+fn invariants_hold() {
+    for run in [
+        FLEET,
+        WORKERS,
+        CATCH_ALL,
+        EARLY_RETURN,
+        INFERRED,
+        FAILOVER,
+        RESTORE,
+        ROLLBACK,
+        ABANDON,
+        COMPLETE,
+        BEHIND,
+        REJECTIONS,
+    ] {
+        let checker = run.checker().spawn_bfs().join();
+        println!("{:?} {:?}: {} states", run.codes, run.events, checker.unique_state_count());
+        checker.assert_properties();
+    }
+}
+
+#[test]
+fn violation_is_found_without_each_rule() {
+    for (rule, run, invariant) in [
+        (Rule::Prefix, FLEET, AT_MOST_ONCE),
+        (Rule::Declaration, WORKERS, AT_MOST_ONCE),
+        (Rule::LibraryChecksPin, FLEET, AT_MOST_ONCE),
+        (Rule::PinStays, FLEET, AT_MOST_ONCE),
+        (Rule::UnmarkedMayHaveRun, FLEET, AT_MOST_ONCE),
+        (Rule::UnmarkedIsNotStored, FLEET, REJECTION),
+        (Rule::UnmarkedSuccessStops, CATCH_ALL, AT_MOST_ONCE),
+        (Rule::NeedsComplete, EARLY_RETURN, SUCCESS),
+        (Rule::NeedsComplete, INFERRED, SUCCESS),
+        (Rule::OperationShowsMarker, INFERRED, SUCCESS),
+        (Rule::ReconcilerSkips, INFERRED, SUCCESS),
+        (Rule::LostAdoptsCalls, FAILOVER, AT_MOST_ONCE),
+        (Rule::LostKeepsBegan, BEHIND, AT_MOST_ONCE),
+        (Rule::BackupKnowsDatabase, RESTORE, AT_MOST_ONCE),
+        (Rule::ModeForLife, ROLLBACK, AT_MOST_ONCE),
+        (Rule::OperatorEndsJournal, ABANDON, SUCCESS),
+        (Rule::OperatorEndsJournal, COMPLETE, SUCCESS),
+        (Rule::CountOutlivesRecord, ABANDON, SUCCESS),
+        (Rule::OpenStepsAreSent, BEHIND, AT_MOST_ONCE),
+        (Rule::RevivalNeedsJournal, BEHIND, AT_MOST_ONCE),
+        (Rule::SameBody, REJECTIONS, AT_MOST_ONCE),
+        (Rule::StartsOver, REJECTIONS, SUCCESS),
+    ] {
+        let until = HasDiscoveries::AnyOf([invariant].into());
+        let checker =
+            Run { removed: Some(rule), ..run }.checker().finish_when(until).spawn_bfs().join();
+        assert!(checker.discovery(invariant).is_some(), "{rule:?} is not needed");
+    }
+}
