@@ -15,7 +15,18 @@ from types import SimpleNamespace
 import pytest
 from databases import Relay, query
 from harness import ADMIN, EXHAUSTIVE, HERE, TIMEOUT, free_ports, wait_for
-from journal_harness import DAY, PREFIX, background, decoded, fetch, marker
+from journal_harness import (
+    DAY,
+    PREFIX,
+    Application,
+    Payment,
+    Run,
+    background,
+    create_database,
+    decoded,
+    fetch,
+    marker,
+)
 
 STRIPE = runpy.run_path(str(HERE / "../../examples/payments/provider.py"))
 ROUTES = "--oncegate.journal.routes=POST /payments,POST /trials/{name}"
@@ -303,6 +314,18 @@ def test_the_middleware_pays_once_and_releases_a_denial_only_on_proof(shop, serv
             assert (first.status_code, retry.status_code) == (403, 403)
             is_stored = "idempotent-replayed" in retry.headers
             assert (is_stored, order.effects()[1]) == (purchases > 0, purchases), when
+
+
+def test_a_worker_declares_its_journal(server, databases, control, monkeypatch):
+    monkeypatch.setenv("DECLARE_JOURNAL", "1")
+    database = create_database(databases, "java")
+    payment = Payment(control)
+    payment.script = [Run(fails={"plan": 500}), Run(fails={"sent:charge": 500})]
+    with closing(Application("java", database, control, server.api, idle=TIMEOUT)) as worker:
+        url = f"{worker.url}/worker/pay"
+        wait_for(lambda: fetch("POST", url, json={"id": payment.id}).is_success)
+        payment.assert_paid_once(database, fetch("POST", url, json={"id": payment.id}))
+    assert len(payment.keys) == 2
 
 
 @exhaustive
