@@ -8,7 +8,9 @@ from typing import Annotated
 
 import stripe
 from fastapi import Depends, FastAPI, HTTPException, Request
+from fastapi.responses import JSONResponse
 from models import Base, Order, Payment, Receipt, Reservation
+from oncegate import FinalError
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import AsyncJournal
 from sqlalchemy import delete, select
@@ -26,7 +28,12 @@ provider = stripe.StripeClient(
     base_addresses={"api": os.environ["PROVIDER_URL"]},
     http_client=stripe.HTTPXClient(timeout=10),
 )
-intents, refunds = provider.v1.payment_intents, provider.v1.refunds
+intents = provider.v1.payment_intents
+refunds = provider.v1.refunds
+
+
+class Unpaid(FinalError):
+    """The card was certainly not charged. `data` tells the client why."""
 
 
 @asynccontextmanager
@@ -45,11 +52,11 @@ async def session() -> AsyncIterator[AsyncSession]:
 
 
 app = FastAPI(lifespan=lifespan)
-app.add_middleware(JournalMiddleware)
+app.add_middleware(JournalMiddleware, routes=["POST /payments"])  # Add it last, to run first.
 
 
-@app.post("/payments", status_code=201)
-async def pay(order: Order, request: Request) -> Receipt:
+@app.post("/payments", status_code=201, response_model=Receipt)
+async def pay(order: Order, request: Request) -> Receipt | JSONResponse:
     attempt = await journal.begin(request)
     try:
         await attempt.transaction("reserve", partial(reserve, order), final_on=IntegrityError)
@@ -57,19 +64,19 @@ async def pay(order: Order, request: Request) -> Receipt:
         raise HTTPException(409, "The order is paid, or is being paid.") from None
 
     try:
-        intent = await attempt.call("charge", partial(charge, order), final_on=is_refusal)
-    except stripe.StripeError as error:
-        if not is_refusal(error):
-            raise
+        intent = await attempt.call("charge", partial(charge, order))
+    except Unpaid as error:
         await attempt.transaction("free", partial(free, order))
-        raise HTTPException(402, error.user_message) from None
+        attempt.start_over()
+        return JSONResponse(error.data, 402)
 
     try:
-        work = partial(save, order, intent.id)
+        work = partial(save, order, intent)
         return await attempt.transaction("save", work, final_on=IntegrityError)
     except IntegrityError:
-        await attempt.call("refund", partial(refund, intent.id))
+        await attempt.call("refund", partial(refund, intent))
         await attempt.transaction("free", partial(free, order))
+        attempt.start_over()
         raise HTTPException(409, "The seat is taken, so the charge was refunded.") from None
 
 
@@ -94,7 +101,26 @@ async def save(order: Order, intent: str, db: AsyncSession) -> Receipt:
     return Receipt.model_validate(payment)
 
 
-async def charge(order: Order, key: str) -> stripe.PaymentIntent:
+async def charge(order: Order, key: str) -> str:
+    try:
+        intent = await confirm(order, key)
+    except (stripe.CardError, stripe.InvalidRequestError) as error:
+        raise Unpaid("declined", {"detail": error.user_message}) from error
+    if intent.status == "requires_action":
+        raise Unpaid("3-D Secure", {"intent": intent.id, "client_secret": intent.client_secret})
+    if intent.status != "succeeded":  # The money may still move, so the step must stay open.
+        raise RuntimeError(f"{intent.id} has the status {intent.status}")
+    return intent.id
+
+
+async def confirm(order: Order, key: str) -> stripe.PaymentIntent:
+    if order.intent:
+        intent = await intents.retrieve_async(order.intent)
+        reference = getattr(intent.metadata, "order", None)
+        if intent.amount != order.cents or reference != order.reference:
+            raise Unpaid("mismatch", {"detail": "That payment is for another order."})
+        return await intents.confirm_async(intent.id, options={"idempotency_key": key})
+
     return await intents.create_async(
         {
             "amount": order.cents,
@@ -102,18 +128,14 @@ async def charge(order: Order, key: str) -> stripe.PaymentIntent:
             "payment_method": order.card,
             "metadata": {"order": order.reference},
             "confirm": True,
-            "error_on_requires_action": True,
-            "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
+            "allowed_payment_method_types": ["card"],
+            # After 3-D Secure, no money moves until this handler confirms again.
+            "confirmation_method": "manual",
         },
         {"idempotency_key": key},
     )
 
 
-async def refund(intent: str, key: str) -> stripe.Refund:
-    return await refunds.create_async({"payment_intent": intent}, {"idempotency_key": key})
-
-
-def is_refusal(error: Exception) -> bool:
-    if isinstance(error, stripe.InvalidRequestError):
-        return error.code in ("resource_missing", "amount_too_small", "amount_too_large")
-    return isinstance(error, stripe.CardError)
+async def refund(intent: str, key: str) -> str:
+    refunded = await refunds.create_async({"payment_intent": intent}, {"idempotency_key": key})
+    return refunded.id

@@ -1,4 +1,4 @@
-"""Shows what clients get after a crash, a declined card, and a crash during a refund."""
+"""Shows what clients get after a crash, a decline, 3-D Secure, and a crash during a refund."""
 
 import argparse
 import shutil
@@ -8,8 +8,8 @@ import uuid
 from functools import partial
 
 import abandoned
-from provider import DECLINED_CARD
-from stack import POLICY, Stack, running
+from provider import DECLINED_CARD, SECURE_CARD
+from stack import IMPATIENT_POLICY, Stack, running
 
 
 def crash(stack: Stack, order: str) -> bool:
@@ -28,9 +28,23 @@ def crash(stack: Stack, order: str) -> bool:
 def decline(stack: Stack, order: str) -> bool:
     response = stack.pay(order, card=DECLINED_CARD)
     print(f"\nA declined card got {response.status_code}: {response.text}")
-    second, third = (stack.pay(order, key=f"{order}-{n}").status_code for n in (2, 3))
-    print(f"Another card got {second}. Paying once more, under a new key, got {third}.")
-    return (response.status_code, second, third, count(stack, order)) == (402, 201, 409, (1, 1, 0))
+    same = stack.pay(order, key=f"{order}-2", card=DECLINED_CARD).status_code
+    good = stack.pay(order, key=f"{order}-3").status_code
+    extra = stack.pay(order, key=f"{order}-4").status_code
+    print(f"The same card got {same}, and another card {good}. Paying once more got {extra}.")
+    statuses = [response.status_code, same, good, extra]
+    return count(stack, order) == (1, 1, 0) and statuses == [402, 402, 201, 409]
+
+
+def challenge(stack: Stack, order: str) -> bool:
+    response = stack.pay(order, card=SECURE_CARD)
+    print(f"\nA card with 3-D Secure got {response.status_code}: {response.text}")
+    if response.status_code != 402:
+        return False
+    stack.provider.authenticate(response.json()["client_secret"])
+    status = stack.pay(order, key=f"{order}-2", intent=response.json()["intent"]).status_code
+    print(f"The customer passed the challenge, and the next request got {status}.")
+    return count(stack, order) == (1, 1, 0) and status == 201
 
 
 def refund(stack: Stack, order: str) -> bool:
@@ -49,7 +63,8 @@ def count(stack: Stack, order: str) -> tuple[int, int, int]:
 
 def demonstrate(stack: Stack) -> bool:
     """Return whether every case ends as it should."""
-    return all(case(stack, f"order-{uuid.uuid4().hex[:8]}") for case in (crash, decline, refund))
+    cases = (crash, decline, challenge, refund)
+    return all(case(stack, f"order-{uuid.uuid4().hex[:8]}") for case in cases)
 
 
 def abandon(stack: Stack, seconds: float) -> bool:
@@ -75,7 +90,7 @@ def main() -> None:
 
     print("Starting three oncegate nodes, two replicas of the application and a card provider.")
     if arguments.outage is not None:
-        with running(arguments.binary, policy=f'{POLICY}answer_within = "5s"') as stack:
+        with running(arguments.binary, policy=IMPATIENT_POLICY) as stack:
             sys.exit(not abandon(stack, arguments.outage))
     with running(arguments.binary, arguments.database) as stack:
         sys.exit(not demonstrate(stack))

@@ -11,6 +11,8 @@ class Order(BaseModel):
     cents: int = Field(gt=0, lt=1 << 31)
     card: str = Field("pm_card_visa", pattern=NAME)
     seat: str | None = Field(None, pattern=NAME)
+    intent: str | None = Field(None, pattern=NAME)
+    """Takes the place of the card once the customer has passed 3-D Secure."""
 
 
 class Receipt(BaseModel, from_attributes=True):

@@ -17,6 +17,8 @@ from provider import Provider
 
 HERE = Path(__file__).resolve().parent
 POLICY = (HERE / "policy.toml").read_text()
+# A request that cannot finish gets its response sooner.
+IMPATIENT_POLICY = POLICY.replace('wait = "25s"', 'answer_within = "5s"')
 # Starts one replica. `{port}` is replaced, and the port is also in the variable PORT.
 APPLICATION = [sys.executable, "-m", "uvicorn", "app:app", f"--app-dir={HERE}", "--workers=1"]
 APPLICATION += ["--host=127.0.0.1", "--port={port}", "--no-access-log"]
@@ -25,13 +27,16 @@ http = httpx.Client(timeout=90, trust_env=False)
 
 class Process:
     def __init__(self, command: list[str], probe: str, log: Path, env: dict[str, str]) -> None:
-        self._command, self._probe, self._log, self.env = command, probe, log, os.environ | env
+        self.command = command
+        self.env = os.environ | env
+        self._probe = probe
+        self._log = log
         self.killed_at = 0.0
         self.start()
 
     def start(self) -> None:
         with self._log.open("a") as log:
-            self.child = subprocess.Popen(self._command, env=self.env, stdout=log, stderr=log)
+            self.child = subprocess.Popen(self.command, env=self.env, stdout=log, stderr=log)
 
     def wait_until_ready(self) -> None:
         deadline = time.monotonic() + 90
@@ -40,7 +45,7 @@ class Process:
                 if http.get(self._probe).is_success:
                     return
             time.sleep(0.1)
-        sys.exit(f"{' '.join(self._command)} did not start:\n{self._log.read_text()}")
+        sys.exit(f"{' '.join(self.command)} did not start:\n{self._log.read_text()}")
 
     def kill(self) -> None:
         self.killed_at = time.monotonic()
@@ -58,6 +63,7 @@ class Stack:
         cleanup.callback(self.provider.shutdown)
         ports = [next(self._ports) for _ in range(2)]
         self.gateways = [f"127.0.0.1:{next(self._ports)}" for _ in range(3)]
+        self.apis = [f"127.0.0.1:{next(self._ports)}" for _ in range(3)]
         self.nodes = list(self._nodes(binary, policy, [f"http://127.0.0.1:{it}" for it in ports]))
         self.database_file = self._directory / "payments.db"
         database = database or f"sqlite+aiosqlite:///{self.database_file}"
@@ -111,7 +117,7 @@ class Stack:
         addresses = {n: f"127.0.0.1:{next(self._ports)}" for n in (1, 2, 3)}
         peers = ",".join(f'{{id={n}, addr="{it}", region="r{n}"}}' for n, it in addresses.items())
         for n, address in addresses.items():
-            api = f"127.0.0.1:{next(self._ports)}"
+            api = self.apis[n - 1]
             (config := self._directory / f"{n}.toml").write_text(f"""
                 cluster = {{ name = "shop", shards = 3, secret_file = "secret", peers = [{peers}] }}
                 node = {{ id = {n}, data_dir = "data-{n}", peer_listen = "{address}" }}

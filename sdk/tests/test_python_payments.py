@@ -70,7 +70,7 @@ def test_the_example_survives_its_crashes() -> None:
     demo = [sys.executable, EXAMPLE / "demo.py", os.environ["ONCEGATE_BINARY"]]
     output = subprocess.check_output(demo, text=True)
     counts = re.findall(r"Charges: (\d+). Rows: (\d+). Refunds: (\d+)", output)
-    assert counts == [("1", "1", "0"), ("1", "1", "0"), ("1", "0", "1")]
+    assert counts == [("1", "1", "0")] * 3 + [("1", "0", "1")]
 
 
 def test_the_example_finishes_without_its_clients() -> None:
@@ -79,10 +79,11 @@ def test_the_example_finishes_without_its_clients() -> None:
     assert (output.count("outcome-pending"), output.count("Charges: 1. Rows: 1.")) == (2, 4)
 
 
-def test_the_guide_shows_code_that_runs() -> None:
-    sources = [EXAMPLE / "app.py", *HERE.glob("test_python_*.py"), HERE / "django_shop.py"]
+@pytest.mark.parametrize("guide", ["resume.md", "checkouts.md"])
+def test_the_guide_shows_code_that_runs(guide: str) -> None:
+    sources = [EXAMPLE / "app.py", *HERE.glob("test_python_*.py"), *HERE.glob("django_*.py")]
     code = " ".join(word for it in sources for word in it.read_text().split())
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/resume.md").read_text(), re.S)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides" / guide).read_text(), re.S)
     parts = [" ".join(part.split()) for it in blocks for part in it.split("\n\n")]
     assert parts and [it for it in parts if it not in code] == []
 
@@ -100,15 +101,17 @@ def test_a_second_key_cannot_pay_a_reserved_order(shop: TestClient, provider: An
 def test_a_decline_or_a_refund_frees_the_order_once(shop: TestClient, provider: Any) -> None:
     assert pay(shop, "rival", reference="rival", seat="1A") == (201, "complete")
     for _ in range(2):  # A resend must not free the reservation of the later try.
-        assert pay(shop, "declined", card=DECLINED) == (402, "complete")
-        assert pay(shop, "invalid", card="unknown") == (402, "complete")
-        assert pay(shop, "refunded", seat="1A") == (409, "complete; effects")
+        assert pay(shop, "declined", card=DECLINED) == (402, "complete; start-over")
+        assert pay(shop, "same", card=DECLINED) == (402, "complete; start-over")
+        assert pay(shop, "stolen", intent="pi_1") == (402, "complete; start-over")
+        assert pay(shop, "invalid", card="unknown") == (402, "complete; start-over")
+        assert pay(shop, "refunded", seat="1A") == (409, "complete; start-over")
         assert [pay(shop, "paid")[0], pay(shop, uuid.uuid4().hex)[0]] == [201, 409]
     assert (provider.charges["order"], provider.refunds) == (2, {"order": 1})
 
 
-def charge(key: str, card: str = "pm_card_visa") -> stripe.PaymentIntent:
-    details = {"amount": 1200, "currency": "eur", "metadata": {"order": "7"}}
+def charge(key: str, card: str = "pm_card_visa", order: str = "7") -> stripe.PaymentIntent:
+    details = {"amount": 1200, "currency": "eur", "metadata": {"order": order}}
     return stripe.PaymentIntent.create(**details, payment_method=card, idempotency_key=key)
 
 
@@ -129,7 +132,9 @@ def test_a_card_error_keeps_its_fields(journal: Journal, provider: Any, url: str
     for source in (None, HEADER, HEADER):
         with pytest.raises(stripe.CardError) as raised:
             journal.begin(source).call(
-                "charge", partial(charge, card=DECLINED), final_on=stripe.CardError
+                "charge",
+                partial(charge, card=DECLINED, order=uuid.uuid4().hex),
+                final_on=stripe.CardError,
             )
         error = raised.value
         assert (error.code, error.error.decline_code) == ("card_declined", "generic_decline")

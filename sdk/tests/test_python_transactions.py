@@ -60,6 +60,15 @@ def test_no_call_of_a_journaled_request_runs_unrecorded(journal: Journal) -> Non
     assert response.text == journal.inspect(HEADER).steps["charge"].provider_key
 
 
+def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) -> None:
+    def checkout(_: object) -> None:
+        background(attempt.call, "charge", pytest.fail, payload=1).result()
+
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError, match="copy_context"):
+        attempt.transaction("checkout", checkout, with_calls=True)
+
+
 def test_a_session_is_flushed_before_a_call_and_cannot_commit(url: str) -> None:
     query(url, "ALTER TABLE payments ADD CHECK (id > 0)")
     engine = create_engine(url.replace(":", "+psycopg:", 1))

@@ -22,7 +22,7 @@ RESPONSES = {
     PAID: [(200, [], "paid")],
     DECLINED: [(402, [], "no funds")],
     LIMITED: [(429, [], ""), (200, [], "paid")],
-    CRASHED: ["fail"],
+    CRASHED: ["fail", (503, [], ""), (200, [], "paid")],
 }
 CALLS = {amount: len(responses) for amount, responses in RESPONSES.items()}
 
@@ -30,11 +30,15 @@ CALLS = {amount: len(responses) for amount, responses in RESPONSES.items()}
 class Provider(Server):
     def __init__(self):
         self.calls = Counter()
+        self.keys = set()
+        self.before_response = lambda: None
         super().__init__()
 
     def respond(self, request, body):
         amount = json.loads(body)["amount"]
         self.calls[amount] += 1
+        self.keys.add(request.headers["idempotency-key"])
+        self.before_response()
         return RESPONSES[amount][min(self.calls[amount], CALLS[amount]) - 1]
 
 
@@ -58,7 +62,7 @@ def provider():
 
 
 @pytest.fixture
-def env(cluster, provider, tmp_path):
+def env(cluster, provider, databases, tmp_path):
     port = str(next(free_ports()))
     url = f"redis://127.0.0.1:{port}"
 
@@ -71,6 +75,7 @@ def env(cluster, provider, tmp_path):
     with running("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "", cwd=tmp_path):
         wait_for(is_up)
         yield os.environ | {
+            "DATABASE_URL": databases.create("postgresql"),
             "REDIS_URL": url,
             "PROVIDER_URL": provider.url,
             "ONCEGATE_URLS": ",".join(cluster.endpoints),
@@ -95,13 +100,12 @@ def test_celery(env, provider, transfers):
     worker = "-m celery --app celery_tasks worker --concurrency 2 --without-mingle"
     with app, running(sys.executable, *worker.split(), cwd=QUEUES, env=env):
         outcomes = run(transfers)
-        assert outcomes[:6] == ["paid", "paid", "Declined", "Declined", "paid", "paid"]
-        assert sorted(outcomes[6:]) == ["IndeterminateError", "RemoteProtocolError"]
+        assert outcomes == ["paid"] * 2 + ["Declined"] * 2 + ["paid"] * 4
         assert run([transfers[0] | {"amount": DECLINED}]) == ["KeyReusedError"]
-    assert provider.calls == CALLS
+    assert (provider.calls, len(provider.keys)) == (CALLS, len(AMOUNTS))
 
 
-def test_bullmq(env, provider, transfers):
+def add_bullmq_jobs(env, transfers):
     producer = """
         const queue = new (require("bullmq").Queue)("transfers", {
             connection: { url: process.env.REDIS_URL },
@@ -110,9 +114,21 @@ def test_bullmq(env, provider, transfers):
         queue.addBulk(jobs.map((data) => ({ name: "transfer", data, opts: { attempts: 3 } })))
             .then(() => queue.close());
     """
-    store = redis.Redis.from_url(env["REDIS_URL"], decode_responses=True)
     command = ["node", "--input-type=commonjs", "--eval", producer, json.dumps(transfers)]
     subprocess.run(command, cwd=APP, env=env, check=True, timeout=TIMEOUT)
+
+
+def test_bullmq_drains_on_sigterm(env, provider, key):
+    add_bullmq_jobs(env, [{"id": key, "amount": PAID}])
+    with running("node", "bullmq-worker.js", cwd=APP, env=env) as worker:
+        provider.before_response = worker.terminate
+        assert worker.wait(TIMEOUT) == 0
+    assert redis.Redis.from_url(env["REDIS_URL"]).zcard("bull:transfers:completed") == 1
+
+
+def test_bullmq(env, provider, transfers):
+    add_bullmq_jobs(env, transfers)
+    store = redis.Redis.from_url(env["REDIS_URL"], decode_responses=True)
 
     def finished(state):
         return sorted(map(int, store.zrange(f"bull:transfers:{state}", 0, -1)))
@@ -121,10 +137,10 @@ def test_bullmq(env, provider, transfers):
         wait_for(lambda: len(finished("completed") + finished("failed")) == len(transfers))
     assert worker.returncode == 0
     results = [store.hget(f"bull:transfers:{n}", "returnvalue") for n in finished("completed")]
-    assert (finished("completed"), results) == ([1, 2, 5, 6], ['"paid"'] * 4)
+    assert (finished("completed"), results) == ([1, 2, 5, 6, 7, 8], ['"paid"'] * 6)
     reasons = [store.hget(f"bull:transfers:{n}", "failedReason") for n in finished("failed")]
-    assert [it.split(":")[0] for it in reasons] == ["no funds"] * 2 + ["outcome-indeterminate"] * 2
-    assert provider.calls == CALLS
+    assert [it.split(":")[0] for it in reasons] == ["no funds"] * 2
+    assert (provider.calls, len(provider.keys)) == (CALLS, len(AMOUNTS))
 
 
 def test_batch_consumer(env, provider, transfers):
@@ -137,9 +153,33 @@ def test_batch_consumer(env, provider, transfers):
         return sorted(fields["body"] for _, fields in store.xrange("transfers:dead"))
 
     with running(sys.executable, "batch_consumer.py", cwd=QUEUES, env=env):
-        wait_for(lambda: len(dead()) >= 5 and not store.xpending("transfers", "workers")["pending"])
-    assert dead() == sorted([*map(json.dumps, transfers[6:]), *invalid])
-    assert provider.calls == CALLS
+        wait_for(lambda: len(dead()) >= 3 and not store.xpending("transfers", "workers")["pending"])
+    assert dead() == sorted(invalid)
+    assert (provider.calls, len(provider.keys)) == (CALLS, len(AMOUNTS))
+
+
+def test_batch_consumer_drains_on_sigterm(env, provider, key):
+    store = redis.Redis.from_url(env["REDIS_URL"])
+    for number in range(15):
+        store.xadd("transfers", {"body": json.dumps({"id": f"{key}-{number}", "amount": PAID})})
+
+    with running(sys.executable, "batch_consumer.py", cwd=QUEUES, env=env) as consumer:
+        provider.before_response = consumer.terminate
+        assert consumer.wait(TIMEOUT) == 0
+    assert (provider.calls[PAID], store.xpending("transfers", "workers")["pending"]) == (10, 0)
+    assert not store.xlen("transfers:dead")
+
+
+def test_a_worker_cannot_succeed_past_its_open_journal(cluster, journal, key):
+    def interrupted(grant):
+        journal.begin(grant).call("transfer", int)
+
+    with oncegate.Client(cluster.endpoints, "dev") as client:
+        with pytest.raises(ValueError):
+            client.run("transfers", key, 1, interrupted, journal=journal)
+        with pytest.raises(oncegate.OncegateError):
+            client.run("transfers", key, 1, lambda _: "already paid", journal=journal)
+    assert cluster.record("transfers", key)["state"] == "indeterminate"
 
 
 def test_regrouped_webhook_batches(cluster, key):

@@ -2,22 +2,34 @@
 
 import json
 import os
+import signal
 import socket
+import threading
 from contextlib import suppress
+from functools import partial
 from typing import Any, Literal
 
 import oncegate
 import provider
+import psycopg
 import redis
+from oncegate.journal import Journal
 
 Action = Literal["acknowledge", "redeliver", "dead-letter"]
 
 STREAM, GROUP = "transfers", "workers"
-# Items that have not started when the process is killed become indeterminate.
+# A batch should fit into the time that your platform allows after SIGTERM.
 BATCH_SIZE = 10
 REDELIVERY_MS = 1000
 
 client = oncegate.Client(os.environ["ONCEGATE_URLS"].split(","), os.environ["ONCEGATE_API_KEY"])
+journal = Journal(lambda: psycopg.connect(os.environ["DATABASE_URL"]))
+journal.create_tables()
+
+
+def transfer(grant: oncegate.Grant, payload: dict[str, int]) -> str:
+    attempt = journal.begin(grant)
+    return attempt.call("transfer", partial(provider.transfer, payload["amount"]))
 
 
 def process(bodies: list[str]) -> list[Action]:
@@ -28,26 +40,20 @@ def process(bodies: list[str]) -> list[Action]:
             message = json.loads(body)
             # The producer's ID survives a second publication. The queue's message ID does not.
             items[index] = message["id"], {"amount": message["amount"]}
-    results = client.run_batch(
-        "transfers",
-        items.values(),
-        lambda grant, payload: provider.transfer(payload["amount"]),
-        release_on=provider.NOT_SENT,
-        final_on=provider.Declined,
-    )
+    results = client.run_batch("transfers", items.values(), transfer, journal=journal)
     actions = dict(zip(items, map(decide, results), strict=True))
     return [actions.get(index, "dead-letter") for index in range(len(bodies))]
 
 
 def decide(result: object) -> Action:
-    finished = (provider.Declined, oncegate.FinalError, oncegate.NotReplayableError)
+    finished = (oncegate.FinalError, oncegate.NotReplayableError)
     if not isinstance(result, Exception) or isinstance(result, finished):
         return "acknowledge"
     if isinstance(result, oncegate.KeyReusedError | oncegate.IndeterminateError | TypeError):
         return "dead-letter"
     if isinstance(result, oncegate.OncegateError) and result.problem.get("status") == 400:
         return "dead-letter"
-    # This is always safe: if the work may have run, the next delivery is indeterminate.
+    # This is always safe, because the next delivery continues the journal.
     return "redeliver"
 
 
@@ -56,7 +62,11 @@ def main() -> None:
     consumer = f"{socket.gethostname()}-{os.getpid()}"
     with suppress(redis.ResponseError):  # The group exists.
         queue.xgroup_create(STREAM, GROUP, id="0", mkstream=True)
-    while True:
+
+    # The batch that is running finishes and is acknowledged before the process exits.
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    while not stopping.is_set():
         entries = queue.xautoclaim(STREAM, GROUP, consumer, REDELIVERY_MS, count=BATCH_SIZE)[1]
         if not entries:
             new = queue.xreadgroup(GROUP, consumer, {STREAM: ">"}, BATCH_SIZE, REDELIVERY_MS)

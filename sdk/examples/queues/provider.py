@@ -3,24 +3,18 @@
 import os
 
 import httpx
+import oncegate
 
 
-class Declined(Exception):
+class Declined(oncegate.FinalError):
     """The provider rejected the transfer for good."""
 
 
-class RateLimited(Exception):
-    """The provider did not look at the transfer."""
-
-
-# Unlike a timeout or a reset connection, these prove that no money moved.
-NOT_SENT = (httpx.ConnectError, RateLimited)
-
-
-def transfer(amount: int) -> str:
-    response = httpx.post(os.environ["PROVIDER_URL"], json={"amount": amount}, timeout=50)
+def transfer(amount: int, key: str) -> str:
+    """The provider deduplicates by the key, so the call can be repeated after any other error."""
+    url = os.environ["PROVIDER_URL"]
+    headers = {"Idempotency-Key": key}
+    response = httpx.post(url, json={"amount": amount}, headers=headers, timeout=20)
     if response.status_code == 402:
         raise Declined(response.text)
-    if response.status_code == 429:
-        raise RateLimited
     return response.raise_for_status().text

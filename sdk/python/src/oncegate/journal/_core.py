@@ -20,7 +20,7 @@ from ._nested import Enclosure, NestedCalls
 from ._pools import Pool
 from ._report import Report
 from ._resume import adopt, may_be_lost, resume
-from ._scope import Scope, scope_of, warn
+from ._scope import Scope, ambient, scope_of, warn
 from ._sessions import REMEDY
 from ._step import Options, Work
 from ._store import Store
@@ -70,6 +70,8 @@ class Core:
     ) -> Any:
         outer = scope_of(self)
         enclosure = outer.enclosure if outer else None
+        if options.payload is not None and ambient.get() is None:
+            self._require_no_enclosure(name)
         scope = Scope(self, name, self.report.warnings)
         async with enclosure.calling(name) if enclosure else nullcontext():
             may_nest = enclosure is not None and kind != "transaction"
@@ -236,6 +238,14 @@ class Core:
         finally:
             self._active_at = time.monotonic()
             self._running.discard(name)
+
+    def _require_no_enclosure(self, name: str) -> None:
+        """A thread without the request's context could make a nested call pass for another."""
+        running = [self._reached.get(step) for step in self._running.copy()]
+        if any(isinstance(work, TransactionWithCalls) for work in running):
+            remedy = "start its thread with contextvars.copy_context().run"
+            with self._failing():
+                raise JournalError(f"step {name!r} cannot see its transaction; {remedy}")
 
     def _forget_rollback(self, name: str) -> None:
         """Let a transaction run again. Its calls keep their outcomes, which they replay."""
