@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Measures a three-step payment with oncegate and with Restate, and prints a Markdown table.
+# Measures a payment with oncegate's required journal, as three steps and as one transaction, and
+# with Restate. It prints a Markdown table.
 # It needs Node.js 22 or later and Debian's PostgreSQL. bench/payments/README.md describes the method.
 #
 # usage: scripts/payments.sh BINARY [--nodes 1] [OPTION...]     (see --help)

@@ -15,7 +15,9 @@ from . import clusters
 from .database import Database
 from .processes import Group, connect, fetch
 
-SYSTEMS = ["oncegate", "restate", "oncegate-early", "restate-tuned"]
+SYSTEMS = ["oncegate", "restate", "oncegate-single", "oncegate-early", "restate-tuned"]
+# The steps that each application records in PostgreSQL for a payment.
+APPLICATIONS = {"oncegate": 3, "oncegate-single": 2, "restate": 0}
 WARM_UP_CLIENTS = 64
 # For each number of clients and each system, the latencies of every run in milliseconds.
 Results = dict[tuple[int, str], list[list[float]]]
@@ -26,12 +28,14 @@ class Benchmark:
 
     def __init__(self, group: Group, options: argparse.Namespace) -> None:
         self._options, self._database = options, Database(group, options.nodes)
-        self._ports = {it: free_port() for it in ("provider", "oncegate", "restate")}
+        self._ports = {name: free_port() for name in ("provider", *APPLICATIONS)}
         self._warm: set[str] = set()
         for name, port in self._ports.items():
+            program, _, form = name.partition("-")
             group.spawn(
                 "node",
-                f"{options.programs}/{name}.mjs",
+                f"{options.programs}/{program}.mjs",
+                form,
                 PORT=str(port),
                 DATABASE_URL=self._database.url,
                 PROVIDER_URL=f"http://127.0.0.1:{self._ports['provider']}",
@@ -42,25 +46,29 @@ class Benchmark:
 
     def run(self, system: str) -> list[list[float]]:
         """Return the latencies for each number of clients."""
-        options, (product, _, variant) = self._options, system.partition("-")
-        warm_up = options.warm_up * (1 if product in self._warm else 7)
-        self._warm.add(product)
+        options = self._options
+        product = system.partition("-")[0]
+        # The other systems differ only in their cluster's settings.
+        app = system if system in APPLICATIONS else product
+        warm_up = options.warm_up * (1 if app in self._warm else 7)
+        self._warm.add(app)
         phases = [(WARM_UP_CLIENTS, warm_up)]
         phases += [(it, options.seconds) for it in options.clients]
         start = clusters.oncegate if product == "oncegate" else clusters.restate
         with Group() as group:
             binary = getattr(options, product).resolve()
-            ports = start(group, binary, options.nodes, self._ports[product], bool(variant))
+            ports = start(group, binary, options.nodes, self._ports[app], system != app)
             plan = json.dumps({"ports": ports, "phases": phases})
             command = ["node", f"{options.programs}/load.mjs", plan]
             limit = 60 + sum(seconds for _, seconds in phases)
             outcome = json.loads(subprocess.check_output(command, timeout=limit))
-        self._check(product, sorted(outcome["paid"]))
+        self._check(app, sorted(outcome["paid"]))
         return list(outcome["latencies"][1:])
 
-    def _check(self, product: str, paid: list[list[str]]) -> None:
+    def _check(self, app: str, paid: list[list[str]]) -> None:
         """Compare the effects with the clients' receipts, and then remove them."""
-        query, steps = self._database.query, 3 * len(paid) if product == "oncegate" else 0
+        query = self._database.query
+        steps = APPLICATIONS[app] * len(paid)
         calls = json.loads(fetch(self._ports["provider"], "/"))
         reservations, payments = query("TABLE reservations"), query("TABLE payments")
         for name, found, expected in (
@@ -70,12 +78,12 @@ class Benchmark:
             ("steps", query("SELECT count(result) FROM oncegate_steps"), [[str(steps)]]),
         ):
             if sorted(found) != expected:
-                sys.exit(f"{product}: the {name} do not match the {len(paid)} receipts")
+                sys.exit(f"{app}: the {name} do not match the {len(paid)} receipts")
         rewrites = sum(int(it[-1]) - 1 for it in reservations + payments)
-        if rewrites and product == "oncegate":
-            sys.exit("oncegate: a transaction step has committed twice")
+        if rewrites and steps:
+            sys.exit(f"{app}: a transaction step has committed twice")
         if repeats := rewrites + len(calls) - len(paid):
-            print(f"{product}: {repeats} steps ran again, without a second effect", file=sys.stderr)
+            print(f"{app}: {repeats} steps ran again, without a second effect", file=sys.stderr)
         query("TRUNCATE reservations, payments, oncegate_journals, oncegate_steps")
 
 

@@ -23,6 +23,7 @@ use = ["gateway"]
 match = "POST /payments/pay"
 money = true
 on_unknown = "resume"
+journal = "required"
 resume_for = "24h"
 """
 RESTATE_PARTITIONS = 24  # Its default.
