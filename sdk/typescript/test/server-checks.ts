@@ -10,7 +10,7 @@ import { after, beforeEach, test } from "node:test";
 import * as nest from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import express from "express";
-import { Client } from "oncegate";
+import { Client, type Grant } from "oncegate";
 import { idempotency } from "oncegate/express";
 import { currentAttempt, Journal, withJournal } from "oncegate/journal";
 import { InMemoryClient } from "oncegate/testing";
@@ -158,6 +158,49 @@ test("an existing checkout saves one order after its provider's 504", async (con
     assert.equal((await send(origin, `${PREFIX}/payments`, headers)).marker, `${word}; ${pin}`);
   }
   assert.deepEqual((await pool.query("TABLE orders")).rows, [{ basket: "7", charge: keys[0] }]);
+});
+
+test("the middleware declares a required journal only for its routes", async (context) => {
+  const client = new Client(endpoint, { apiKey: "dev" });
+  const serve = (routes: string[]): Promise<string> => {
+    const app = express().use(idempotency(client, { caller: () => "alice", journal, routes }));
+    app.post("/transfers", async (req, res) => {
+      if (req.get("x-plan") === "reject") return res.sendStatus(409);
+      await journal.begin(res);
+      const paid = await charge();
+      return req.get("x-plan") === "fail" ? res.sendStatus(500) : res.send(paid);
+    });
+    return listen(context, http.createServer(app));
+  };
+  const listed = await serve(["POST /transfers"]);
+  const unlisted = await serve(["POST /payments"]);
+  const transfer = async (origin: string, key: string, plan = ""): Promise<number | undefined> =>
+    (await send(origin, "/transfers", { "idempotency-key": key, "x-plan": plan })).status;
+
+  const key = randomUUID();
+  assert.deepEqual([await transfer(unlisted, key), charges], [503, 0]);
+  assert.equal(await transfer(listed, randomUUID(), "reject"), 409);
+  assert.notEqual(await transfer(listed, key, "fail"), 200);
+  await transfer(listed, key, "reject");
+  assert.deepEqual([await transfer(listed, key), charges], [200, 1]);
+});
+
+test("a batch resumes its jobs, and replays while the database is down", async () => {
+  const client = new Client(endpoint, { apiKey: "dev" });
+  const items = [1, 2].map((payload) => ({ key: randomUUID(), payload }));
+  const run = async (journal: Journal, hasBug = false): Promise<string[]> => {
+    const work = async (grant: Grant): Promise<void> => {
+      await journal.begin(grant);
+      await charge();
+      assert.ok(!hasBug);
+    };
+    return (await client.runBatch("transfers", items, work, { journal })).map((job) => job.status);
+  };
+
+  const down = new Journal({ connect: () => Promise.reject(new Error("down")) });
+  assert.deepEqual(await run(journal, true), ["rejected", "rejected"]);
+  for (const next of [journal, down]) assert.deepEqual(await run(next), ["fulfilled", "fulfilled"]);
+  assert.equal(charges, 2);
 });
 
 test("routes match as in the shared vectors", async (context) => {
