@@ -43,6 +43,19 @@ def execute(connection: Any, text: str) -> list[tuple[Any, ...]]:
     return rows
 
 
+def _postgres_programs() -> Path:
+    return max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
+
+
+def _free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
+def _with_port(url: str, port: int) -> str:
+    return url.replace(f":{urlsplit(url).port}/", f":{port}/")
+
+
 class Servers(ExitStack):
     """Starts each server when its first database is created."""
 
@@ -61,20 +74,51 @@ class Servers(ExitStack):
         query(self._urls[kind], f"CREATE DATABASE {name}")
         return f"{self._urls[kind].rpartition('/')[0]}/{name}"
 
-    def _start(self, kind: str) -> str:
+    def pooler(self, url: str) -> str:
+        """Start PgBouncer in transaction mode before a PostgreSQL database, and return its URL."""
+        directory, options = self._workspace()
+        port = _free_port()
+        (directory / "pgbouncer.ini").write_text(
+            f"[databases]\n{urlsplit(url).path[1:]} = host=127.0.0.1 port={urlsplit(url).port}"
+            f" user=test\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
+            "unix_socket_dir =\nauth_type = any\npool_mode = transaction\n"
+            "server_round_robin = 1\nignore_startup_parameters = extra_float_digits\n"
+        )
+        return self._run("/usr/sbin/pgbouncer pgbouncer.ini", options, _with_port(url, port))
+
+    def standby(self, url: str) -> str:
+        """Start a standby of a PostgreSQL server that receives no later commit.
+
+        Return the URL of the database on it. `SELECT pg_promote()` there is a failover.
+        """
+        directory, options = self._workspace()
+        backup = f"{_postgres_programs()}/pg_basebackup -D data -d {url} -c fast --no-sync"
+        subprocess.run(backup.split(), check=True, **options)
+        subprocess.run(["touch", directory / "data/standby.signal"], check=True, **options)
+        port = _free_port()
+        return self._run(f"{self._postgres()} --port={port}", options, _with_port(url, port))
+
+    def _workspace(self) -> tuple[Path, dict[str, Any]]:
+        """A new directory, and the options for a process that works in it."""
         directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
         log = self.enter_context((directory / "log").open("w"))
         options: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log}
         if os.geteuid() == 0:  # The servers refuse to run as root.
             options["user"] = "nobody"
             shutil.chown(directory, "nobody")
+        return directory, options
+
+    def _postgres(self) -> str:
+        command = f"{_postgres_programs()}/postgres -D data -h 127.0.0.1 -N 200"
+        command += f" --fsync={self._is_durable} --unix_socket_directories="
+        return command if self._is_durable else f"{command} --autovacuum=off --shared_buffers=16MB"
+
+    def _start(self, kind: str) -> str:
+        directory, options = self._workspace()
         if kind == "postgresql":
-            programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
-            setup = f"{programs}/initdb -D data -U test -A trust -E UTF8 --no-locale --no-sync"
-            subprocess.run(setup.split(), check=True, **options)
-            command = f"{programs}/postgres -D data -h 127.0.0.1 -N 200 --fsync={self._is_durable}"
-            command += " --unix_socket_directories="
-            command += "" if self._is_durable else " --autovacuum=off --shared_buffers=16MB"
+            setup = "-D data -U test -A trust -E UTF8 --no-locale --no-sync"
+            subprocess.run([_postgres_programs() / "initdb", *setup.split()], check=True, **options)
+            command = self._postgres()
         elif kind == "mysql":
             options.pop("user", None)  # The tools may be in a directory that only root can read.
             command = f"{os.environ['ONCEGATE_TOOLS']}/mysql/bin/mysqld --no-defaults --user=root"
@@ -90,20 +134,24 @@ class Servers(ExitStack):
             command = f"/usr/sbin/mariadbd --no-defaults --datadir={directory} --socket=socket"
             command += " --bind-address=127.0.0.1 --skip-grant-tables --innodb-log-file-size=8M"
             command += f" --skip-name-resolve --innodb-flush-log-at-trx-commit={self._is_durable:d}"
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
-        server = subprocess.Popen([*command.split(), f"--port={port}"], **options)
+        port = _free_port()
+        address = f"test@127.0.0.1:{port}"
+        url = f"postgresql://{address}/postgres" if kind == "postgresql" else f"mysql://{address}/"
+        return self._run(f"{command} --port={port}", options, url)
+
+    def _run(self, command: str, options: dict[str, Any], url: str) -> str:
+        """Start a server, and return `url` once it accepts connections."""
+        server = subprocess.Popen(command.split(), **options)
         self.callback(server.wait)
-        is_mysql, address = kind != "postgresql", f"test@127.0.0.1:{port}"
-        self.callback(server.send_signal, signal.SIGKILL if is_mysql else signal.SIGQUIT)
-        url = f"mysql://{address}/" if is_mysql else f"postgresql://{address}/postgres"
+        has_children = command.split()[0].endswith("postgres")
+        self.callback(server.send_signal, signal.SIGQUIT if has_children else signal.SIGKILL)
         deadline = time.monotonic() + 90
         while server.poll() is None and time.monotonic() < deadline:
             with suppress(psycopg.OperationalError, pymysql.OperationalError):
                 connect(url).close()
                 return url
             time.sleep(0.1)
-        raise RuntimeError((directory / "log").read_text())
+        raise RuntimeError((options["cwd"] / "log").read_text())
 
 
 class Relay:

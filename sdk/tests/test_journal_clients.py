@@ -69,9 +69,10 @@ def pay(app, entry, payment, headers=None, **run):
 )
 def test_statements_are_those_of_the_contract(source):
     contract = (HERE / "../../docs/reference/journal.md").read_text()
-    statements = re.findall(r"```sql\n(?:-- \w+\n)?(.*?)```", contract, re.DOTALL)
-    literals = [it.split() for it in re.split('`|"""', (HERE.parent / source).read_text())]
-    assert statements and [it for it in statements if it.split() not in literals] == []
+    blocks = re.findall(r"```sql\n(?:-- \w+\n)?(.*?)```", contract, re.DOTALL)
+    statements = [" ".join(text.split()) for block in blocks for text in block.split(";")]
+    code = " ".join((HERE.parent / source).read_text().split())
+    assert statements and [text for text in statements if text not in code] == []
 
 
 # With the Async header, the Java application runs its handler in an asynchronous dispatch.

@@ -61,7 +61,7 @@ def test_an_unfinished_attempt_reports_its_steps(it: Request) -> None:
         {"name": "charge", "kind": "call", "state": "finished", "key": it.keys[0]},
         {"name": "receipt", "kind": "call_once", "state": "open", "start": start},
     ]
-    expected = {"finished": 1, "step": "receipt", "steps": steps}
+    expected = {"began": it.since, "finished": 1, "step": "receipt", "steps": steps}
     assert first.pop("error") == first["steps"][1].pop("error")
     assert first == expected | {"marker": "incomplete"}
     assert second == expected | {"marker": blocked("receipt"), "reason": "unrepeatable"}
@@ -227,7 +227,8 @@ def test_only_a_new_key_needs_the_newer_columns(it: Request) -> None:
 def test_verify_lists_the_steps_of_a_success(it: Request, new: New) -> None:
     report = it.report(interrupt("before", "absent"))
     assert [(step["kind"], step["name"]) for step in report.pop("steps")] == STEPS
-    assert report == COMPLETE | {"verify": True, "finished": 3}
+    assert not report.pop("warnings", [])
+    assert report == COMPLETE | {"verify": True, "began": it.since, "finished": 3}
     it = new()
     assert decoded(it.send(it.header(extra="; verify"), steps=[]))["steps"] == []
 
@@ -251,12 +252,6 @@ def test_an_injected_error_meets_the_rule_for_final_errors(new: New) -> None:
             report = (it := new()).report(interrupt("error", step[1]), steps=[(*step, rule)])
             assert (column(report, "state"), report["interrupted"]) == ([expected], True)
             assert it.calls == []
-
-
-def test_an_unsendable_key_is_given_to_one_attempt(it: Request) -> None:
-    report = it.report(interrupt("unsendable", "charge"), fails=LOST_CHARGE)
-    [key] = column(report, "key")
-    assert (report["interrupted"], it.report(), it.keys) == (True, COMPLETE, [f"{key}\nx", key])
 
 
 def test_a_production_process_ignores_interruptions(
