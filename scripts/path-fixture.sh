@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Writes a data directory and a backup with records under many spellings of their paths, which release 0.4.0 kept apart.
-# tests/product/spellings/upgrade.rs opens them.
+# Writes a data directory and a backup with records under many spellings of their paths. Release 0.4.0 kept them apart,
+# and release 0.5.0 gave some to a catch-all. The tests in tests/product/spellings open them.
 #
 # usage: scripts/path-fixture.sh oncegate-0.4.0 tests/fixtures/b39db48f-paths.tar.zst
+#        scripts/path-fixture.sh oncegate-0.5.0 tests/fixtures/f5ff9293-paths.tar.zst
 # Requires curl, jq, zstd and libfaketime.
 set -euo pipefail
 
@@ -30,6 +31,9 @@ operation = [
     { match = "POST /shared/{id}", scope = "account" },
     { match = "POST /isolated", isolate = "credential" },
     { match = "POST /checkouts/{id}", on_unknown = "resume" },
+    { match = "POST /v1/pay/{id}" },
+    { match = "POST /v1/isolated", isolate = "credential" },
+    { match = "POST /v1/{*rest}" },
 ]
 admin = [{ name = "ops", role = "operator", token_sha256 = "$(digest ops)" }]
 [[tenant]]
@@ -54,8 +58,11 @@ until post ops "http://$api/v1/admin/cluster" | jq -e '.feature_version | .activ
 
 # Each path is also its request's key.
 for path in /payments/a@b /payments/a%40b /%70ayments/a@b /payments/a@b/ //PAYMENTS/%61@b /shared/a%40b /shared/a@b/ /isolated/ \
-    /users/jos%c3%a9 /users/jos%C3%A9/ /users/%6Aos%C3%a9; do
+    /users/jos%c3%a9 /users/jos%C3%A9/ /users/%6Aos%C3%a9 /v1/{pay/a,pay/a/,PAY/a,/pay/a,isolated/,carts}; do
     post 'secret of a' "http://$gateway$path" -H "Idempotency-Key: $path" -d '{}' >/dev/null
+done
+for path in /v1/{carts,pay/a,isolated}; do
+    post 'secret of a' "http://$gateway$path" -H "Idempotency-Key: everywhere" -d '{}' >/dev/null
 done
 abandon resumed /checkouts/a%40b
 abandon released /payments/a%40b

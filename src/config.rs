@@ -50,7 +50,9 @@ pub(crate) use process::address::{is_loopback, parse_peer_address};
 pub use process::address::{parse_upstream, unreachable_addr};
 pub(crate) use process::options::ProcessOptions;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
-pub(crate) use route::{PathParameter, is_target, normalize_path, parse_unlisted, spelling};
+pub(crate) use route::{
+    PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, spelling,
+};
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;
 pub(crate) use route_match::sub_account_of;

@@ -64,6 +64,7 @@ use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
 use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
+use crate::service::next::Forecast;
 use crate::service::policy::retry::Next;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
@@ -106,6 +107,7 @@ struct Shared {
     terms: TermsPage,
     latencies: LatencyTrackers,
     traffic: Traffic,
+    forecast: Forecast,
 }
 
 impl<B> Gateway<B> {
@@ -171,6 +173,7 @@ impl<B> Gateway<B> {
         shadow::register_metrics(&policy);
         let terms = TermsPage::new(Some((&settings).into()));
         let shared = Shared {
+            forecast: Forecast::new(&backend, &policy),
             backend,
             policy,
             tenants,

@@ -2,6 +2,8 @@
 
 mod backup;
 mod credential_key;
+mod drain;
+mod event_streams;
 pub(crate) mod lifecycle;
 pub(crate) mod open_files;
 mod public_health;

@@ -179,6 +179,13 @@ impl Tenants {
         self.identify_with(head, callers, |key| self.api_key(key), now, digest_key).await
     }
 
+    /// Makes the next [`Self::identify`] of this request bypass the cache of forward auth.
+    pub(crate) fn forget_approval(&self, head: &Parts) {
+        if let Some(forwarder) = &self.shared.forwarder {
+            forwarder.forget(head);
+        }
+    }
+
     /// Like [`Self::identify`], as if the request's API key belonged to `owner`, or were unknown.
     pub(crate) async fn identify_as(
         &self,

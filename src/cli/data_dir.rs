@@ -37,6 +37,7 @@ pub(super) struct DataDir {
 impl DataDir {
     /// Creates the directory if necessary, and waits until no other process uses it.
     pub(super) fn open(root: &Path) -> Result<Self, CliError> {
+        refuse_unexpanded(root)?;
         let root = std::path::absolute(root).map_err(failed(root))?;
         fs::create_dir_all(&root).map_err(failed(&root))?;
         let dir = Self { lock: File::open(&root).map_err(failed(&root))?, root };
@@ -117,6 +118,18 @@ impl DataDir {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         self.write(API_ADDRESS, &address.to_string())
+    }
+}
+
+/// Refuses to create a directory whose path was meant for a shell to expand, as `~/oncegate` in an
+/// environment file is. It would be an empty store, and probably not on the intended disk.
+pub(super) fn refuse_unexpanded(path: &Path) -> Result<(), CliError> {
+    let is_unexpanded = |folder: &Path| {
+        folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with(['~', '$']))
+    };
+    match path.ancestors().any(|folder| is_unexpanded(folder) && !folder.exists()) {
+        true => Err(failed(path)("only a shell expands \"~\" and \"$\"; write the full path")),
+        false => Ok(()),
     }
 }
 

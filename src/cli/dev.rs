@@ -152,6 +152,7 @@ async fn serve(
     let folder = args.policy.as_deref().map(folder).unwrap_or_default();
     let apis: Vec<SocketAddr> =
         nodes.iter().filter_map(|ports| ports.api.local_addr().ok()).collect();
+    super::data_dir::refuse_unexpanded(&args.data_dir)?;
     let plans = plans(&args.data_dir, nodes, &first)?;
     let mut shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), limits);
     shared.encryption = encryption(&args.data_dir, stores_requests)?;

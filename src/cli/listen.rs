@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use cluster::Address;
+use socket2::{Domain, Socket, Type};
 
 use super::{CliError, bind};
 use crate::config::ProcessOptions;
@@ -36,6 +37,16 @@ pub(super) fn bind_table(
         #[expect(clippy::disallowed_methods, reason = "polls DNS")]
         std::thread::sleep(RESOLVE_INTERVAL);
     }
+}
+
+/// Binds an IPv6 wildcard address so that it also accepts IPv4. Fails on a host without IPv6.
+pub(super) fn bind_both_families(any: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    socket.set_only_v6(false)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&any.into())?;
+    socket.listen(128)?;
+    Ok(socket.into())
 }
 
 /// Parses a `HOST:PORT` flag, and resolves it once.

@@ -21,8 +21,8 @@ use self::options::NodeArgs;
 use self::redeploy::Deployment;
 use super::listen::bind_table;
 use super::{
-    CliError, InitialPolicy, LogArgs, folder, may_form_cluster, peer_tls, print_warnings,
-    read_policy,
+    CliError, InitialPolicy, LogArgs, data_dir, folder, may_form_cluster, peer_tls, print_warnings,
+    read_policy, variable,
 };
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::body::budget::BodyMemory;
@@ -39,6 +39,9 @@ use crate::telemetry::{self, LogFormat};
 
 /// The delay before warning about a missing policy. A new cluster needs a moment to commit one.
 const POLICY_WAIT: Duration = Duration::from_secs(10);
+
+/// The process file in the default command of the container image.
+const IMAGE_CONFIG: &str = "/etc/oncegate/oncegate.toml";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -101,6 +104,7 @@ impl Setup {
                 config.display()
             )));
         };
+        data_dir::refuse_unexpanded(&node.data_dir)?;
         let peers = bind_table(&options, "node", node.peer_listen)?;
         let api = bind_table(&options, "api", process.api.listen)?;
         let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
@@ -115,7 +119,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         arm(point)?;
     }
     let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
-    let setup = match &args.config {
+    let setup = match args.config.as_ref().filter(|config| !gives_way_to_variables(config)) {
         Some(config) => Setup::from_files(config, args.policy.as_ref())?,
         None => generated::prepare(&args.node.resolve()?, args.policy)?,
     };
@@ -153,6 +157,13 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         deployment.as_ref(),
     ));
     conclude(result, idle.map(|addr| (addr, process.api.tls)))
+}
+
+/// Whether the image's default command runs without its file, but with the variables of a node.
+fn gives_way_to_variables(config: &Path) -> bool {
+    config == Path::new(IMAGE_CONFIG)
+        && matches!(config.try_exists(), Ok(false))
+        && variable("ONCEGATE_UPSTREAM").is_some()
 }
 
 /// A removal is not a failure, which a supervisor would answer with a restart. `idle` is where to

@@ -14,6 +14,7 @@ pub(crate) mod references;
 pub(super) mod resume;
 pub(super) mod scope_by;
 pub(super) mod settings;
+pub(super) mod spelling_lint;
 pub(super) mod stored;
 pub(super) mod timing;
 

@@ -1,6 +1,7 @@
 //! Route patterns and request matching.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::fmt;
 
 use http::Method;
@@ -52,12 +53,31 @@ pub enum RouteError {
     Path,
 }
 
-/// A normalized request path.
-pub(super) struct RequestPath<'a>(Vec<Cow<'a, str>>);
+/// A request's path, decoded once for comparison with any number of routes.
+pub(crate) struct RequestPath<'a> {
+    segments: Vec<Cow<'a, str>>,
+    folded: OnceCell<Vec<Cow<'a, str>>>,
+}
 
 impl<'a> RequestPath<'a> {
-    pub(super) fn new(path: &'a str) -> Self {
-        Self(normal_segments(path))
+    pub(crate) fn new(path: &'a str) -> Self {
+        Self::of_segments(normal_segments(path))
+    }
+
+    fn of_segments(segments: Vec<Cow<'a, str>>) -> Self {
+        Self { segments, folded: OnceCell::new() }
+    }
+
+    /// The segments that are not empty, fully decoded and in lowercase.
+    fn folded(&self) -> &[Cow<'a, str>] {
+        self.folded.get_or_init(|| {
+            let filled = self.segments.iter().filter(|segment| !segment.is_empty());
+            let fold = |segment: &Cow<'a, str>| match segment {
+                Cow::Borrowed(text) => spelling::folded(text),
+                Cow::Owned(text) => spelling::folded(text).into_owned().into(),
+            };
+            filled.map(fold).collect()
+        })
     }
 }
 
@@ -114,10 +134,10 @@ impl Route {
     }
 
     /// Whether a request matches this route.
-    pub(super) fn matches(&self, method: &Method, path: &RequestPath<'_>) -> bool {
+    pub(crate) fn matches(&self, method: &Method, path: &RequestPath<'_>) -> bool {
         self.method == method
-            && self.compared_with(path.0.len()).is_some_and(|segments| {
-                segments.iter().zip(&path.0).all(|(segment, text)| segment.matches(text))
+            && self.compared_with(path.segments.len()).is_some_and(|segments| {
+                segments.iter().zip(&path.segments).all(|(segment, text)| segment.matches(text))
             })
     }
 
@@ -134,10 +154,9 @@ impl Route {
         self.matches(method, &RequestPath::new(path))
     }
 
-    /// Like [`Self::is_of`], for any spelling of the path.
-    pub(crate) fn may_be_of(&self, method: &Method, path: &str) -> bool {
-        let path = RequestPath::new(path);
-        self.matches(method, &path) || (self.method == method && self.has_spelling(&path))
+    /// Like [`Self::matches`], for any spelling of the path.
+    pub(crate) fn may_be_of(&self, method: &Method, path: &RequestPath<'_>) -> bool {
+        self.matches(method, path) || (self.method == method && self.has_spelling(path))
     }
 
     /// Whether some request matches both routes.

@@ -14,7 +14,7 @@ use super::execution_slots::Refusal;
 use super::metrics::InFlight;
 use super::upstream::{Protection, Source, Upstream};
 use crate::auth::tenant::{Identity, Use};
-use crate::config::{OperationSettings, RouteMatch};
+use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
@@ -39,21 +39,34 @@ impl Gateway {
         if journal::may_be_lost(backend, matched.settings) {
             self.shared.tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
         }
+        if matched.settings.money {
+            // If the session has just switched accounts, a cached identity would give the key
+            // another record than its retry gets.
+            self.shared.tenants.forget_approval(head);
+        }
         self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
     }
 
     /// The upstream of a protected request with these upstream headers. It counts failures by
-    /// caller, so that one caller's bad requests do not affect the others.
+    /// caller and route, so that bad requests do not affect the others.
     pub(super) fn upstream_for(
         &self,
         matched: &RouteMatch<'_>,
+        head: &Parts,
         identity: &Identity,
         headers: &HeaderMap,
     ) -> Upstream {
-        let source = Source::new((&identity.tenant, &identity.credential), &matched.settings.name);
+        let caller = (&identity.tenant, &identity.credential);
+        let mut source = Source::new(caller, (&head.method, &matched.settings.name));
+        if matched.settings.route.as_ref().is_none_or(Route::has_rest) {
+            source = source.at(matched.path.as_deref().unwrap_or(head.uri.path()));
+        }
         let protection =
             matched.settings.resume.map_or(Protection::Keyed, |_| Protection::Resumable);
-        self.upstream(matched).for_request(headers).with_source(source, protection)
+        self.upstream(matched)
+            .for_request(headers)
+            .with_source(source, protection)
+            .within_lease(matched.settings.lease)
     }
 
     /// Rate limits an unprotected request that has a verified credential, so that a tenant cannot

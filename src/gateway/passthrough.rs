@@ -18,7 +18,7 @@ use super::headers::{self, Caller, STATUS, response_headers};
 use super::shadow::OutcomeReporter;
 use super::upstream::{ConnectError, Protection, Reply, SendError, Source, Upstream};
 use super::websocket::Handshake;
-use super::{metrics, request};
+use super::{loops, metrics, request};
 use crate::net::idle::IdleTimer;
 use crate::net::listener::{BodyFault, StreamTimeout};
 use crate::problem::{Code, Executed, Problem, Style};
@@ -54,6 +54,7 @@ pub(crate) async fn pass(
     let is_sized = body.size_hint().exact().is_some();
     let mut outgoing = Request::new(body);
     *outgoing.headers_mut() = headers::request_headers(&head.headers, caller);
+    loops::mark(outgoing.headers_mut(), &head);
     if !is_sized {
         // Without this header, hyper omits a GET body of unknown length.
         outgoing.headers_mut().insert(TRANSFER_ENCODING, CHUNKED);
@@ -64,8 +65,8 @@ pub(crate) async fn pass(
         Ok(handshake) => handshake,
         Err(problem) => return style.render(problem),
     };
-    let source =
-        Source::new((caller.address, head.headers.get(AUTHORIZATION)), head.method.as_str());
+    let source = Source::new((caller.address, head.headers.get(AUTHORIZATION)), &head.method)
+        .at(head.uri.path());
     let response = respond(upstream, source, outgoing).await.and_then(|reply| {
         let (mut reply, body) = reply.into_parts();
         if let Some(switched) = handshake.and_then(|handshake| handshake.finish(&mut reply)) {

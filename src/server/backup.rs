@@ -1,5 +1,6 @@
 //! Runs the continuous backup on its own thread, so that hashing and encoding delay no request.
 
+use std::time::Duration;
 use std::{io, thread};
 
 use cluster::Client;
@@ -15,8 +16,10 @@ use crate::net::shutdown::Stop;
 pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
     let Some(location) = options.backup.clone() else { return };
     let must_exist = options.backup_must_exist;
+    let delay = options.backup_delay;
     let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
-    let work = move || run(&client, &cluster, location, must_exist, stop).unwrap_or_else(failed);
+    let work =
+        move || run(&client, &cluster, location, must_exist, delay, stop).unwrap_or_else(failed);
     thread::Builder::new().name("backup".to_owned()).spawn(work).map_or_else(failed, drop);
 }
 
@@ -25,13 +28,18 @@ fn run(
     cluster: &str,
     location: Location,
     must_exist: bool,
+    delay: Duration,
     mut stop: Stop,
 ) -> io::Result<()> {
     let runtime = Builder::new_current_thread().thread_name("backup-io").enable_all().build()?;
     runtime.block_on(async {
         let store = ObjectStorage::new(location, Retries::Few).must_exist(must_exist);
+        let backup = async {
+            tokio::time::sleep(delay).await;
+            run_continuously(client, cluster, &store).await
+        };
         tokio::select! {
-            _ = run_continuously(client, cluster, &store) => {}
+            _ = backup => {}
             () = stop.requested() => {}
         }
     });

@@ -54,14 +54,13 @@ pub(crate) async fn run_until_stopped(
     if ended.as_ref().is_some_and(|ended| ended.can_finish) {
         tokio::time::sleep(REMOVAL_GRACE).await;
     }
+    let port = match front.filter(|_| ended.as_ref().is_none_or(|ended| ended.can_finish)) {
+        Some(front) => front.drain(&edge).await,
+        None => None,
+    };
     edge.stop();
-    if let Some(front) = front
-        && ended.as_ref().is_none_or(|ended| ended.can_finish)
-    {
-        tracing::info!("shutting down: draining in-flight requests");
-        front.drain().await;
-    }
     stop_nodes(nodes);
+    drop(port);
     match ended {
         None => Ok(()),
         Some(NodeExit { failure, can_finish: false }) => Err(failure),
@@ -89,9 +88,7 @@ pub(crate) async fn run_gateway(
     if is_replaced {
         tracing::warn!("restarting to join the restored cluster");
     }
-    edge.stop();
-    tracing::info!("shutting down: draining in-flight requests");
-    front.drain().await;
+    front.drain(&edge).await;
     // Bounded: the listener has been asked to stop.
     if api.await.is_ok_and(|finished| !finished) {
         tracing::warn!("shutdown aborted some API requests");

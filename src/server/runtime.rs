@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::{Client, Node, NodeConfig, NodeOptions, StartError, SystemClock};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -15,6 +15,7 @@ use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
+use super::event_streams::EventStreams;
 use super::open_files::ConnectionLimits;
 use super::{ServerError, backup, credential_key, public_health};
 use crate::auth::tenant::Tenants;
@@ -29,11 +30,14 @@ use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
 use crate::service::policy::{LastPolicy, ReloadableRouter, drain, watch_policy};
 use crate::service::request_log::{self, Listener};
-use crate::service::{audit, details, quarantine, reconciler};
+use crate::service::{audit, details, next, quarantine, reconciler};
 use crate::{api, telemetry};
 
 /// The API's drain timeout. With leadership transfer, shutdown normally takes under ten seconds.
 pub(super) const DRAIN: Duration = Duration::from_secs(6);
+
+/// How long connections wait for the first policy, if their clients have no other gateway.
+pub(crate) const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
 /// The length of a listener's accept queue, where clients wait while it is at its connection limit.
 const ACCEPT_QUEUE: u32 = 4096;
@@ -217,9 +221,19 @@ impl HostedNode {
 /// A running gateway.
 pub(crate) struct HostedGateway {
     /// The gateway for the latest policy, or `None` until one is loaded.
-    gateway: watch::Receiver<gateway::background::Active>,
-    served: tokio::task::JoinHandle<bool>,
-    finish_within: Duration,
+    pub(super) gateway: watch::Receiver<gateway::background::Active>,
+    pub(super) client: Client,
+    pub(super) served: tokio::task::JoinHandle<bool>,
+    pub(super) finish_within: Duration,
+    /// A second handle of the listening socket, which keeps the port open.
+    pub(super) socket: StdListener,
+    pub(super) event_streams: EventStreams,
+}
+
+/// Whether this process is a node, and its cluster has no other.
+pub(super) fn is_only_node(client: &Client) -> bool {
+    let own = client.status().id;
+    own.is_some_and(|own| client.meta().borrow().nodes.keys().eq([&own]))
 }
 
 impl HostedGateway {
@@ -234,9 +248,12 @@ impl HostedGateway {
         if let Ok(address) = listener.listener.local_addr() {
             details::name_gateway(address);
         }
+        let socket = listener.listener.try_clone();
+        let socket =
+            socket.map_err(|error| ServerError::Message(format!("cannot listen: {error}")))?;
         let listener =
             port(listener, limits.clients)?.proxy(context.options.gateway.client_timeouts);
-        let backend = context.backend(client);
+        let backend = context.backend(client.clone());
         let reloadable = ReloadableRouter::new(gateway::without_policy(&backend));
         let (options, clock) = (&context.options.gateway, backend.boot_clock());
         let upstreams = Arc::new(Upstreams::new(
@@ -260,7 +277,15 @@ impl HostedGateway {
         }
         let router = reloadable.routes(backend.meta());
         let router = request_log::wrap(router, Listener::Gateway, backend.clone());
-        let ((loaded, mut active), wait) = (watch::channel(None), context.options.startup_wait);
+        let event_streams = EventStreams::default();
+        let router = event_streams.wrap(router);
+        let (loaded, mut active) = watch::channel(None);
+        let has_policy = client.meta().borrow().policy.is_some();
+        let wait = if has_policy && is_only_node(&client) {
+            STARTUP_WAIT
+        } else {
+            context.options.startup_wait
+        };
         let router = public_health::wrap(router, backend.clone(), active.clone());
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
@@ -282,27 +307,12 @@ impl HostedGateway {
                 serves.send_replace(true);
             }
         }));
-        Ok(Self { gateway, served, finish_within })
+        Ok(Self { gateway, client, served, finish_within, socket, event_streams })
     }
 
     /// Waits until the first policy is loaded, or the backend stops.
     pub(crate) async fn policy_loaded(&self) {
         drop(self.gateway.clone().wait_for(Option::is_some).await);
-    }
-
-    /// Waits up to `finish_within` for requests and executions to finish.
-    pub(super) async fn drain(self) {
-        let stop_began = Instant::now();
-        let responded = self.served.await.is_ok_and(|finished| finished);
-        let gateway = self.gateway.borrow().clone();
-        let left = self.finish_within.saturating_sub(stop_began.elapsed());
-        let drained = match gateway {
-            Some((gateway, _)) => gateway.drain(left).await,
-            None => true,
-        };
-        if !(responded && drained) {
-            tracing::warn!("shutdown aborted some requests; their leases will expire");
-        }
     }
 }
 
@@ -329,6 +339,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVer
     let (audit_retention, retention) = watch::channel(None);
     tokio::spawn(audit::retention::run(client.clone(), retention));
     tokio::spawn(quarantine::upkeep::run(client.clone(), policy.clone(), context.edge.clone()));
+    tokio::spawn(next::monitor::run(client.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(compare_traffic(client, policy, context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();

@@ -6,7 +6,8 @@
 use std::time::Instant;
 
 use cluster::SubmitError;
-use http::header::LOCATION;
+use http::HeaderValue;
+use http::header::{CONTENT_ENCODING, LOCATION};
 use http::response::Parts;
 use protocol::internal::record::{Generation, State};
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
@@ -18,13 +19,14 @@ use super::backend::Store;
 use super::claim_input::ClaimInput;
 use super::details::Details;
 use crate::config::{OperationSettings, spelling};
-use crate::protocols::effect::{OUTCOME, router};
+use crate::protocols::effect::OUTCOME;
+use crate::protocols::effect::router::{self, Rejection};
 
 /// The header of a [`shadow_mark`].
 const SHADOW_MARK: &str = "idempotency-spelling";
 
 /// Marks a router's answer to `path` in a shadow record, which keeps neither paths nor content.
-/// The value is the digest of the path, or of the outline of the paths, that it is replayed to.
+/// The value is the digest of the path that it is replayed to.
 pub(crate) fn shadow_mark(
     operation: &OperationSettings,
     path: &str,
@@ -33,15 +35,29 @@ pub(crate) fn shadow_mark(
 ) -> Option<StoredHeader> {
     let status = head.status.as_u16();
     let location = || router::redirected_path(head.headers.get(LOCATION)?.as_bytes());
+    let rejection = Rejection { status, encoding: head.headers.get(CONTENT_ENCODING), body };
     let is_routers = router::may_send(status)
         && router::handler_mark(status, &head.headers).is_none()
-        && !router::names_a_cause(status, body)
-        && (status != 301 || location() == Some(router::path_hash(path)));
-    is_routers.then(|| {
-        let is_listed = status != 301 && operation.routes().any(|it| it.is_spelled_by(path));
-        let paths = if is_listed { spelling::outline(path) } else { path.to_owned() };
-        StoredHeader { name: SHADOW_MARK.to_owned(), value: digest(&paths) }
-    })
+        && match status {
+            301 => location() == Some(router::path_hash(path)),
+            _ => is_routers_rejection(operation, path, &rejection),
+        };
+    is_routers.then(|| StoredHeader { name: SHADOW_MARK.to_owned(), value: digest(path) })
+}
+
+fn is_routers_rejection(
+    operation: &OperationSettings,
+    path: &str,
+    rejection: &Rejection<'_>,
+) -> bool {
+    // The policy declares that a handler serves its routes and aliases.
+    if operation.routes().any(|route| route.is_spelled_by(path)) {
+        return false;
+    }
+    // Even a strict router may decode a path before it compares it.
+    let is_misspelled = operation.route.is_some()
+        && !operation.routes().any(|route| route.is_of(route.method(), path));
+    rejection.is_routers(router::path_hash(path), is_misspelled)
 }
 
 fn digest(path: &str) -> Vec<u8> {
@@ -102,6 +118,7 @@ fn is_misrouted(
     let header = |name: &str| first.response.headers.iter().find(|it| it.name == name);
     let is_shadow = claim.name == claim.name.clone().observed();
     if let Some(mark) = header(SHADOW_MARK).filter(|_| is_shadow) {
+        // Release 0.5.0 marked the response to a listed path with the digest of its outline.
         return ![digest(sent), digest(&spelling::outline(sent))].contains(&mark.value);
     }
     let details = match stored.recorded_attempts().last() {
@@ -112,14 +129,13 @@ fn is_misrouted(
     let path = details.path.filter(|_| details.upstream_key.is_some() && !details.has_path(sent));
     let Some(path) = path.filter(|_| header(OUTCOME.as_str()).is_none()) else { return false };
     let status = first.response.status;
-    if matches!(&first.response.body, StoredBody::Whole(it) if router::names_a_cause(status, it)) {
-        return false;
-    }
     if status == 301 {
         let location = header("location").and_then(|it| router::redirected_path(&it.value));
         return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
     }
-    // The policy says how the router spells the path, but not which of the aliases it serves.
-    let is_listed = operation.routes().any(|it| it.is_spelled_by(path));
-    !is_listed || spelling::outline(path) != spelling::outline(sent)
+
+    let StoredBody::Whole(body) = &first.response.body else { return false };
+    let encoding = header(CONTENT_ENCODING.as_str());
+    let encoding = encoding.and_then(|header| HeaderValue::from_bytes(&header.value).ok());
+    is_routers_rejection(operation, path, &Rejection { status, encoding: encoding.as_ref(), body })
 }

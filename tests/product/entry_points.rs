@@ -258,6 +258,31 @@ fn entry_points_agree_on_header_natural_and_protobuf_keys() {
     ]);
 }
 
+/// Combines a route with each kind of catch-all around it, and sends its spellings.
+#[test]
+fn entry_points_give_a_spelling_its_route_beside_any_catch_all() {
+    let catch_alls = ["", "protect = false", "natural_key = ['/other']"];
+    let tables = catch_alls.iter().enumerate().map(|(row, settings)| {
+        operation(&format!("/{row}/pay"), "key_from = ['/key']\nrequired = true")
+            + &operation(&format!("/{row}/{{*rest}}"), settings)
+    });
+    let tables = Vec::from_iter(tables);
+    run_within(Duration::from_secs(600), async {
+        let points = EntryPoints::start(&tables.concat()).await;
+        for (row, operations) in tables.iter().enumerate() {
+            for spelling in ["pay/", "PAY", "/pay"] {
+                let target = format!("/{row}/{spelling}");
+                let keyless = Request::new(&target, HEADS[0], (JSON, "{}"));
+                assert_eq!(common_verdict(&points, operations, &keyless).await, "key-missing");
+                let first = Request::new(&target, HEADS[0], FIELDS[0]);
+                assert_eq!(common_verdict(&points, operations, &first).await, "new");
+                let retry = Request { target: format!("/{row}/pay"), ..first };
+                assert_eq!(points.gateway(&retry).await, "replay", "{operations}{target}");
+            }
+        }
+    });
+}
+
 #[test]
 fn entry_points_agree_on_json_keys() {
     assert_agreement(&[("key_from = ['/key']", FIELDS)]);

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use tokio::task::JoinSet;
 
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::{self, Order};
+use crate::support::http::{self, HttpResponse, Order};
 use crate::support::policy::policy;
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -99,6 +99,20 @@ impl Scenario {
     }
 
     async fn assert_unavailable(&self, nodes: &[usize]) {
+        for response in self.retry_all(nodes).await {
+            assert_eq!(response.status, 503, "{response:?}");
+        }
+    }
+
+    /// Whether every retry is refused. The others must be replays.
+    async fn is_unavailable(&self, nodes: &[usize]) -> bool {
+        let mut responses = self.retry_all(nodes).await;
+        responses.retain(|response| response.status != 503);
+        assert!(responses.iter().all(HttpResponse::is_replay), "{responses:?}");
+        responses.is_empty()
+    }
+
+    async fn retry_all(&self, nodes: &[usize]) -> Vec<HttpResponse> {
         let mut requests = JoinSet::new();
         for node in nodes {
             until("the node listens", || async { !self.get(*node, "/readyz").await.is_empty() })
@@ -108,9 +122,7 @@ impl Scenario {
                 requests.spawn(async move { order.post(gateway).await });
             }
         }
-        for response in requests.join_all().await {
-            assert_eq!(response.status, 503, "{response:?}");
-        }
+        requests.join_all().await
     }
 
     async fn assert_replayed(&self, nodes: &[usize]) {
@@ -232,6 +244,9 @@ fn replicas_that_diverged_without_a_witness_stop_serving() {
         it.cluster.start(0, &[]);
         it.alarm(0, DIVERGED).await;
         it.alarm(2, DIVERGED).await;
+        // An alarm shows only that one replica has noticed. The other shards, and node 1, keep
+        // replaying until node 0 has reached them too.
+        until("every replica has noticed", || it.is_unavailable(&[0, 1, 2])).await;
         it.cluster.kill(0);
         it.cluster.start(0, &[]);
         it.alarm(0, DIVERGED).await;

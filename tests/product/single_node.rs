@@ -1,11 +1,12 @@
 //! `oncegate serve` without a process file, as a hosting platform runs it.
 
 mod redeploys;
+mod restarts;
 
 use std::fs::{self, File};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::Node;
 use crate::support::http::{Order, send};
+use crate::support::links::Links;
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
@@ -81,9 +83,13 @@ impl Host {
         assert!(!instance.succeeded().await && instance.log().contains(words), "no {words:?}");
     }
 
-    async fn cli(&self, arguments: &str) -> String {
+    async fn output(&self, arguments: &str) -> Output {
         let mut command = self.command(arguments);
-        let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+        tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
+    }
+
+    async fn cli(&self, arguments: &str) -> String {
+        let output = self.output(arguments).await;
         assert!(output.status.success(), "{arguments}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
@@ -128,8 +134,12 @@ impl Instance {
         self.process.wait().unwrap().success()
     }
 
-    async fn stop(mut self) {
+    fn terminate(&self) {
         kill(Pid::from_raw(self.process.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
+    }
+
+    async fn stop(mut self) {
+        self.terminate();
         assert!(self.succeeded().await);
     }
 }
@@ -256,6 +266,8 @@ fn wrong_options_are_named() {
             ("--data-dir dev", "oncegate dev"),
             ("--data-dir 'volume'", "quotes"),
             ("--data-dir volume --config 1.toml", "cannot be used with"),
+            ("--data-dir ~/oncegate", "write the full path"),
+            ("--data-dir $HOME/oncegate", "write the full path"),
             ("--node-id 2", "--join"),
             ("--advertise 127.0.0.1:1", "ONCEGATE_SECRET"),
             ("--set gateway.answer_from=proxy", "answers_from"),
@@ -263,8 +275,82 @@ fn wrong_options_are_named() {
         ] {
             host.refuses(options, words).await;
         }
-        assert!(!host.path("volume/data").exists());
+        assert!(!host.path("volume/data").exists() && !host.path("~").exists());
     });
+}
+
+#[test]
+fn existing_folder_named_tilde_keeps_its_keys() {
+    run(async {
+        let host = Host::new(&Upstream::start().await);
+        assert_eq!(Order::new("k").deliver(host.deploy("").await.gateway).await.status, 201);
+        fs::create_dir(host.path("~")).unwrap();
+        fs::rename(host.path("volume"), host.path("~/oncegate")).unwrap();
+        let node = host.deploy("--data-dir ~/oncegate").await;
+        assert!(Order::new("k").deliver(node.gateway).await.is_replay());
+    });
+}
+
+#[test]
+fn replicas_are_listed_in_options_or_in_the_variable() {
+    run(async {
+        let replicas = [Upstream::start().await, Upstream::start().await];
+        let [first, second] = replicas.each_ref().map(|api| format!("http://{}", api.address));
+        let mut host = Host::new(&replicas[0]);
+        let uses_both = async |node: Instance| {
+            let before = replicas.each_ref().map(|api| api.ledger().len());
+            until("both replicas get orders", || async {
+                assert_eq!(Order::new(&fresh_key()).deliver(node.gateway).await.status, 201);
+                replicas.iter().zip(before).all(|(api, before)| api.ledger().len() > before)
+            })
+            .await;
+        };
+        uses_both(host.deploy(&format!("--upstream {first} --upstream {second}")).await).await;
+
+        // These are the arguments of the container image, unless this machine has the file.
+        host.set("ONCEGATE_UPSTREAM", format!("{first}, {second}"));
+        let image = "--config /etc/oncegate/oncegate.toml --idle-when-removed";
+        let has_file = fs::exists("/etc/oncegate/oncegate.toml").unwrap_or(true);
+        uses_both(host.deploy(if has_file { "" } else { image }).await).await;
+    });
+}
+
+#[test]
+fn request_that_loops_gets_an_error_and_keeps_its_key_free() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let host = Host::new(&upstream);
+        let gateway = Node::reserve().gateway;
+        let links = Links::start(vec![gateway; 2]);
+        let balancer = links.address(0, 1);
+        until("the balancer listens", || async { TcpStream::connect(balancer).is_ok() }).await;
+        for path in ["", "/api"] {
+            let node = host.spawn_at(gateway, &format!("--upstream http://{balancer}{path}"));
+            node.ready().await;
+            let read = send(gateway, Method::GET, "/orders", &[], "").await.unwrap();
+            for response in [read, Order::new("k").post(gateway).await] {
+                assert_eq!(response.status, 502, "{response:?}");
+                assert!(response.text().contains("upstream_host"), "{response:?}");
+            }
+        }
+        assert_eq!(Order::new("k").deliver(host.deploy("").await.gateway).await.status, 201);
+    });
+}
+
+/// Starts the first node of a running cluster on an empty disk, with an empty backup location.
+async fn assert_founds_no_second_cluster(host: &Host, advertise: &str, order: &Order) {
+    fs::create_dir(host.path("empty")).unwrap();
+    let node = host.spawn(&format!("{advertise} --backup empty"));
+    node.logs("start with --join").await;
+    assert_eq!(node.health("readyz/traffic").await, 503);
+    assert_eq!(order.try_post(node.gateway).await.unwrap().status, 503);
+    for command in ["restore copy", "start-empty --reason test"] {
+        let output = host.output(&format!("cluster {command} --config volume/oncegate.toml")).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("still running"), "{error}");
+    }
+    drop(node);
+    fs::remove_dir_all(host.path("volume")).unwrap();
 }
 
 #[test]
@@ -309,10 +395,12 @@ fn node_grows_to_three_under_traffic_and_can_then_be_replaced() {
             nodes
         };
         let ((), [first, second, _third]) = tokio::join!(traffic, growth);
+        hosts[0].cli("cluster backup copy --config volume/oncegate.toml").await;
         drop(first);
         hosts[0].refuses("", "pass --advertise again").await;
         fs::remove_dir_all(hosts[0].path("volume")).unwrap();
         hosts[0].refuses(&advertise, "second cluster").await;
+        assert_founds_no_second_cluster(&hosts[0], &advertise, &orders[0]).await;
         assert_eq!(Order::new("late").deliver(second.gateway).await.status, 201);
         let fourth = add(4, &hosts[0], &hosts[1]).await;
         for order in &orders {

@@ -1,5 +1,6 @@
 //! Every spelling of a path, and every alias of a route, is the same request.
 
+mod catch_alls;
 mod routers;
 mod upgrade;
 

@@ -40,6 +40,12 @@ impl Client {
         }
     }
 
+    /// Whether this cluster was restored as a drill.
+    #[doc(hidden)]
+    pub fn is_drill(&self) -> bool {
+        self.hold() == Some(Hold::Drill)
+    }
+
     /// While this cluster awaits a restore: a running node of the cluster that one of its nodes
     /// belonged to. A node that does not respond, or runs an earlier release, reports none.
     #[doc(hidden)]

@@ -48,6 +48,14 @@ impl Forwarder {
         }
     }
 
+    /// Drops the cached approval of a request, so that [`Self::verify`] calls the endpoint.
+    pub(super) fn forget(&self, head: &Parts) {
+        let credentials = Credentials::find(&head.headers, &self.settings.from);
+        if let Some(Ok(headers)) = credentials.map(|credentials| subrequest(head, &credentials)) {
+            self.approved.remove(&cache_key(&headers));
+        }
+    }
+
     /// Identifies the caller. Anything but an approval or a denial is a retryable 503.
     pub(super) async fn verify(
         &self,

@@ -59,6 +59,9 @@ pub(super) struct RestoreArgs {
     /// never executes one
     #[arg(long, conflicts_with_all = ["show_policy", "fill_from"])]
     drill: bool,
+    /// Restore although the old cluster still runs. If both get traffic, requests execute twice
+    #[arg(long, conflicts_with_all = ["drill", "show_policy"])]
+    allow_running_cluster: bool,
     /// Activate this policy instead of the backup's
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
@@ -319,6 +322,10 @@ async fn apply(
     report: &mut Report,
 ) -> Result<Progress, CliError> {
     let plan = plan(args, client, document, choice, report).await?;
+    // A drill cluster refuses a real restore anyway, and the check writes to the backup.
+    if !args.drill && !args.allow_running_cluster && !client.is_drill() {
+        require_old_cluster_stopped(client, backup).await?;
+    }
     let entry =
         Entry::new("cluster.restore", policy::RESTORE_AUTHOR, args.reason.reason.as_deref());
     let entry = entry.detail("records", backup.records()).begin(Some(client)).await;
@@ -326,6 +333,23 @@ async fn apply(
     let restored = restore(args, client, backup, &plan, &report.keys).await;
     entry.finish(restored.as_ref().map_or_else(Ending::unknown, |_| Ending::SUCCEEDED)).await;
     restored
+}
+
+/// Fails if the old cluster shows a sign of life. Each of two clusters would execute a key once.
+async fn require_old_cluster_stopped(client: &Client, backup: &Backup) -> Result<(), CliError> {
+    // The first check takes seconds, which gives former peers the time to dial a new node.
+    let sign = if backup.has_writer().await? {
+        "it keeps updating this backup".to_owned()
+    } else if let Some(node) = client.former_peer().await {
+        format!("its node {node} keeps connecting to this cluster")
+    } else {
+        return Ok(());
+    };
+    Err(CliError::Message(format!(
+        "the old cluster is still running: {sign}. Nothing was restored. A node that has lost its \
+         disk should --join that cluster under a new ID. Otherwise stop every old node, rehearse \
+         with --drill, or accept with --allow-running-cluster that requests can execute twice"
+    )))
 }
 
 /// Closes the shards, restores the policy and the records, and opens the shards in quarantine.

@@ -44,6 +44,12 @@ pub(super) fn run(args: &StartEmptyArgs) -> Result<(), CliError> {
 }
 
 async fn start_empty(client: &Client, reason: &str) -> Result<bool, String> {
+    if let Some(node) = client.former_peer().await {
+        return Err(format!(
+            "the old cluster is still running on node {node}, and both would execute the same \
+             keys; --join it under a new ID, or stop it first"
+        ));
+    }
     let entry = Entry::new("cluster.start-empty", ACTOR, Some(reason)).begin(Some(client)).await;
     let entry = entry.map_err(|error| error.to_string())?;
     let result = match client.start_empty(Instant::now() + TIMEOUT).await {

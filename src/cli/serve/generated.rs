@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,10 +16,12 @@ use super::Setup;
 use super::options::{NodeOptions, option};
 use super::redeploy::Deployment;
 use crate::cli::data_dir::{ADMIN_TOKEN, DataDir, GENERATED, NODE_DATA, PROCESS_FILE};
+use crate::cli::listen::bind_both_families;
 use crate::cli::{CliError, DEFAULT_POLICY, InitialPolicy, bind, folder, read_policy, variable};
 use crate::config::keyring::{FROM_VARIABLE, Keyring};
 use crate::config::{ConfigError, Policy, Process, Severity, is_loopback};
 use crate::net::object_storage::Location;
+use crate::server::runtime::STARTUP_WAIT;
 use crate::service::policy::refuse_empty;
 
 /// The encryption key, which is also the cluster secret. It is never written to the disk.
@@ -35,8 +37,8 @@ pub(super) const KEY_ID: &str = "key-id";
 
 const PEER_PORT: &str = "peer-port";
 
-/// A client of the only node has no other gateway to turn to.
-const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// How long the other nodes of a running cluster take to dial a node that has come back.
+const REDIAL_WAIT: Duration = Duration::from_secs(3);
 
 /// One for each node of the cluster that this one may grow into. Directories depend on it.
 const SHARDS: u16 = 3;
@@ -75,6 +77,10 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
         (bind(node.api_listen, "--api-listen")?, bind(node.listen, "--listen or PORT")?);
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
     options.startup_wait = STARTUP_WAIT;
+    if node.advertise.is_some() && node.join.is_none() {
+        // An empty backup location does not prove a first start: it may have been lost too.
+        options.backup_delay = REDIAL_WAIT;
+    }
     options.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
     // A node that may await a restore or its admission leaves this to `Deployment::remember_key`.
     let may_wait = (node.backup.is_some() || node.join.is_some()) && dir.read(KEY_ID)?.is_none();
@@ -95,6 +101,13 @@ fn bind_peers(node: &NodeOptions, dir: &DataDir) -> Result<(TcpListener, SocketA
         let mut listen = address.socket_or_unspecified();
         if address.host_name().is_some() && is_loopback(address) {
             listen.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        // The name may resolve to either family, and perhaps not before this node has started.
+        let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port()));
+        if listen.ip().is_unspecified()
+            && let Ok(listener) = bind_both_families(any)
+        {
+            return Ok((listener, any));
         }
         return Ok((bind(listen, "--advertise")?, listen));
     }
@@ -159,6 +172,10 @@ fn process_file(
 ) -> Result<String, CliError> {
     let first = node.join.clone().or(node.advertise.clone()).unwrap_or(Address::from(peer_listen));
     let (first, region) = (string(first), string(&node.region));
+    let upstream = match &node.upstreams[..] {
+        [url] => string(url),
+        urls => format!("[{}]", Vec::from_iter(urls.iter().map(string)).join(", ")),
+    };
     let mut settings = BTreeMap::from([
         ("cluster.name", string("oncegate")),
         ("cluster.shards", SHARDS.to_string()),
@@ -169,7 +186,7 @@ fn process_file(
         ("api.listen", string(node.api_listen)),
         ("gateway.listen", string(node.listen)),
         ("gateway.region", region),
-        ("gateway.upstream", string(&node.upstream)),
+        ("gateway.upstream", upstream),
     ]);
     if has_secret {
         let source = string(format!("{FROM_VARIABLE}{SECRET}"));

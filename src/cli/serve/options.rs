@@ -19,9 +19,10 @@ use crate::net::object_storage::Location;
     next_help_heading = "Without --config (each is also a variable, as in ONCEGATE_DATA_DIR)"
 )]
 pub(super) struct NodeArgs {
-    /// URL of the API to protect
+    /// URL of the API to protect. For replicas, repeat the option, or separate the URLs in
+    /// ONCEGATE_UPSTREAM with commas
     #[arg(long, value_name = "URL")]
-    upstream: Option<String>,
+    upstream: Vec<String>,
     /// Directory for the keys, on a disk that outlives the process
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
@@ -54,7 +55,7 @@ pub(super) struct NodeArgs {
 
 /// The valid options, with their variables and defaults.
 pub(super) struct NodeOptions {
-    pub(super) upstream: String,
+    pub(super) upstreams: Vec<String>,
     pub(super) data_dir: PathBuf,
     pub(super) backup: Option<Location>,
     pub(super) listen: SocketAddr,
@@ -72,9 +73,9 @@ impl NodeArgs {
         let text = |it: &str| Ok(it.to_owned());
         let listen = option("listen", &self.listen, parse_socket_addr)?;
         let listen = listen.map_or_else(default_listen, Ok)?;
-        let upstream = option("upstream", &self.upstream, |it| upstream(it, listen))?;
+        let upstreams = self.upstreams(listen)?;
         let data_dir = option("data-dir", &self.data_dir, text)?;
-        let Some((upstream, data_dir)) = upstream.zip(data_dir) else {
+        let Some(data_dir) = data_dir.filter(|_| !upstreams.is_empty()) else {
             let usage = "pass --upstream URL and --data-dir DIR, set ONCEGATE_UPSTREAM and \
                          ONCEGATE_DATA_DIR, or pass --config FILE";
             return Err(CliError::Usage(usage));
@@ -96,7 +97,7 @@ impl NodeArgs {
         }
         let api_listen = option("api-listen", &self.api_listen, parse_socket_addr)?;
         Ok(NodeOptions {
-            upstream,
+            upstreams,
             data_dir: data_dir.into(),
             backup: option("backup", &self.backup, backup)?,
             listen,
@@ -108,6 +109,26 @@ impl NodeArgs {
             settings,
         })
     }
+
+    fn upstreams(&self, listen: SocketAddr) -> Result<Vec<String>, CliError> {
+        let parse = |list: &str| split_urls(list).map(|url| upstream(url, listen)).collect();
+        if self.upstream.is_empty() {
+            return Ok(option("upstream", &None, parse)?.unwrap_or_default());
+        }
+        let lists = self.upstream.iter().map(|list| option("upstream", &Some(list.clone()), parse));
+        let lists: Vec<Option<Vec<String>>> = lists.collect::<Result<_, _>>()?;
+        Ok(lists.into_iter().flatten().flatten().collect())
+    }
+}
+
+/// Splits at the commas that a URL follows. A path may contain others.
+fn split_urls(list: &str) -> impl Iterator<Item = &str> {
+    let starts_url = |rest: &str| {
+        ["http://", "https://"].iter().any(|scheme| rest.trim_start().starts_with(scheme))
+    };
+    let commas = list.match_indices(',').map(|(at, _)| at);
+    let ends = commas.filter(move |at| starts_url(&list[at + 1..])).chain([list.len()]);
+    ends.scan(0, |start, end| Some(list[std::mem::replace(start, end + 1)..end].trim()))
 }
 
 /// Parses the value of `--NAME`, or else that of its variable.

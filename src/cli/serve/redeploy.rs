@@ -196,9 +196,13 @@ impl Deployment {
             loop {
                 tokio::time::sleep(HOLD_NOTICE_INTERVAL).await;
                 let Some(reason) = client.hold_reason() else { return };
+                if client.former_peer().await.is_some() {
+                    tracing::error!("{reason}");
+                    continue;
+                }
                 tracing::error!(
-                    "{reason}. If no earlier node still runs, restore with `oncegate cluster \
-                     restore LOCATION --config {}`",
+                    "{reason}. If other nodes still run, empty the data directory and --join them \
+                     instead. If not, restore with `oncegate cluster restore LOCATION --config {}`",
                     config.display()
                 );
             }

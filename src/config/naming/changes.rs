@@ -219,6 +219,7 @@ impl FormerRules {
             text: TenantBlocks::without_tenants(text),
             rest_routes: policy.rest_routes().next().is_some(),
             merges_spellings: policy.routes.merges_spellings,
+            ranks_spellings: policy.routes.ranks_spellings,
             ..Self::default()
         }
     }
@@ -229,8 +230,8 @@ impl NamingHistory {
         self.namings.last().map_or(0, |last| last.id + 1).max(replaced.version)
     }
 
-    /// Appends all of `policy`, under which each spelling of a path is a request of its own. Even a
-    /// listed operation has the path as it was sent in its fingerprints.
+    /// Appends all of `policy`, whose rules for spellings are being replaced. Those can affect the
+    /// names or the fingerprints of any operation.
     pub(crate) fn keep_every_operation(&mut self, policy: &Policy, document: &PolicyDocument) {
         let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
         let rules = FormerRules::of(policy, &document.text);

@@ -19,6 +19,8 @@ pub(crate) struct NamingHistory {
     pub(crate) namings: Vec<FormerNaming>,
     /// The boundary from which the spellings of a path are one request.
     pub(crate) merged_at: Option<Fence>,
+    /// The boundary from which a spelling of a route also wins over a catch-all.
+    pub(crate) ranked_at: Option<Fence>,
 }
 
 /// The document is JSON. A new format needs a feature version.
@@ -29,6 +31,9 @@ enum Document<T> {
     /// Needs feature version 9.
     #[serde(rename = "2")]
     V2 { namings: T, merged_at: Fence },
+    /// Needs feature version 10.
+    #[serde(rename = "3")]
+    V3 { namings: T, merged_at: Fence, ranked_at: Fence },
 }
 
 /// What one policy change replaced.
@@ -63,6 +68,9 @@ pub(crate) struct FormerRules {
     /// Whether the spellings of a path were one request. Needs feature version 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) merges_spellings: bool,
+    /// Whether a spelling of a route won over a catch-all. Needs feature version 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ranks_spellings: bool,
     /// The paths in its records' names that no other spelling would lead to. The census finds them.
     /// Needs feature version 9.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -115,8 +123,13 @@ impl NamingHistory {
             return Ok(Self::default());
         }
         serde_json::from_slice(bytes).map(|document| match document {
-            Document::V1(namings) => Self { namings, merged_at: None },
-            Document::V2 { namings, merged_at } => Self { namings, merged_at: Some(merged_at) },
+            Document::V1(namings) => Self { namings, ..Self::default() },
+            Document::V2 { namings, merged_at } => {
+                Self { namings, merged_at: Some(merged_at), ranked_at: None }
+            }
+            Document::V3 { namings, merged_at, ranked_at } => {
+                Self { namings, merged_at: Some(merged_at), ranked_at: Some(ranked_at) }
+            }
         })
     }
 
@@ -125,13 +138,21 @@ impl NamingHistory {
         !bytes.is_empty() && !bytes.starts_with(br#"{"1":"#)
     }
 
+    /// Likewise for [`Self::ranked_at`].
+    pub(crate) fn is_ranked(bytes: &[u8]) -> bool {
+        Self::is_merged(bytes) && !bytes.starts_with(br#"{"2":"#)
+    }
+
     /// Leaves out namings that have nothing left.
     pub(crate) fn encode(&self) -> Bytes {
         let kept: Vec<_> = self.namings.iter().filter(|naming| !naming.is_empty()).collect();
-        let document = match self.merged_at {
-            Some(merged_at) => Document::V2 { namings: kept, merged_at },
-            None if kept.is_empty() => return Bytes::new(),
-            None => Document::V1(kept),
+        let document = match (self.merged_at, self.ranked_at) {
+            (Some(merged_at), Some(ranked_at)) => {
+                Document::V3 { namings: kept, merged_at, ranked_at }
+            }
+            (Some(merged_at), None) => Document::V2 { namings: kept, merged_at },
+            (None, _) if kept.is_empty() => return Bytes::new(),
+            (None, _) => Document::V1(kept),
         };
         serde_json::to_vec(&document).expect("all map keys are strings").into()
     }

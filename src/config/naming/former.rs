@@ -12,7 +12,7 @@ use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::keyring::KeyId;
 use crate::config::policy::lookup::is_custom_name;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{Policy, Route, RouteMatch, parse_unlisted, spelling};
+use crate::config::{Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling};
 
 /// The boundary of a naming that has none yet, and of the active one: it admits every record.
 pub(crate) const NO_BOUNDARY: Fence = Fence::from_number(u64::MAX);
@@ -45,6 +45,8 @@ pub(crate) struct FormerNamings {
     homes: HashMap<String, Vec<(Option<String>, NamingEnd)>>,
     /// See [`NamingHistory::merged_at`].
     pub(crate) merged_at: Option<Fence>,
+    /// See [`NamingHistory::ranked_at`].
+    pub(crate) ranked_at: Option<Fence>,
     /// Why a former naming cannot be run. No key may then be taken for new.
     pub(crate) unreadable: Option<String>,
 }
@@ -79,7 +81,8 @@ pub(crate) struct FormerOwner<'a> {
 impl FormerNamings {
     fn load(document: &[u8], active: &Policy, file: &Path) -> Result<Self, String> {
         let history = NamingHistory::decode(document).map_err(|error| error.to_string())?;
-        let mut former = Self { merged_at: history.merged_at, ..Self::default() };
+        let mut former =
+            Self { merged_at: history.merged_at, ranked_at: history.ranked_at, ..Self::default() };
         for naming in history.namings.into_iter().rev() {
             let FormerNaming { id, rules, api_keys, homes, raised: _, boundary, awaits_barrier } =
                 naming;
@@ -200,6 +203,7 @@ impl FormerPolicy {
         let parsed = Policy::parse_accepted(file, &text);
         let (mut policy, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
         policy.routes.merges_spellings = rules.merges_spellings;
+        policy.routes.ranks_spellings = rules.ranks_spellings;
         if !rest_routes {
             policy.disable_rest_routes();
         }
@@ -235,6 +239,7 @@ impl FormerPolicy {
             return Some(name);
         }
         let request = parse_unlisted(route.name_in_policy());
+        let request = request.map(|(method, path)| (method, RequestPath::new(path)));
         let took_over = |(text, listed): &&(String, Option<Route>)| match (listed, &request) {
             (Some(listed), Some((method, path))) => listed.may_be_of(method, path),
             _ => *text == route.name || text == route.name_in_policy(),
@@ -247,6 +252,7 @@ impl Policy {
     /// Attaches the former namings in `document`. Paths in them are relative to `file`.
     pub(crate) fn with_former_namings(mut self, document: &[u8], file: &Path) -> Self {
         self.routes.merges_spellings = NamingHistory::is_merged(document);
+        self.routes.ranks_spellings = NamingHistory::is_ranked(document);
         let former = FormerNamings::load(document, &self, file).unwrap_or_else(|error| {
             FormerNamings { unreadable: Some(error), ..Default::default() }
         });

@@ -6,7 +6,9 @@ use http::Method;
 
 use super::former::FormerPolicy;
 use super::{FormerRules, PolicyChange};
-use crate::config::{OperationSettings, Policy, Route, RouteMatch, parse_unlisted, spelling};
+use crate::config::{
+    OperationSettings, Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling,
+};
 
 /// The most unusual spellings that one request looks up in one former naming.
 const LOOKUPS_MAX: usize = 16;
@@ -41,6 +43,11 @@ impl FormerPolicy {
             if !self.policy.routes.merges_spellings {
                 paths.extend(spelling::usual(&path).filter(is_same));
             }
+            if route.listed && active.routes.ranks_spellings && !self.policy.routes.ranks_spellings
+            {
+                let caught = self.caught_spellings(service, method, &path);
+                paths.extend(caught.into_iter().filter(is_same));
+            }
             let patterns = self.patterns_of(method);
             for pattern in patterns
                 .filter(|it| spelling::fill(it, &path).is_some_and(|it| is_same(&it)))
@@ -61,6 +68,24 @@ impl FormerPolicy {
         paths.sort_unstable();
         paths.dedup();
         paths
+    }
+
+    /// Spellings of `path` that this policy gave to a catch-all instead of the path's own route.
+    /// One is enough to find a catch-all's record, unless the rest of the path is in its name.
+    fn caught_spellings(&self, service: Option<&str>, method: &Method, path: &str) -> Vec<String> {
+        let operation_of = |path: &str| self.policy.matching_in(service, method, path).settings;
+        let own = operation_of(path);
+        let decoded = RequestPath::new(path);
+        let others = self.policy.listed().filter(|other| other.name != own.name);
+        let routes = others.flat_map(OperationSettings::routes);
+        let catch_alls = routes.filter(|route| route.has_rest() && route.matches(method, &decoded));
+
+        let mut spellings =
+            Vec::from_iter(catch_alls.filter_map(|route| route.spelling_in_rest(path)));
+        // The most common other spelling adds or omits the trailing slash.
+        spellings.push(path.strip_suffix('/').map_or_else(|| format!("{path}/"), str::to_owned));
+        spellings.retain(|spelling| operation_of(spelling).name != own.name);
+        spellings
     }
 
     fn patterns_of<'a>(&'a self, method: &'a Method) -> impl Iterator<Item = &'a str> {

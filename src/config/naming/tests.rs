@@ -299,6 +299,7 @@ fn one_pattern_finds_any_number_of_respelled_records() {
     let mut history = NamingHistory::default();
     let mut old = policy(&text);
     old.routes.merges_spellings = false;
+    old.routes.ranks_spellings = false;
     let document = PolicyDocument { text: text.clone(), version: 1, ..Default::default() };
     history.keep_every_operation(&old, &document);
     history.merged_at = Some(NO_BOUNDARY);

@@ -3,6 +3,7 @@
 //! What cannot be read is disabled, never guessed: a default in its place could rename keys or
 //! leave a route unprotected. Everything else is served, including revocations.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use protocol::record::Retention;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use crate::config::route::RequestPath;
 use crate::config::route::parse_unlisted;
 use crate::config::syntax::diagnostic::{Diagnostic, Diagnostics, Severity, Validation};
 use crate::config::syntax::section::Section;
@@ -75,7 +77,8 @@ impl Disabled {
 
     /// Rejects a gateway request whose settings are unreadable.
     pub(crate) fn check_request(&self, method: &Method, path: &str) -> Result<(), Problem> {
-        let matches = |(_, route): &(_, Route)| route.may_be_of(method, path);
+        let path = LazyCell::new(|| RequestPath::new(path));
+        let matches = |(_, route): &(_, Route)| route.may_be_of(method, &path);
         reject_if(
             self.passthrough
                 || (self.all_operations && !method.is_safe())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Method};
 
 use crate::config::route::{RequestPath, spelling};
-use crate::config::{Mode, OperationSettings, Policy, Protect, Route, RouteMatch, Source};
+use crate::config::{Isolate, Mode, OperationSettings, Policy, Protect, Route, RouteMatch, Source};
 use crate::net::listener::validate::TARGET_BYTES_MAX;
 use crate::protocols::Protocol;
 
@@ -19,6 +19,9 @@ pub(crate) struct Routes {
     /// Whether the spellings of a path are one request. In a cluster, its naming history says so;
     /// see `service::policy::spellings`.
     pub(crate) merges_spellings: bool,
+    /// Whether a spelling of a more specific route wins over a catch-all that matches the path as
+    /// it stands. The naming history says that too.
+    pub(crate) ranks_spellings: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -35,6 +38,15 @@ struct Entry {
 impl Entry {
     fn crosses(&self, other: &Self) -> bool {
         self.service == other.service && self.route.crosses(&other.route)
+    }
+
+    /// Its precedence among the routes that `path` is a spelling of.
+    fn rank(&self, path: &str) -> impl Ord + use<> {
+        let (literals, suffixes, is_fixed, length) = self.route.precedence();
+        let has_slash = self.route.path().ends_with('/');
+        let [literals, length] = [literals, length].map(|count| count - usize::from(has_slash));
+        let ends_alike = has_slash == path.ends_with('/');
+        (literals, suffixes, is_fixed, length, self.service.is_some(), ends_alike)
     }
 }
 
@@ -59,7 +71,17 @@ impl Routes {
         entries.sort_by_key(|it| std::cmp::Reverse((it.route.precedence(), it.service.is_some())));
         let crosses = |(at, one): (usize, &Entry)| entries[..at].iter().any(|it| it.crosses(one));
         let has_crossing = entries.iter().enumerate().any(crosses);
-        Self { entries, has_crossing, merges_spellings: true }
+        Self { entries, has_crossing, merges_spellings: true, ranks_spellings: true }
+    }
+
+    /// Whether [`Self::ranks_spellings`] can make a difference to any request.
+    pub(crate) fn has_route_within_catch_all(&self) -> bool {
+        self.entries.iter().filter(|entry| entry.route.has_rest()).any(|catch_all| {
+            self.entries.iter().any(|other| {
+                other.operation != catch_all.operation
+                    && other.route.shares_spelling(&catch_all.route)
+            })
+        })
     }
 
     pub(super) fn disable_rest(&mut self) {
@@ -102,13 +124,7 @@ impl Policy {
         let respelled = entries.filter(|it| {
             merges && !self.operations[it.operation].is_exempt && it.route.has_spelling(&wanted)
         });
-        let rank = |it: &Entry| {
-            let (literals, suffixes, is_fixed, length) = it.route.precedence();
-            let has_slash = it.route.path().ends_with('/');
-            let [literals, length] = [literals, length].map(|it| it - usize::from(has_slash));
-            let ends_alike = has_slash == path.ends_with('/');
-            (literals, suffixes, is_fixed, length, it.service.is_some(), ends_alike)
-        };
+        let rank = |entry: &Entry| entry.rank(path);
         // The route of server actions stands for all pages, which another operation's path is not.
         let exact = exact.filter(|own| {
             self.operations[own.operation].protocol != Protocol::ServerAction
@@ -116,7 +132,21 @@ impl Policy {
                     .clone()
                     .any(|it| it.operation != own.operation && rank(it) > rank(own))
         });
-        let Some(entry) = exact.or_else(|| Routes::best(respelled, rank)) else {
+
+        // Many routers serve `/v1/pay/` with the handler of `/v1/pay`, so `/v1/{*rest}` must not
+        // take it.
+        let catch_all = exact.filter(|own| routes.ranks_spellings && own.route.has_rest());
+        let specific = catch_all.and_then(|own| {
+            Routes::best(respelled.clone().chain([own]), rank).filter(|best| {
+                best.operation != own.operation
+                    && rank(best) != rank(own)
+                    && !best.route.matches(method, &wanted)
+            })
+        });
+        let outranked = specific.and(catch_all).map(|own| &*self.operations[own.operation]);
+        let exact = exact.filter(|_| specific.is_none());
+
+        let Some(entry) = exact.or(specific).or_else(|| Routes::best(respelled, rank)) else {
             let own = (merges && !spelling::is_plain(path)).then(|| spelling::of_unlisted(path));
             let own = own.filter(|it| it != path && it.len() <= TARGET_BYTES_MAX);
             let name = [method.as_str(), " ", own.as_deref().unwrap_or(path)].concat();
@@ -127,24 +157,33 @@ impl Policy {
         let own = settings.route.as_ref().filter(|_| may_differ);
         let respell = |to| entry.route.respell(path, to, settings.names_by_path());
         let own = own.and_then(|to| respell(to).or_else(|| respell(&entry.route)));
-        // Another spelling must not evade what the defaults would demand of the request.
-        let is_strict = is_respelled && headers.is_some_and(|it| self.defaults_protect(it));
+        // Another spelling must not evade what the catch-all or the defaults would demand of it.
+        let is_strict = headers.filter(|_| is_respelled).is_some_and(|headers| match outranked {
+            Some(catch_all) => {
+                catch_all.may_protect(headers)
+                    && (settings.is_observed() || catch_all.callers.tenant.is_none())
+            }
+            None => self.protect == Protect::Keyed && self.defaults().may_protect(headers),
+        });
         let settings = entry.strict.as_ref().filter(|_| is_strict).unwrap_or(settings);
         RouteMatch { path: own.filter(|it| it != path), is_respelled, ..self.of_listed(settings) }
-    }
-
-    /// Whether a request with these headers may be protected on an unlisted route.
-    fn defaults_protect(&self, headers: &HeaderMap) -> bool {
-        let defaults = self.defaults();
-        let reads_fields = !(defaults.keys.client.is_empty() && defaults.keys.natural.is_empty());
-        let has_key = defaults.headers.iter().any(|name| headers.contains_key(name));
-        self.protect == Protect::Keyed
-            && defaults.is_enforced()
-            && (has_key || reads_fields || defaults.required)
     }
 }
 
 impl OperationSettings {
+    /// Whether it may protect a request with these headers.
+    fn may_protect(&self, headers: &HeaderMap) -> bool {
+        let reads_fields = !(self.keys.client.is_empty() && self.keys.natural.is_empty());
+        let has_key = self.headers.iter().any(|name| headers.contains_key(name));
+        self.is_enforced() && (has_key || reads_fields || self.required)
+    }
+
+    /// Whether it keeps apart callers that a record's name or fingerprint would otherwise mix.
+    pub(crate) fn separates_callers(&self) -> bool {
+        self.isolate == Isolate::Credential
+            || self.scope_by.iter().any(|source| source.header().is_some())
+    }
+
     /// Its `match`, followed by its aliases.
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
         self.view.route.iter().chain(&self.aliases)

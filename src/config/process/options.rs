@@ -25,6 +25,8 @@ pub(crate) struct ProcessOptions {
     pub(crate) local_admin: Option<[u8; 32]>,
     /// How long clients of a starting gateway wait for its policy, instead of getting 503.
     pub(crate) startup_wait: Duration,
+    /// How long the node waits before it first reads its backup location.
+    pub(crate) backup_delay: Duration,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
     pub(crate) gateway: GatewayOptions,
@@ -46,6 +48,7 @@ impl ProcessOptions {
             encryption,
             local_admin: None,
             startup_wait: Duration::ZERO,
+            backup_delay: Duration::ZERO,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
             resources: ResourceSettings::default(),

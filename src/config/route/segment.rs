@@ -37,7 +37,10 @@ impl Segment {
             Self::Parameter { suffix } => {
                 let fits = |text: &str| text.len() > suffix.len() && text.ends_with(suffix);
                 // Many servers decode the path before routing, so `%3A` reaches the same handler.
-                fits(text) || (text.contains("%3A") && fits(&text.replace("%3A", ":")))
+                // Only the end of a long value is decoded.
+                let end = text.len().saturating_sub(3 * (suffix.len() + 1));
+                let end = &text[text.floor_char_boundary(end)..];
+                fits(text) || (end.contains("%3A") && fits(&end.replace("%3A", ":")))
             }
         }
     }

@@ -17,20 +17,32 @@ const ENCODED: &AsciiSet =
 const IN_VALUES: &AsciiSet =
     &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
+/// A letter takes up to four bytes, and percent-encoding triples each.
+const ENCODED_LETTER_BYTES_MAX: usize = 12;
+
 /// Stands for a parameter's value in a pattern.
 const VALUE: &str = "{}";
 
 impl Route {
     /// Whether `path` is any spelling of a path of this route.
     pub(in crate::config) fn has_spelling(&self, path: &RequestPath<'_>) -> bool {
-        let mut texts = path.0.iter().filter(|it| !it.is_empty());
+        let mut texts = path.folded().iter();
         self.filled().all(|own| texts.next().is_some_and(|text| own.has_spelling(text)))
             && (self.rest || texts.next().is_none())
     }
 
     /// Whether `path` has the literals and slashes of this route, byte for byte.
     pub(crate) fn is_spelled_by(&self, path: &str) -> bool {
-        self.matches(&self.method, &RequestPath(path.split('/').skip(1).map(Cow::from).collect()))
+        let segments = path.split('/').skip(1).map(Cow::from).collect();
+        self.matches(&self.method, &RequestPath::of_segments(segments))
+    }
+
+    /// A spelling of `path` that this catch-all matches, and that no route with a longer prefix
+    /// does: it has a double slash where `{*rest}` begins.
+    pub(in crate::config) fn spelling_in_rest(&self, path: &str) -> Option<String> {
+        let (at, _) = path.match_indices('/').nth(self.segments.len() - 1)?;
+        let (prefix, rest) = path.split_at(at);
+        Some(format!("{prefix}/{rest}")).filter(|spelling| self.is_of(&self.method, spelling))
     }
 
     /// Whether some path is a spelling of both routes, or of one while it matches the other.
@@ -40,7 +52,9 @@ impl Route {
                 || (one.rest && one.filled().count() <= other.filled().count() + 1)
         };
         let meet = |pair: (&Segment, &Segment)| match pair {
-            (Segment::Literal(text), any) | (any, Segment::Literal(text)) => any.has_spelling(text),
+            (Segment::Literal(text), any) | (any, Segment::Literal(text)) => {
+                any.has_spelling(&folded(text))
+            }
             (Segment::Parameter { suffix: one }, Segment::Parameter { suffix: other }) => {
                 folded(one).ends_with(&*folded(other)) || folded(other).ends_with(&*folded(one))
             }
@@ -106,8 +120,8 @@ impl Route {
 }
 
 impl Segment {
+    /// `text` must be [`folded`].
     fn has_spelling(&self, text: &str) -> bool {
-        let text = folded(text);
         match self {
             Self::Literal(literal) => folded(literal) == text,
             Self::Parameter { suffix } => {
@@ -117,7 +131,7 @@ impl Segment {
     }
 }
 
-fn folded(text: &str) -> Cow<'_, str> {
+pub(super) fn folded(text: &str) -> Cow<'_, str> {
     match text.bytes().any(|it| it == b'%' || it.is_ascii_uppercase() || !it.is_ascii()) {
         true => percent_decode_str(text).decode_utf8_lossy().to_lowercase().into(),
         false => text.into(),
@@ -171,6 +185,7 @@ pub(in crate::config) fn fill(pattern: &str, path: &str) -> Option<String> {
         let text = if own.is_empty() { "" } else { texts.next()? };
         match own.strip_prefix(VALUE) {
             Some(end) => Some([text.get(..text.len().checked_sub(end.len())?)?, end].concat()),
+            None if text.len() > own.len() * ENCODED_LETTER_BYTES_MAX => None,
             None => (folded(own) == folded(text)).then(|| own.to_owned()),
         }
     });

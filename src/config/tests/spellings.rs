@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use http::Method;
+use http::{HeaderMap, Method};
 
 use crate::config::Policy;
 
@@ -42,6 +42,73 @@ fn path_that_matches_a_route_keeps_it() {
     let cases =
         [("/a/", "/a/", "/a/"), ("/A/", "/a/", "/a/"), ("//a", "/a", "/a"), ("/A", "/{id}", "/A")];
     check(&["/a", "/a/", "/{id}"], &cases);
+}
+
+#[test]
+fn spelling_of_a_route_wins_over_a_catch_all() {
+    let cases = [
+        ("/v1/pay/", "/v1/pay", "/v1/pay"),
+        ("/v1//PAY", "/v1/pay", "/v1/pay"),
+        ("/V1/pay", "/v1/pay", "/v1/pay"),
+        ("/v1/orders/A", "/v1/orders/{id}/", "/v1/orders/A/"),
+        ("/v1/Files/a/B", "/v1/files/{*name}", "/v1/files/a/B"),
+        ("/v1/pay/7", "/v1/{*rest}", "/v1/pay/7"),
+        ("/V1/other", "/v1/{*rest}", "/v1/other"),
+        ("/v2/pay/", "/{*any}", "/v2/pay"),
+    ];
+    check(&["/v1/pay", "/v1/orders/{id}/", "/v1/files/{*name}", "/v1/{*rest}", "/{*any}"], &cases);
+}
+
+#[test]
+fn spelling_keeps_the_protection_of_its_route_and_of_the_catch_all() {
+    let headers = HeaderMap::from_iter([("idempotency-key".parse().unwrap(), 1.into())]);
+    for (route, catch_all, is_protected) in [
+        ("", "protect = false", true),
+        ("", "mode = 'shadow'", true),
+        ("protect = false", "", true),
+        ("mode = 'shadow'", "", true),
+        ("mode = 'shadow'", "mode = 'shadow'", false),
+    ] {
+        let text = format!(
+            "[[operation]]\nmatch = 'POST /pay'\n{route}\n\
+             [[operation]]\nmatch = 'POST /{{*rest}}'\n{catch_all}"
+        );
+        let policy = parse(&text).unwrap();
+        let found = policy.matching_request(&Method::POST, "/pay/", &headers);
+        assert_eq!(policy.honours(&found) && found.settings.is_enforced(), is_protected, "{text}");
+    }
+}
+
+#[test]
+fn spelling_that_a_laxer_operation_keeps_gets_a_warning() {
+    for (own, wide, warns) in [
+        ("", "match = 'POST /v1/{*rest}'\nprotect = false", false),
+        ("", "match = 'POST /v1/{action}'", false),
+        ("", "match = 'POST /v1/{action}'\nprotect = false", true),
+        ("isolate = 'credential'", "match = 'POST /v1/{action}'", true),
+        ("service = 'shop'", "match = 'POST /v1/{*rest}'\nprotect = false", false),
+        ("service = 'shop'", "match = 'POST /{*rest}'\nprotect = false", true),
+    ] {
+        let text = format!(
+            "service = [{{ name = 'shop', path = '/v1' }}]\n\
+             [[operation]]\nmatch = 'POST /v1/pay'\n{own}\n[[operation]]\n{wide}"
+        );
+        let (_, warnings) = Policy::parse(Path::new("p.toml"), &text).unwrap();
+        let has_warned = warnings.iter().any(|warning| warning.rule == "spelling-escapes");
+        assert_eq!(has_warned, warns, "{text}");
+    }
+}
+
+#[test]
+fn long_path_is_decoded_once_for_all_routes() {
+    let path = format!("/v1/{}", "%C3%89%3A".repeat(6000));
+    let allocated = |routes: usize| {
+        let table =
+            |n| format!("[[operation]]\nmatch = ['POST /v1/a{n}', 'POST /v1/{{id}}:b{n}']\n");
+        let policy = parse(&String::from_iter((0..routes).map(table))).unwrap();
+        allocation_counter::measure(|| drop(policy.matching(&Method::POST, &path))).bytes_total
+    };
+    assert!(allocated(150) < 2 * allocated(1));
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! The part of the decision that depends only on the method, the route and the headers.
 
+use std::cell::LazyCell;
+
 use http::{HeaderMap, Method};
 
 use super::{Coverage, EntryPoint, Reason, Routed};
-use crate::config::{Field, Mode, OperationSettings};
+use crate::config::{Field, Mode, OperationSettings, RequestPath};
 use crate::gateway::headers::KEY;
 use crate::protocols::Extent;
 use crate::service::field_key::{can_rule_out_key, may_be_in_body};
@@ -79,6 +81,7 @@ impl Routed<'_> {
         let operations = self.policy.operations().iter();
         let keyed = operations.filter(|it| brings_key(&self.head.headers, &it.headers));
         let mut routes = keyed.filter_map(|operation| operation.route.as_ref());
-        routes.any(|route| route.is_of(route.method(), self.path))
+        let path = LazyCell::new(|| RequestPath::new(self.path));
+        routes.any(|route| route.matches(route.method(), &path))
     }
 }

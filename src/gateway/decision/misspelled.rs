@@ -1,5 +1,7 @@
 //! Notices a request that the API may route to an operation whose key fields were not read.
 
+use std::cell::LazyCell;
+
 use super::{Coverage, EntryPoint, Reason, Routed};
 use crate::config::OperationSettings;
 use crate::service::field_key::UnreadKey;
@@ -20,20 +22,26 @@ impl Routed<'_> {
                 && self.enforces(it)
                 && it.service.as_deref().is_none_or(|own| Some(own) == route.service)
         };
+        let segments = LazyCell::new(|| bare_segments(path));
         let similar = policy.listed().filter(reads_fields).filter_map(|settings| {
             let pattern = settings.route.as_ref().filter(|it| *it.method() == head.method)?.path();
             let detail = "the key fields are read only if the path is spelled";
-            resembles(path, pattern)
+            resembles(&segments, pattern)
                 .then(|| UnreadKey::new(settings, format!("{detail} \"{pattern}\"")))
         });
         similar.max_by_key(|unread| unread.is_refused)
     }
 }
 
-/// Whether `path` matches `pattern` apart from case, extra slashes and `;` parameters.
-fn resembles(path: &str, pattern: &str) -> bool {
+/// The segments of `path` that are not empty, without their `;` parameters.
+fn bare_segments(path: &str) -> Vec<&str> {
     let segments = path.split('/').filter_map(|segment| segment.split(';').next());
-    let mut segments = segments.filter(|it| !it.is_empty());
+    segments.filter(|segment| !segment.is_empty()).collect()
+}
+
+/// Whether `segments` match `pattern` apart from case.
+fn resembles(segments: &[&str], pattern: &str) -> bool {
+    let mut segments = segments.iter();
     let has_all = pattern.split('/').filter(|it| !it.is_empty()).all(|wanted| {
         let Some(segment) = segments.next() else { return false };
         let Some((_, suffix)) = wanted.split_once('}') else {

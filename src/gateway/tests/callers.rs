@@ -235,6 +235,15 @@ async fn forward_auth_caches_approvals_by_credential_and_route() {
 }
 
 #[tokio::test]
+async fn money_route_claims_its_key_under_a_fresh_identity() {
+    // The session switches accounts between two payments.
+    let auth = Stub::scripted([approve("personal"), approve("work"), approve("work")]).await;
+    let policy = forward(&auth, "cache = '5m'\ntimeout = '30s'") + "\n[defaults]\nmoney = true";
+    let (served, _api) = start(&policy).await;
+    expect(&served, &[(ALICE, EXECUTED), (ALICE, EXECUTED), (ALICE, REPLAYED)]).await;
+}
+
+#[tokio::test]
 async fn forward_auth_fails_closed() {
     for failure in [
         reply(500, "x-org: a\r\nx-user: a\r\n", ""),

@@ -18,22 +18,23 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
-use futures_util::FutureExt;
 use http::header::{CONNECTION, EXPECT, SERVER, VIA};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::keepalive::SILENCE;
 use super::send_guard::{Expectation, SendGuard};
 use super::sender::{Failure, Fault, Sender};
 
-/// How long a body waits for `100 Continue`. It ends before the first TCP probe, which a rebooted
-/// host would answer with a reset.
-const HOLD_MAX: Duration = SILENCE.saturating_sub(Duration::from_secs(1));
+/// How long after a request a reset can come from the accept queue. It ends before the first TCP
+/// probe, which a rebooted host would answer with a reset too.
+const QUEUED_MAX: Duration = SILENCE.saturating_sub(Duration::from_secs(1));
+
+/// gunicorn reads 8 KiB at a time. This leaves room for the rest of the request line.
+const ONE_READ_BYTES_MAX: u64 = 8000;
 
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,6 +50,9 @@ const CONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The wait after that, which finds out whether the replica closes them again.
 const ACCEPT_WAIT_MIN: Duration = Duration::from_millis(50);
+
+/// The workers of a server begin to shut down within this time of each other.
+const SHUTDOWN_SPREAD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Server {
@@ -70,6 +74,8 @@ struct Known {
     rejects_expect: bool,
     /// When the first empty connection was opened since the server last closed one.
     silent_since: Option<Instant>,
+    /// When the server was last seen to have closed an idle connection.
+    closed_idle_at: Option<Instant>,
 }
 
 impl Server {
@@ -103,12 +109,20 @@ impl Backlog {
         self.known().server
     }
 
+    pub(super) fn closed_idle(&self) {
+        self.known().closed_idle_at = Some(Instant::now());
+    }
+
     /// Waits until uvicorn accepts connections. Returns `unused`, which has then left the accept
     /// queue, unless the wait was so long that it was closed.
+    ///
+    /// A busy server accepts nothing either, but only a draining one closes its idle connections.
+    /// Without that sign, the wait ends at `send_by`, and the request takes its place in the queue.
     pub(super) async fn wait_until_accepted<C>(
         &self,
         address: SocketAddr,
         unused: C,
+        send_by: Instant,
     ) -> io::Result<Option<C>> {
         let mut empty = TcpStream::connect(address).await?;
         empty.shutdown().await?;
@@ -116,7 +130,12 @@ impl Backlog {
             let (mut known, now) = (self.known(), Instant::now());
             let limit =
                 if known.is_confirmed { CONFIRMED_SILENCE_MAX } else { UNCONFIRMED_SILENCE_MAX };
-            (*known.silent_since.get_or_insert(now) + limit).max(now + ACCEPT_WAIT_MIN)
+            let silent_since = *known.silent_since.get_or_insert(now);
+            let is_draining =
+                known.closed_idle_at.is_some_and(|at| at + SHUTDOWN_SPREAD >= silent_since);
+            let until = silent_since + limit;
+            let until = if is_draining { until } else { until.min(send_by) };
+            until.max(now + ACCEPT_WAIT_MIN)
         };
         // A reset of the queue reaches the earlier connections too, which then send nothing.
         let mut closed = pin!(async { timeout_at(until, empty.read(&mut [0])).await.is_ok() });
@@ -135,35 +154,34 @@ impl Backlog {
         Ok(unused)
     }
 
-    /// Sends a request to gunicorn, and holds its body back until a worker has taken it.
+    /// Sends a request to gunicorn, and asks it to report when a worker has taken it.
+    ///
+    /// The body does not wait for that report. If this process died meanwhile, a TCP proxy would
+    /// close its own connection normally, and gunicorn would run the handler without the body.
     ///
     /// The request counts as refused only if all of these hold:
     ///
-    /// 1. No byte has arrived, and the body has not left.
-    /// 2. The connection was reset. A process that dies after reading all data closes it normally.
-    /// 3. The listener is gone, so the reset is not that of a proxy that has forwarded the head.
-    pub(super) async fn send_when_served(
+    /// 1. No byte has arrived, although the server has sent `100 Continue` for the last request.
+    /// 2. The connection was reset. A worker would have read the whole request at once, and a
+    ///    process that dies after reading all data closes normally.
+    /// 3. The listener is gone, so the reset is not that of a proxy that has forwarded the request.
+    pub(super) async fn send_to_gunicorn(
         &self,
         sender: &mut Sender,
         guard: &SendGuard,
         address: SocketAddr,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, Failure> {
-        let (is_held, until) = (self.known().is_confirmed, Instant::now() + HOLD_MAX);
-        let (hold, released) = oneshot::channel::<()>();
         request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
-        if is_held && !request.body().is_end_stream() {
-            request = request.map(|body| {
-                Body::from_stream(released.map(|_| body.into_data_stream()).flatten_stream())
-            });
-        }
+        let is_provable = self.known().is_confirmed && is_read_at_once(&request);
+        let sent_at = Instant::now();
+
         guard.expect_continue();
         let mut response = pin!(sender.send(request));
         let mut result = tokio::select! {
             biased;
-            _ = timeout_at(until, guard.first_bytes()) => {
+            () = guard.first_bytes() => {
                 self.known().is_confirmed = guard.expectation() == Expectation::Continued;
-                drop(hold);
                 response.await
             }
             result = &mut response => result,
@@ -173,8 +191,8 @@ impl Backlog {
                 *self.known() = Known { rejects_expect: true, ..Known::default() };
             }
             (Err(Failure { fault: fault @ Fault::Upstream, .. }), Expectation::Reset) => {
-                let was_held = is_held && Instant::now() < until;
-                if was_held && refuses_connections(address).await {
+                let may_be_queued = is_provable && sent_at.elapsed() < QUEUED_MAX;
+                if may_be_queued && refuses_connections(address).await {
                     *fault = Fault::Refused;
                 }
             }
@@ -186,6 +204,14 @@ impl Backlog {
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_read_at_once(request: &Request<Body>) -> bool {
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let lines = request.headers().iter();
+    let lines = lines.map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    let head = (target + lines.sum::<usize>()) as u64;
+    request.body().size_hint().exact().is_some_and(|body| head + body <= ONE_READ_BYTES_MAX)
 }
 
 async fn refuses_connections(address: SocketAddr) -> bool {

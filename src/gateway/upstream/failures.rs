@@ -1,5 +1,5 @@
-//! Reacts to the failed requests of a service: ejects a replica that fails while another does not,
-//! and refuses new keys while all fail. Any success ends either state.
+//! Reacts to the failed requests of a route: ejects a replica that fails while another does not,
+//! and refuses new keys while all fail. A success on that route ends either state.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,32 +9,29 @@ use metrics::{Counter, counter};
 use protocol::policy::Effect;
 
 use super::replica::Replica;
-use super::streak::{Limits, Source, Streak};
+use super::source::{Protection, Source};
+use super::streak::{Limits, Streaks};
 use super::{Connection, Upstream};
-use crate::telemetry::metrics::gateway::{UPSTREAM_EJECTIONS, UPSTREAM_REFUSED_KEYS};
-
-const EJECTION: Limits =
-    Limits { failures: 5, duration: Duration::ZERO, trial_interval: Duration::from_secs(10) };
+use crate::telemetry::metrics::gateway::UPSTREAM_REFUSED_KEYS;
 
 /// The duration excludes the requests that one crash fails together.
-const OUTAGE: Limits = Limits {
+const ROUTE_OUTAGE: Limits = Limits {
     failures: 10,
     duration: Duration::from_secs(1),
     trial_interval: Duration::from_secs(1),
+    route: |source| source.route,
 };
 
-/// Each of these sources can lose one more key in an outage.
-const TRUSTED_MAX: usize = 8;
+/// This also refuses paths that have not failed themselves, so it takes more evidence.
+const SERVICE_OUTAGE: Limits = Limits {
+    failures: 30,
+    duration: Duration::from_secs(3),
+    route: |source| source.shape,
+    ..ROUTE_OUTAGE
+};
 
-/// How the failures of a request count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protection {
-    /// Counted apart: a replica may serve reads while its writes fail, and anybody can send them.
-    Unprotected,
-    Keyed,
-    /// Never refused, because a failed attempt does not use up its key.
-    Resumable,
-}
+/// Each of these callers can lose one more key in an outage.
+const TRUSTED_MAX: usize = 8;
 
 pub(super) struct Failures {
     service: String,
@@ -43,27 +40,19 @@ pub(super) struct Failures {
 }
 
 struct State {
-    /// The streak of each replica, for unprotected and for protected requests.
-    replicas: [Vec<Option<Streak>>; 2],
-    service: Option<Streak>,
-    /// Recent sources whose last request succeeded. They are not refused, so a client that fails
-    /// under many credentials cannot pass for an outage.
-    trusted: VecDeque<Source>,
-}
-
-impl State {
-    fn replicas(&mut self, protection: Protection) -> &mut [Option<Streak>] {
-        &mut self.replicas[usize::from(protection != Protection::Unprotected)]
-    }
+    outages: Streaks,
+    /// Recent callers and shapes of paths whose last request succeeded. They are not refused, so a
+    /// client that fails under many credentials cannot pass for an outage.
+    trusted: VecDeque<(u64, u64)>,
 }
 
 impl Failures {
-    pub(super) fn new(service: &str, replicas: usize) -> Self {
-        let replicas = [(); 2].map(|()| (0..replicas).map(|_| None).collect());
+    pub(super) fn new(service: &str) -> Self {
+        let outages = Streaks::new(&ROUTE_OUTAGE, &SERVICE_OUTAGE);
         Self {
             service: service.to_owned(),
             refused_keys: counter!(UPSTREAM_REFUSED_KEYS, "service" => service.to_owned()),
-            state: Mutex::new(State { replicas, service: None, trusted: VecDeque::new() }),
+            state: Mutex::new(State { outages, trusted: VecDeque::new() }),
         }
     }
 
@@ -80,11 +69,10 @@ impl Upstream {
     }
 
     fn admits_new_key(&self) -> bool {
-        let State { service, trusted, .. } = &mut *self.failures.state();
-        let Some(streak) = service else { return true };
-        let is_trusted = trusted.contains(&self.source);
-        let admits =
-            self.protection != Protection::Keyed || is_trusted || streak.admit(self.source);
+        let State { outages, trusted } = &mut *self.failures.state();
+        let admits = self.protection != Protection::Keyed
+            || trusted.contains(&trust_key(self.source))
+            || outages.admit(self.source);
         self.failures.refused_keys.increment(u64::from(!admits));
         admits
     }
@@ -95,51 +83,42 @@ impl Upstream {
     }
 
     pub(super) fn is_ejected(&self, replica: &Replica) -> bool {
-        let mut state = self.failures.state();
-        let streak = &state.replicas(self.protection)[replica.index];
-        streak.as_ref().is_some_and(|it| it.holds_back(self.source))
-    }
-
-    /// Makes this request the trial of an ejected replica, if one is due.
-    pub(super) fn begin_trial(&self, replica: &Replica) {
-        if let Some(streak) = &mut self.failures.state().replicas(self.protection)[replica.index] {
-            streak.admit(self.source);
-        }
+        replica.health.is_ejected(self.source, self.protection)
     }
 
     fn succeeded(&self, replica: &Replica) {
-        let mut state = self.failures.state();
-        state.replicas(self.protection)[replica.index] = None;
-        if self.protection != Protection::Unprotected {
-            state.service = None;
-            if !state.trusted.contains(&self.source) {
-                state.trusted.truncate(TRUSTED_MAX - 1);
-                state.trusted.push_front(self.source);
-            }
+        replica.health.request_succeeded(self.source, self.protection);
+        if self.protection == Protection::Unprotected {
+            return;
+        }
+
+        let State { outages, trusted } = &mut *self.failures.state();
+        outages.succeeded(self.source);
+        if !trusted.contains(&trust_key(self.source)) {
+            trusted.truncate(TRUSTED_MAX - 1);
+            trusted.push_front(trust_key(self.source));
         }
     }
 
     fn failed(&self, replica: &Replica, effect: Effect) {
-        let (service, mut state) = (&self.failures.service, self.failures.state());
-        let streaks = state.replicas(self.protection);
-        let is_outlier = self.replicas.iter().any(|other| {
-            other.index != replica.index
-                && streaks[other.index].is_none()
-                && other.health.is_healthy()
-        });
-        let streak = streaks[replica.index].get_or_insert_with(|| Streak::new(&EJECTION));
-        if streak.add(self.source, is_outlier) {
-            let labels = replica.health.labels();
-            tracing::warn!(service, replica = labels[1].1, "upstream keeps failing; ejected");
-            counter!(UPSTREAM_EJECTIONS, &labels).increment(1);
+        let mut others = self.replicas.iter().filter(|other| other.index != replica.index);
+        let is_outlier = others.any(|other| other.health.would_serve(self.source, self.protection));
+        replica.health.request_failed(self.source, self.protection, is_outlier);
+        if self.protection != Protection::Keyed || effect == Effect::Release {
+            return;
         }
-        if self.protection == Protection::Keyed && effect != Effect::Release {
-            state.trusted.retain(|source| *source != self.source);
-            if state.service.get_or_insert_with(|| Streak::new(&OUTAGE)).add(self.source, true) {
-                tracing::warn!(service, "service keeps failing; refusing new keys");
-            }
+
+        let State { outages, trusted } = &mut *self.failures.state();
+        trusted.retain(|key| *key != trust_key(self.source));
+        if outages.failed(self.source, true) {
+            let service = &self.failures.service;
+            tracing::warn!(service, "service keeps failing; refusing new keys");
         }
     }
+}
+
+fn trust_key(source: Source) -> (u64, u64) {
+    (source.caller, source.shape)
 }
 
 /// The pending result of a request. If it is dropped, a protected request was lost or timed out,

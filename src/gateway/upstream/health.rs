@@ -1,4 +1,4 @@
-//! The health and load of one replica, which determine its rank in load balancing.
+//! The health, failed requests and load of one replica, which determine its rank in load balancing.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::source::{Protection, Source};
+use super::streak::{Limits, Streaks};
 use crate::telemetry::metrics::gateway::{UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY};
 
 /// How long a failed replica is avoided at first.
@@ -25,6 +27,16 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long after its start a successful request shows that the replica is up.
 const KNOWN_UP_FOR: Duration = Duration::from_secs(5);
 
+/// An ejected replica is only avoided, so a guess at which paths share a handler does no harm.
+const ROUTE_EJECTION: Limits = Limits {
+    failures: 5,
+    duration: Duration::ZERO,
+    trial_interval: Duration::from_secs(10),
+    route: |source| source.shape,
+};
+
+const OVERALL_EJECTION: Limits = Limits { route: |source| source.operation, ..ROUTE_EJECTION };
+
 pub(super) struct Health {
     service: String,
     replica: String,
@@ -43,6 +55,8 @@ struct State {
     reconnected_at: Instant,
     in_flight: usize,
     used_at: Instant,
+    /// The server errors of unprotected requests, and the failures of protected ones.
+    streaks: [Streaks; 2],
 }
 
 /// A request that counts toward a replica's load until it is dropped.
@@ -56,6 +70,10 @@ pub(super) struct InFlight {
 impl State {
     fn is_healthy(&self) -> bool {
         !self.fails_checks && self.failures == 0
+    }
+
+    fn streaks(&mut self, protection: Protection) -> &mut Streaks {
+        &mut self.streaks[usize::from(protection != Protection::Unprotected)]
     }
 }
 
@@ -72,6 +90,7 @@ impl Health {
             reconnected_at: now,
             in_flight: 0,
             used_at: now,
+            streaks: [(); 2].map(|()| Streaks::new(&ROUTE_EJECTION, &OVERALL_EJECTION)),
         });
         let health = Arc::new(Self { service, replica, state });
         health.publish(true);
@@ -93,6 +112,34 @@ impl Health {
     pub(super) fn is_known_up(&self) -> bool {
         let state = self.state();
         state.failures == 0 && Instant::now() < state.known_up_until
+    }
+
+    /// Whether the replica is healthy, and nothing suggests that it would fail this request.
+    pub(super) fn would_serve(&self, source: Source, protection: Protection) -> bool {
+        let mut state = self.state();
+        state.is_healthy() && !state.streaks(protection).is_failing(source)
+    }
+
+    pub(super) fn is_ejected(&self, source: Source, protection: Protection) -> bool {
+        self.state().streaks(protection).holds_back(source)
+    }
+
+    /// Makes a request the trial of an ejected replica, if one is due.
+    pub(super) fn begin_trial(&self, source: Source, protection: Protection) {
+        self.state().streaks(protection).admit(source);
+    }
+
+    pub(super) fn request_succeeded(&self, source: Source, protection: Protection) {
+        self.state().streaks(protection).succeeded(source);
+    }
+
+    /// Counts a failed request. It can eject the replica only if another `would_serve` it.
+    pub(super) fn request_failed(&self, source: Source, protection: Protection, is_outlier: bool) {
+        if self.state().streaks(protection).failed(source, is_outlier) {
+            let Self { service, replica, .. } = self;
+            tracing::warn!(service, replica, "upstream keeps failing; ejected");
+            metrics::counter!(UPSTREAM_EJECTIONS, &self.labels()).increment(1);
+        }
     }
 
     pub(super) fn begin(self: &Arc<Self>) -> InFlight {
@@ -152,7 +199,7 @@ impl Health {
         state.fails_checks && state.silent_since.is_some_and(|it| it.elapsed() >= duration)
     }
 
-    pub(super) fn labels(&self) -> [(&'static str, String); 2] {
+    fn labels(&self) -> [(&'static str, String); 2] {
         [("service", self.service.clone()), ("replica", self.replica.clone())]
     }
 

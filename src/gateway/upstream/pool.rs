@@ -160,10 +160,12 @@ impl Pool {
     }
 
     /// Like [`Self::open`], but also waits until the server has accepted, if it can show that.
+    /// The wait for a server that may only be busy ends at `send_by`.
     pub(super) async fn open_accepted(
         &self,
         replica: &Arc<Replica>,
         kind: RequestKind,
+        send_by: Instant,
         deadline: Instant,
     ) -> Result<Connection, ConnectError> {
         let mut connection = self.open(replica, kind, deadline).await?;
@@ -171,7 +173,8 @@ impl Pool {
         if let Some(address) = connection.peer_if(Server::Uvicorn)
             && let Ok(permit) = self.sockets.try_acquire()
         {
-            let accepted = replica.backlog.wait_until_accepted(address, connection).await?;
+            let accepted =
+                replica.backlog.wait_until_accepted(address, connection, send_by).await?;
             drop(permit);
             connection = match accepted {
                 Some(connection) => connection,
@@ -226,6 +229,7 @@ impl Pool {
             if matches!(timeout(READY_WAIT, connection.sender.is_ready()).await, Ok(true)) {
                 return Some(connection);
             }
+            replica.backlog.closed_idle();
         }
     }
 
@@ -236,6 +240,7 @@ impl Pool {
             let connection = &entries[index].connection;
             if connection.sender.is_closed() {
                 connection.replica.health.closed_idle();
+                connection.replica.backlog.closed_idle();
                 entries.remove(index);
             }
         }
@@ -367,7 +372,7 @@ impl Connection {
             return self.sender.send(request).await;
         };
         let Self { replica, sender, watch, .. } = self;
-        Box::pin(replica.backlog.send_when_served(sender, watch, address, request)).await
+        Box::pin(replica.backlog.send_to_gunicorn(sender, watch, address, request)).await
     }
 
     /// Whether its replica has responded lately, and has not failed since.

@@ -98,7 +98,7 @@ impl GuardedSocket {
             return Err(too_late());
         }
         if self.watch.expectation() == Expectation::Pending {
-            // If this process gives up or dies while it holds the body back, the server must find
+            // If this process gives up or dies before a long body has left, the server must find
             // a reset. After a normal close, gunicorn would run the handler with a truncated body.
             self.tcp().set_linger(Some(Duration::ZERO))?;
         }

@@ -1,36 +1,23 @@
 //! Consecutive failures, and the callers that they are evidence for.
 //!
 //! A failure may be the fault of its request. A streak therefore holds back only the caller with
-//! the most failures, until other callers fail too, and only on operations that have failed.
+//! the most failures, until other callers fail too, and only on routes that have failed.
 
-use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::LazyLock;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many callers, and how many operations, a streak tells apart.
+use super::source::Source;
+
+/// How many callers, and how many routes, are told apart.
 const TRACKED_MAX: usize = 256;
 
-/// A tripped streak is forgotten after this many trial intervals without a trial or a failure.
+/// A streak is forgotten after this many trial intervals without a trial or a failure.
 const IDLE_INTERVALS_MAX: u32 = 6;
 
 /// How much rarer the trials of the worst caller are while other callers make trials too.
 const WORST_CALLER_INTERVALS: u32 = 4;
-
-/// Digests of the caller and the operation of a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Source {
-    caller: u64,
-    operation: u64,
-}
-
-impl Source {
-    pub(crate) fn new(caller: impl Hash, operation: &str) -> Self {
-        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        Self { caller: HASHER.hash_one(caller), operation: HASHER.hash_one(operation) }
-    }
-}
 
 /// Each group has its own trials, so that bad requests cannot use up those of other callers.
 #[derive(Clone, Copy)]
@@ -46,23 +33,96 @@ pub(super) struct Limits {
     /// The shortest time over which they must occur.
     pub(super) duration: Duration,
     pub(super) trial_interval: Duration,
+    /// Which requests count as one route.
+    pub(super) route: fn(Source) -> u64,
+}
+
+/// The streak of each route, which no other route's success ends, and one across all routes, which
+/// finds a total failure before each route has had a streak of its own.
+pub(super) struct Streaks {
+    route_limits: &'static Limits,
+    overall_limits: &'static Limits,
+    routes: HashMap<u64, Streak>,
+    overall: Option<Streak>,
+}
+
+impl Streaks {
+    pub(super) fn new(route_limits: &'static Limits, overall_limits: &'static Limits) -> Self {
+        Self { route_limits, overall_limits, routes: HashMap::new(), overall: None }
+    }
+
+    pub(super) fn succeeded(&mut self, source: Source) {
+        self.overall = None;
+        if !self.routes.is_empty() {
+            self.routes.remove(&self.key(source));
+        }
+    }
+
+    /// Counts a failure, and returns whether it has tripped a streak.
+    pub(super) fn failed(&mut self, source: Source, may_trip: bool) -> bool {
+        let key = self.key(source);
+        if self.routes.len() >= TRACKED_MAX && !self.routes.contains_key(&key) {
+            self.evict_weakest();
+        }
+        let route = self.routes.entry(key).or_insert_with(|| Streak::new(self.route_limits));
+        let overall = self.overall.get_or_insert_with(|| Streak::new(self.overall_limits));
+        [route, overall].map(|streak| streak.add(source, may_trip)).contains(&true)
+    }
+
+    /// Whether the latest request has failed, or the latest one on the route of `source`.
+    pub(super) fn is_failing(&self, source: Source) -> bool {
+        self.of(source).any(|streak| !streak.is_stale())
+    }
+
+    /// Whether a request from `source` is expected to fail, and is not due as a trial.
+    pub(super) fn holds_back(&self, source: Source) -> bool {
+        self.of(source).any(|streak| streak.holds_back(source))
+    }
+
+    /// Returns whether a request may be sent, and counts it as a trial if one is due.
+    pub(super) fn admit(&mut self, source: Source) -> bool {
+        if self.holds_back(source) {
+            return false;
+        }
+        let key = self.key(source);
+        for streak in self.overall.iter_mut().chain(self.routes.get_mut(&key)) {
+            streak.begin_trial(source);
+        }
+        true
+    }
+
+    fn key(&self, source: Source) -> u64 {
+        (self.route_limits.route)(source)
+    }
+
+    fn of(&self, source: Source) -> impl Iterator<Item = &Streak> {
+        self.overall.iter().chain(self.routes.get(&self.key(source)))
+    }
+
+    /// Paths that fail once each, however many, do not displace a route that keeps failing.
+    fn evict_weakest(&mut self) {
+        let weight = |streak: &Streak| (!streak.is_stale(), streak.failures, streak.active_at);
+        if let Some((&key, _)) = self.routes.iter().min_by_key(|(_, streak)| weight(streak)) {
+            self.routes.remove(&key);
+        }
+    }
 }
 
 /// The failures since the last success. Its owner drops it on a success.
-pub(super) struct Streak {
+struct Streak {
     limits: &'static Limits,
     started_at: Instant,
     active_at: Instant,
     failures: u64,
     /// Failures by caller, most first.
     callers: Vec<(u64, u64)>,
-    operations: Vec<u64>,
+    routes: Vec<u64>,
     /// The next trial of each [`Group`], once the streak has tripped.
     trials: Option<[Instant; 3]>,
 }
 
 impl Streak {
-    pub(super) fn new(limits: &'static Limits) -> Self {
+    fn new(limits: &'static Limits) -> Self {
         let now = Instant::now();
         Self {
             limits,
@@ -70,14 +130,16 @@ impl Streak {
             active_at: now,
             failures: 0,
             callers: Vec::new(),
-            operations: Vec::new(),
+            routes: Vec::new(),
             trials: None,
         }
     }
 
     /// Counts a failure, and returns whether it has tripped the streak.
-    pub(super) fn add(&mut self, Source { caller, operation }: Source, may_trip: bool) -> bool {
-        if self.trials.is_some() && self.is_stale() {
+    fn add(&mut self, source: Source, may_trip: bool) -> bool {
+        let caller = source.caller;
+        let route = (self.limits.route)(source);
+        if self.is_stale() {
             *self = Self::new(self.limits);
         }
         let now = Instant::now();
@@ -89,8 +151,8 @@ impl Streak {
             self.callers.truncate(TRACKED_MAX - 1);
             self.callers.push((caller, 1));
         }
-        if self.operations.len() < TRACKED_MAX && !self.operations.contains(&operation) {
-            self.operations.push(operation);
+        if self.routes.len() < TRACKED_MAX && !self.routes.contains(&route) {
+            self.routes.push(route);
         }
         let trips = may_trip
             && self.trials.is_none()
@@ -102,18 +164,14 @@ impl Streak {
         trips
     }
 
-    /// Whether a request from `source` is expected to fail, and is not due as a trial.
-    pub(super) fn holds_back(&self, source: Source) -> bool {
+    fn holds_back(&self, source: Source) -> bool {
         let trial = self.trials.and_then(|trials| Some(trials[self.group(source)? as usize]));
         trial.is_some_and(|at| Instant::now() < at)
     }
 
-    /// Returns whether a request may be sent, and counts it as a trial if one is due.
-    pub(super) fn admit(&mut self, source: Source) -> bool {
-        if self.holds_back(source) {
-            return false;
-        }
-        let (group, now) = (self.group(source), Instant::now());
+    fn begin_trial(&mut self, source: Source) {
+        let group = self.group(source);
+        let now = Instant::now();
         let intervals = match group {
             Some(Group::WorstCaller) if self.is_widespread() => WORST_CALLER_INTERVALS,
             _ => 1,
@@ -122,12 +180,11 @@ impl Streak {
             trials[group as usize] = now + self.limits.trial_interval * intervals;
             self.active_at = now;
         }
-        true
     }
 
     /// Returns `None` if the streak says nothing about requests from `source`.
     fn group(&self, source: Source) -> Option<Group> {
-        if self.is_stale() || !self.operations.contains(&source.operation) {
+        if self.is_stale() || !self.routes.contains(&(self.limits.route)(source)) {
             return None;
         }
         match self.callers.iter().position(|it| it.0 == source.caller) {

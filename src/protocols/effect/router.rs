@@ -2,8 +2,8 @@
 //!
 //! They are usually stored, and `service::misrouted` removes them when another spelling arrives.
 
-use http::HeaderMap;
-use http::header::LOCATION;
+use http::header::{CONTENT_ENCODING, LOCATION};
+use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 use protocol::policy::Effect;
 use protocol::response::StoredHeader;
@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::journal::JOURNAL;
 use super::{OUTCOME, ResponseParts};
+use crate::net::body::decompress;
 
 /// Whether a stored status may be a router's. Its 307 and 308 release the key, and its 302 looks
 /// like that of a handler which has added to `/orders/` and then shows `/orders`.
@@ -29,39 +30,65 @@ pub(crate) fn redirected_path(location: &[u8]) -> Option<u32> {
     Some(path_hash(http::Uri::try_from(location).ok()?.path()))
 }
 
-/// Words with which a router, or an application's catch-all handler, names what it lacks.
-const ABOUT_ROUTING: &str =
-    "endpoint handler page path route router routes routing slash static uri url";
+/// The size of the largest page that can be a router's.
+const PAGE_BYTES_MAX: usize = 4096;
 
-/// Words that do not say what is missing.
-const GENERIC: &str = "a about an api be blank can cannot could delete does err error exist fail \
-    failed find for found here http is no not notfound nothing on patch post put request requested \
-    resource server sorry such t that the this unknown was";
+/// The text before and after the path, in the default messages that quote the path without a route.
+const QUOTING: [(&str, &str); 6] = [
+    // Express and NestJS
+    ("Cannot POST ", ""),
+    ("Cannot PATCH ", ""),
+    // Fastify
+    ("Route POST:", " not found"),
+    ("Route PATCH:", " not found"),
+    // Laravel and Spring
+    ("The route ", " could not be found."),
+    ("No static resource ", "."),
+];
 
-/// Whether a `404` says that something other than its route is missing, as "No such customer"
-/// does. Only a handler knows that, and it may have had effects. A page can say anything.
-pub(crate) fn names_a_cause(status: u16, body: &[u8]) -> bool {
-    let text = str::from_utf8(body).unwrap_or_default().trim_start();
-    if status != 404 || text.starts_with('<') {
-        return false;
-    }
-    let text = serde_json::from_str(text).map_or_else(|_| text.to_owned(), |it| strings_in(&it));
-    // Paths, timestamps and IDs are not words.
-    let is_prose = |token: &&str| !token.contains(|it: char| it == '/' || it.is_ascii_digit());
-    let tokens = text.split_whitespace().filter(is_prose);
-    let words = tokens.flat_map(|it| it.split(|it: char| !it.is_alphabetic()));
-    let mut words = words.filter(|it| !it.is_empty());
-    let is_in = |list: &str, word| list.split(' ').any(|it| it.eq_ignore_ascii_case(word));
-    !words.clone().any(|it| is_in(ABOUT_ROUTING, it)) && words.any(|it| !is_in(GENERIC, it))
+/// The default pages of routers that tell slashes and case apart: FastAPI's and Go's. Their
+/// handlers can send the same pages.
+const STOCK: [(u16, &str); 5] = [
+    (404, r#"{"detail":"Not Found"}"#),
+    (404, "404 page not found"),
+    (405, r#"{"detail":"Method Not Allowed"}"#),
+    (405, "Method Not Allowed"),
+    (405, ""),
+];
+
+/// A `404` or `405` for a path that no route of the policy spells that way.
+pub(crate) struct Rejection<'a> {
+    pub(crate) status: u16,
+    pub(crate) encoding: Option<&'a HeaderValue>,
+    pub(crate) body: &'a [u8],
 }
 
-fn strings_in(value: &Value) -> String {
-    match value {
-        Value::String(text) => format!("{text} "),
-        Value::Array(items) => items.iter().map(strings_in).collect(),
-        Value::Object(members) => members.values().map(strings_in).collect(),
-        _ => String::new(),
+impl Rejection<'_> {
+    /// Whether this is evidently a router's page for the path with this [`path_hash`]. Anything
+    /// else may come from a handler that has had effects.
+    ///
+    /// `is_misspelled` says that the policy lists the route with other slashes or case, so that a
+    /// strict router cannot have called the handler.
+    pub(crate) fn is_routers(&self, path: u32, is_misspelled: bool) -> bool {
+        let page = decompress::decode(self.encoding, self.body, PAGE_BYTES_MAX);
+        let page = page.filter(|page| page.len() <= PAGE_BYTES_MAX);
+        let Some(Ok(page)) = page.as_deref().map(str::from_utf8) else { return false };
+        (is_misspelled && STOCK.contains(&(self.status, page.trim_end())))
+            || quoted_path(page) == Some(path)
     }
+}
+
+/// The [`path_hash`] of the path for which a page says that there is no route.
+fn quoted_path(page: &str) -> Option<u32> {
+    let json = serde_json::from_str::<Value>(page);
+    let message = match &json {
+        Ok(json) => json.get("message").or_else(|| json.get("detail"))?.as_str()?,
+        Err(_) => page.split_once("<pre>")?.1.split_once("</pre>")?.0,
+    };
+    let mut forms = QUOTING.iter();
+    let target =
+        forms.find_map(|(before, after)| message.strip_prefix(before)?.strip_suffix(after))?;
+    target.split('?').next().map(path_hash)
 }
 
 fn is_from_handler(headers: &HeaderMap) -> bool {
@@ -85,35 +112,62 @@ pub(super) fn effect(response: &ResponseParts<'_>, respelled: u32, usual: Effect
         301 => (is_takeover || usual == Effect::Unknown) && location() == Some(respelled),
         _ => is_takeover && may_send(status),
     };
-    let is_routers = |body| !names_a_cause(status, body) && !is_from_handler(headers);
+    let is_routers = |body| {
+        let rejection = Rejection { status, encoding: headers.get(CONTENT_ENCODING), body };
+        !is_from_handler(headers) && (status == 301 || rejection.is_routers(respelled, true))
+    };
     if releases && body.is_some_and(is_routers) { Effect::Release } else { usual }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::names_a_cause;
+    use super::*;
+
+    /// Whether a `404` for `/pay/` is a router's, without and with a route `/pay`.
+    fn verdicts(page: &str) -> [bool; 2] {
+        let compressed = zstd::encode_all(page.as_bytes(), 1).unwrap();
+        let zstd = HeaderValue::from_static("zstd");
+        let forms = [(None, page.as_bytes()), (Some(&zstd), &compressed[..])];
+        let [plain, compressed] = forms.map(|(encoding, body)| {
+            let rejection = Rejection { status: 404, encoding, body };
+            [false, true].map(|is_listed| rejection.is_routers(path_hash("/pay/"), is_listed))
+        });
+        assert_eq!(plain, compressed, "{page}");
+        plain
+    }
 
     #[test]
-    fn only_a_handlers_404_names_a_cause() {
-        for body in [
-            "",
-            "404 page not found\n",
+    fn page_that_quotes_the_path_is_a_routers() {
+        for page in [
             "<!DOCTYPE html><pre>Cannot POST /pay/</pre>",
-            "Sorry can't find that!",
-            r#"{"detail":"Not Found"}"#,
             r#"{"message":"Cannot POST /pay/","error":"Not Found","statusCode":404}"#,
-            r#"{"message":"The route Pay could not be found."}"#,
-            r#"{"timestamp":"2026-01-01T00:00:00Z","error":"Not Found","path":"/pay/"}"#,
+            r#"{"message":"Route POST:/pay/?a=b not found","error":"Not Found"}"#,
+            r#"{"message":"The route pay could not be found."}"#,
             r#"{"type":"about:blank","detail":"No static resource pay."}"#,
         ] {
-            assert!(!names_a_cause(404, body.as_bytes()), "{body}");
+            assert_eq!(verdicts(page), [true, true], "{page}");
         }
-        for body in [
-            "No such customer: cus_1",
-            r#"{"error":{"code":"order_not_found"}}"#,
-            r#"{"errors":["Bestellung fehlt"],"instance":"/pay/"}"#,
+    }
+
+    #[test]
+    fn stock_page_is_a_routers_only_beside_the_listed_spelling() {
+        for page in ["404 page not found\n", r#"{"detail":"Not Found"}"#] {
+            assert_eq!(verdicts(page), [false, true], "{page}");
+        }
+    }
+
+    #[test]
+    fn any_other_page_is_a_handlers() {
+        for page in [
+            "",
+            "Not Found",
+            "<h1>No such customer</h1>",
+            "<pre>Cannot POST /shipments</pre>",
+            r#"{"detail":"Shipping route not found"}"#,
+            r#"{"message":"The route 66 could not be found."}"#,
+            r#"{"error":"Not Found","path":"/pay/"}"#,
         ] {
-            assert!(names_a_cause(404, body.as_bytes()), "{body}");
+            assert_eq!(verdicts(page), [false, false], "{page}");
         }
     }
 }

@@ -12,7 +12,7 @@ use super::readings::{Reading, readings};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
 use crate::config::naming::NamingEnd;
-use crate::config::{Mode, OperationSettings, Policy};
+use crate::config::{Mode, OperationSettings, Policy, Route};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
@@ -28,6 +28,8 @@ pub(super) struct Candidate {
     pub(super) targets: Vec<String>,
     /// See [`Reading::is_other_path`].
     pub(super) is_other_path: bool,
+    /// Whether a catch-all named it, although the request now has another operation.
+    pub(super) is_of_catch_all: bool,
     /// The ends of the rules, the owner of the API key and the home that named it, oldest first.
     pub(super) ends: [NamingEnd; 3],
     /// Whether the API key may have got its owner only after that naming had ended. The record may
@@ -48,6 +50,7 @@ impl Candidate {
             service: None,
             targets: Vec::new(),
             is_other_path: false,
+            is_of_catch_all: false,
             ends,
             predates_owner: false,
             is_revoked: false,
@@ -103,6 +106,10 @@ pub(super) async fn candidates(
             }
             let callers = with_homes(active, &identities, end);
             let target = reading.request.as_ref().map(HttpRequest::canonical_target);
+            let is_of_catch_all = route.settings.routes().any(Route::has_rest)
+                && active_route
+                    .as_ref()
+                    .is_some_and(|now| now.settings.name != route.settings.name);
             for key in keys {
                 candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
                     record: key.record(route, &identity.caller, active.sets.of_home(*home)),
@@ -110,6 +117,7 @@ pub(super) async fn candidates(
                     service: route.service.map(str::to_owned),
                     targets: Vec::from_iter(target.map(str::to_owned)),
                     is_other_path: reading.is_other_path,
+                    is_of_catch_all,
                     ends: *ends,
                     predates_owner:
                         identities.iter().any(|it| (ends[0]..identity.end).contains(&it.end)),

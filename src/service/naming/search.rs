@@ -10,7 +10,7 @@ use protocol::{Fence, RecordName};
 use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
-use crate::config::{Isolate, Mode, sub_account_of};
+use crate::config::{Mode, Route, sub_account_of};
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::HttpRequest;
@@ -40,7 +40,13 @@ impl Search<'_> {
         let (same, mut others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| self.is_current(it, current.as_ref().ok(), &subject));
         others.extend(current.iter().map(|it| Candidate::current(it.clone(), self.policy)));
-        let (mut found, floor) = self.look_up(&others).await?;
+        let (hits, floor) = self.look_up(&others).await?;
+        let mut found = Vec::new();
+        for hit in hits {
+            if !self.is_of_other_route(&hit, &subject).await? {
+                found.push(hit);
+            }
+        }
         if found.iter().any(|(it, ..)| !it.is_current()) {
             // After a revert, the current name may hold an even older record.
             found.extend(self.look_up(&same).await?.0);
@@ -80,17 +86,44 @@ impl Search<'_> {
         Ok(current.map(|record| Located { record, store, subject, is_former: false }))
     }
 
+    /// Whether a guess at another spelling has found a catch-all's record of some other route. A
+    /// catch-all has one key space for all its paths, and a client may use a key on several routes.
+    async fn is_of_other_route(&self, hit: &Hit<'_>, subject: &Subject) -> Result<bool, Problem> {
+        let (found, set, _) = hit;
+        if !(found.is_other_path && found.is_of_catch_all) {
+            return Ok(false);
+        }
+        let Ok(route) = super::route(self.policy, subject, self.is_admin()) else {
+            return Ok(false);
+        };
+        let Some(method) = route.operation.route.as_ref().map(Route::method) else {
+            return Ok(false);
+        };
+
+        let name = self.name_in(&found.record, set.as_deref());
+        let stored = self.store.under_policy(&found.policy).read(&name, self.deadline).await?;
+        let Some(stored) = stored.record.as_ref().and_then(Record::occupant) else {
+            return Ok(false);
+        };
+        Ok(match Details::of(&found.record.name, stored).routed_path() {
+            Some(path) if is_exact(path) => {
+                self.policy.matching_in(route.service, method, path).name != route.name
+            }
+            // The fingerprint of an HTTP request covers its path, but that of a worker's does not.
+            _ => subject.request().is_none(),
+        })
+    }
+
     /// Whether the record's own policy would have kept its callers apart, had it known the spelling
     /// of the request's path. Nobody has then chosen to share the record.
     fn evaded_isolation(&self, found: &Candidate, subject: &Subject) -> bool {
-        let is_possible = !found.policy.routes.merges_spellings && !self.is_admin();
+        let is_possible =
+            (!found.policy.routes.merges_spellings || found.is_of_catch_all) && !self.is_admin();
         let Some(request) = subject.request().filter(|_| is_possible) else { return false };
         let route = request.route(self.policy);
         route.path.as_deref().filter(|_| route.is_respelled).is_some_and(|path| {
-            let meant = found.policy.matching_in(route.service, &request.method, path).settings;
-            // The fingerprint or the name covers the other sources.
-            meant.isolate == Isolate::Credential
-                || meant.scope_by.iter().any(|it| it.header().is_some())
+            let meant = found.policy.matching_in(route.service, &request.method, path);
+            meant.settings.separates_callers()
         })
     }
 
@@ -126,9 +159,10 @@ impl Search<'_> {
     }
 
     /// Whether its fingerprint may cover any of several paths that are now the same request.
-    fn has_unclear_target(&self, Candidate { policy, targets, .. }: &Candidate) -> bool {
+    fn has_unclear_target(&self, candidate: &Candidate) -> bool {
+        let Candidate { policy, targets, is_of_catch_all, .. } = candidate;
         let was_as_sent = self.policy.routes.merges_spellings && !policy.routes.merges_spellings;
-        targets.iter().any(|it| was_as_sent || *it != targets[0])
+        targets.iter().any(|target| was_as_sent || *is_of_catch_all || *target != targets[0])
     }
 
     /// The targets of a record's attempts that are spellings of the request's, oldest first. A

@@ -47,7 +47,9 @@ impl Plan {
             return Err(ApplyError::Overtaken(version));
         }
         let is_merged = NamingHistory::is_merged(stored);
+        let is_ranked = NamingHistory::is_ranked(stored);
         policy.routes.merges_spellings = is_merged;
+        policy.routes.ranks_spellings = is_ranked;
         let (difference, is_same) = compare(active, &policy, &update.text);
         // A restore stores its document even if the text is the same.
         let is_active = is_same && update.from_backup.is_none() && !active.is_some_and(is_staged);
@@ -57,8 +59,12 @@ impl Plan {
         let history = match (&update.from_backup, NamingHistory::decode(stored)) {
             (Some(_), _) => NamingHistory::decode(&update.backup_namings.former),
             (None, decoded) if update.abandon_old_names && (is_active || decoded.is_err()) => {
-                let merged_at = decoded.map_or(is_merged.then_some(NO_BOUNDARY), |it| it.merged_at);
-                Ok(NamingHistory { namings: Vec::new(), merged_at })
+                let boundaries = decoded.unwrap_or_else(|_| NamingHistory {
+                    merged_at: is_merged.then_some(NO_BOUNDARY),
+                    ranked_at: is_ranked.then_some(NO_BOUNDARY),
+                    ..NamingHistory::default()
+                });
+                Ok(NamingHistory { namings: Vec::new(), ..boundaries })
             }
             (None, decoded) => decoded,
         };
@@ -76,7 +82,8 @@ impl Plan {
             // A replica must not report a former name as absent before it has the backup's records.
             plan.needs_barrier = !is_same
                 || !plan.history.namings.is_empty()
-                || plan.history.merged_at.is_some() != is_merged;
+                || plan.history.merged_at.is_some() != is_merged
+                || plan.history.ranked_at.is_some() != is_ranked;
         } else if let Some(active) = active.filter(|_| !is_active) {
             plan.keep(active, stored, &update)?;
         }

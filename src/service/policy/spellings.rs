@@ -1,14 +1,16 @@
-//! Makes the spellings of a path one request, which they were not before release 0.5.0.
+//! Switches a cluster to the newest rules for the spellings of a path. With feature version 9 they
+//! become one request, and with version 10 a spelling of a route wins over a catch-all.
 //!
 //! That changes record names, so it waits until every member can follow, and has a barrier and a
 //! former naming like any other change. A new cluster takes the same step before it serves.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::Client;
-use cluster::features::RELEASE_0_5;
+use cluster::features::{BASELINE, RELEASE_0_5, RELEASE_0_6};
 use cluster::meta::FormerNamings;
+use cluster::{CensusGroup, Client};
 use protocol::Millis;
 
 use super::ApplyError;
@@ -28,16 +30,19 @@ const NEW_CLUSTER: Millis = Millis::from_secs(120);
 
 fn is_due(client: &Client) -> bool {
     let (metadata, stored) = client.former_namings();
-    !NamingHistory::is_merged(&stored.document)
-        && client.feature_version() >= RELEASE_0_5
-        && metadata.policy.as_ref().is_some_and(|it| !is_staged(it))
+    let is_current = match client.feature_version() {
+        RELEASE_0_6.. => NamingHistory::is_ranked(&stored.document),
+        RELEASE_0_5 => NamingHistory::is_merged(&stored.document),
+        _ => true,
+    };
+    !is_current && metadata.policy.as_ref().is_some_and(|it| !is_staged(it))
 }
 
 /// Takes the step whenever it is due and this process leads the meta group.
 pub(super) async fn run(client: Client, folder: PathBuf) {
     let (mut updates, mut pause) = (client.meta(), PAUSE);
     loop {
-        if NamingHistory::is_merged(&client.former_namings().1.document) {
+        if NamingHistory::is_ranked(&client.former_namings().1.document) {
             // The restore of an older backup makes it due again.
             let Ok(()) = updates.changed().await else { return };
             continue;
@@ -45,7 +50,7 @@ pub(super) async fn run(client: Client, folder: PathBuf) {
         if client.leads_metadata()
             && let Err(error) = Box::pin(merge(&client, &folder, Raise::All)).await
         {
-            tracing::info!(%error, "the spellings of a path still have separate keys");
+            tracing::info!(%error, "the spellings of a path still follow the previous rules");
             pause = (pause * 2).min(PAUSE_MAX);
         }
         tokio::time::sleep(pause).await;
@@ -59,7 +64,11 @@ pub(super) async fn before_first_policy(client: &Client) {
     let is_forming = || {
         let (metadata, stored) = client.former_namings();
         let first = metadata.policy.as_ref().filter(|it| it.version == 1);
-        first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
+        // An earlier release has activated its own version, and served. Waiting for the upgrade's
+        // version would interrupt that.
+        let is_upgrading = (BASELINE + 1..RELEASE_0_5).contains(&client.feature_version());
+        !is_upgrading
+            && first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
             && !NamingHistory::is_merged(&stored.document)
             && store.features().waiting_for().is_empty()
     };
@@ -83,24 +92,37 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
     let Some(active) = metadata.policy.as_ref().filter(|_| is_due(client)) else { return Ok(()) };
     let mut planned = NamingHistory::decode(&stored.document)
         .map_err(|error| ApplyError::UnreadableNamings(error.to_string()))?;
+    let earlier = planned.clone();
+    let ranks = client.feature_version() >= RELEASE_0_6;
     let (copy, folder) = (active.clone(), folder.to_owned());
     let plan = offload::run_unqueued(copy.text.len() + stored.document.len(), move || {
-        let policy = read_rules(&copy, &[], &folder)?;
-        planned.keep_every_operation(&policy, &copy);
-        planned.merged_at = Some(NO_BOUNDARY);
+        let policy = read_rules(&copy, &stored.document, &folder)?;
+        if planned.merged_at.is_none() || policy.routes.has_route_within_catch_all() {
+            planned.keep_every_operation(&policy, &copy);
+        }
+        planned.merged_at.get_or_insert(NO_BOUNDARY);
+        planned.ranked_at = ranks.then_some(NO_BOUNDARY);
         Ok((policy.with_former_namings(&planned.encode(), &place(&folder)), planned))
     });
     let (policy, planned) = plan.await.map_err(ApplyError::Unreadable)?;
-    let count = |naming| Census::take(client, &policy, &planned, naming, raise, |_| {});
+    let has_records = AtomicBool::new(false);
+    let count = |naming| {
+        let visit = |_: &CensusGroup| has_records.store(true, Ordering::Relaxed);
+        Census::take(client, &policy, &planned, naming, raise, visit)
+    };
     // The first retry afterwards must already find a record under an unusual spelling.
     let census = count(metadata.naming()).await?;
     // Claims on all shards wait for the barrier, so it must not wait for an unavailable shard.
     client.align_fences(Instant::now() + STEP).await?;
     let seal = async {
         let boundary = client.align_fences(Instant::now() + STEP).await?;
-        let mut history = NamingHistory { merged_at: Some(boundary), ..planned.clone() };
-        if census.total.records == 0 && count(metadata.naming() + 1).await?.total.records == 0 {
-            history.namings.pop();
+        let mut history = planned.clone();
+        history.merged_at = earlier.merged_at.or(Some(boundary));
+        history.ranked_at = ranks.then_some(boundary);
+        // Claims wait during this second count, so only an empty cluster takes it.
+        let is_empty = !has_records.load(Ordering::Relaxed);
+        if is_empty && count(metadata.naming() + 1).await?.total.records == 0 {
+            history.namings.truncate(earlier.namings.len());
         }
         census.note_spellings(&mut history);
         history.pass_barrier(boundary);

@@ -138,7 +138,7 @@ fn new_cluster_takes_a_location_over_only_after_restoring_it() {
 }
 
 #[test]
-fn restore_finishes_while_the_old_cluster_still_writes_its_backup() {
+fn restore_needs_an_override_while_the_old_cluster_still_writes_its_backup() {
     run(async {
         let upstream = Upstream::start().await;
         let rules = policy(&["a"], &admin("ops", "operator"));
@@ -146,11 +146,16 @@ fn restore_finishes_while_the_old_cluster_still_writes_its_backup() {
         restart(&mut old).await;
         backed_up(&old).await;
         let new = Setup::single(rules.clone(), upstream.address).start().await;
+        let idle = old.folder.path().join("backup");
+        let refusal = ["still running", "--allow-running-cluster"];
+        fail(&new, &format!("restore {}", idle.display()), &refusal).await;
+
         // The command reads its policy after the download, so a pipe pauses it there.
         let pipe = new.folder.path().join("pipe");
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut restore = Command::new(env!("CARGO_BIN_EXE_oncegate"));
         restore.args(["cluster", "restore", "--config", "1.toml", "--policy", "pipe"]);
+        restore.arg("--allow-running-cluster");
         restore.arg(old.folder.path().join("backup")).current_dir(&new.folder);
         let restore = tokio::task::spawn_blocking(move || restore.output().unwrap());
         let mut pipe = fs::File::create(pipe).unwrap();

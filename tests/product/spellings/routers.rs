@@ -12,6 +12,10 @@ use crate::support::run;
 use crate::support::upstream::{Upstream, whole};
 use crate::upstreams::express;
 
+fn express_page(path: &str) -> String {
+    format!("<pre>Cannot POST {path}</pre>")
+}
+
 #[test]
 fn only_a_routers_answer_gives_way_to_another_spelling() {
     run(async {
@@ -32,7 +36,8 @@ fn only_a_routers_answer_gives_way_to_another_spelling() {
         ];
         let checks = cases.map(|(first, status, (name, value), second, expected)| {
             upstream.on(first, move |_, _| {
-                Response::builder().status(status).header(name, value).body(whole("")).unwrap()
+                let page = whole(express_page(first));
+                Response::builder().status(status).header(name, value).body(page).unwrap()
             });
             async move {
                 assert_eq!(post(cluster, first, first).await.status, status, "{first}");
@@ -45,7 +50,7 @@ fn only_a_routers_answer_gives_way_to_another_spelling() {
                 assert!(retry.status == expected && retry.is_replay(), "{first}: {retry:?}");
             }
         });
-        complete(cluster, &claim(cluster, "k", "", "/a/9/").await, 404).await;
+        complete(cluster, &claim(cluster, "k", "", "/a/9/").await, 405).await;
         let (_, corrected) = tokio::join!(join_all(checks), claim(cluster, "k", "", "/a/9"));
         assert_eq!(corrected["state"], "claimed", "{corrected}");
     });
@@ -55,13 +60,22 @@ fn only_a_routers_answer_gives_way_to_another_spelling() {
 fn handlers_404_is_replayed_to_every_spelling() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = &start(1, &listing(&["match = 'POST /pay'"]), &upstream).await;
-        for (first, second) in [("/pay/", "/pay"), ("/unlisted", "/unlisted/")] {
-            upstream.on(first, |_, _| {
-                Response::builder().status(404).body(whole(r#"{"error":"no such seat"}"#)).unwrap()
+        let pay = "match = 'POST /pay'; aliases = ['POST /v1/pay']";
+        let cluster = &start(1, &listing(&[pay]), &upstream).await;
+        let compressed = zstd::encode_all(&b"no such seat"[..], 1).unwrap();
+        for (first, encoding, page, second) in [
+            ("/pay/", "identity", br#"{"error":"Shipping route not found"}"#.to_vec(), "/pay"),
+            ("/Pay", "zstd", compressed, "/pay"),
+            ("/PAY", "identity", Vec::new(), "/pay"),
+            ("/pay", "identity", express_page("/pay").into_bytes(), "/v1/pay"),
+            ("/unlisted", "identity", br#"{"detail":"Not Found"}"#.to_vec(), "/unlisted/"),
+        ] {
+            upstream.on(first, move |_, _| {
+                let head = Response::builder().status(404).header("content-encoding", encoding);
+                head.body(whole(page.clone())).unwrap()
             });
-            assert_eq!(post(cluster, "k", first).await.status, 404);
-            let retry = post(cluster, "k", second).await;
+            assert_eq!(post(cluster, first, first).await.status, 404);
+            let retry = post(cluster, first, second).await;
             assert!(retry.status == 404 && retry.is_replay(), "{first}: {retry:?}");
         }
     });

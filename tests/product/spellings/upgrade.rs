@@ -40,7 +40,9 @@ async fn check_replays(cluster: &Cluster) {
 /// What identifies a request to the API: its derived key and its journal.
 fn identity(grant: &Value) -> (&Value, String) {
     let headers = grant["headers"].as_array().unwrap_or_else(|| panic!("no grant: {grant}"));
-    let journal = grant["journal"].to_string().replace("; report", "");
+    let without = |journal: String, flag| journal.replace(flag, "");
+    let flags = ["; report", "; continued", "; stores"];
+    let journal = flags.into_iter().fold(grant["journal"].to_string(), without);
     (headers.iter().find(|it| it[0] == "idempotency-key").unwrap(), journal)
 }
 

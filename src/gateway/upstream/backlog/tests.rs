@@ -11,9 +11,14 @@ const GUNICORN: &str = "HTTP/1.1 204 OK\r\nserver: gunicorn\r\nconnection: close
 const UVICORN: &str = "HTTP/1.1 204 OK\r\nserver: uvicorn\r\nconnection: close\r\n\r\n";
 
 fn pay(upstream: &Upstream) -> JoinHandle<Result<(), SendError>> {
+    post(upstream, "{}".to_owned())
+}
+
+fn post(upstream: &Upstream, body: String) -> JoinHandle<Result<(), SendError>> {
     let upstream = upstream.clone();
     tokio::spawn(async move {
-        let request = Request::post("/").header("content-length", 2).body("{}".into()).unwrap();
+        let request =
+            Request::post("/").header("content-length", body.len()).body(body.into()).unwrap();
         let connection = upstream.connection().await.unwrap();
         connection.send(&upstream, request, Some(Duration::MAX)).await.map(drop)
     })
@@ -48,23 +53,24 @@ async fn gunicorn() -> (TcpListener, Upstream) {
     replica(&[GUNICORN, &[CONTINUE, GUNICORN].concat()]).await
 }
 
+/// A TCP proxy would turn the end of this process into the end of a body that was held back.
 #[tokio::test]
-async fn body_waits_for_gunicorn() {
+async fn request_reaches_a_busy_gunicorn_whole() {
     let (listener, upstream) = gunicorn().await;
-    let (_payment, (mut stream, head)) = (pay(&upstream), accept(&listener).await);
-    assert!(head.contains("expect: 100-continue") && head.ends_with("\r\n\r\n"), "{head}");
-    stream.write_all(CONTINUE.as_bytes()).await.unwrap();
-    assert_eq!(read(&mut stream).await, "{}");
+    let _payment = pay(&upstream);
+    let (_stream, request) = accept(&listener).await;
+    assert!(request.contains("expect: 100-continue") && request.ends_with("{}"), "{request}");
 }
 
 #[tokio::test]
 async fn request_is_unsent_only_with_every_part_of_the_proof() {
-    for missing in ["nothing", "confirmation", "silence", "reset", "refusal"] {
+    for missing in ["nothing", "confirmation", "silence", "reset", "refusal", "size"] {
         let (listener, upstream) = match missing {
             "confirmation" => replica(&[GUNICORN, GUNICORN]).await,
             _ => gunicorn().await,
         };
-        let (payment, (mut stream, _)) = (pay(&upstream), accept(&listener).await);
+        let payment = post(&upstream, " ".repeat(if missing == "size" { 9000 } else { 2 }));
+        let (mut stream, _) = accept(&listener).await;
         if missing == "silence" {
             stream.write_all(CONTINUE.as_bytes()).await.unwrap();
         }
@@ -132,4 +138,19 @@ async fn server_that_blocks_on_each_connection_can_replace_uvicorn() {
     });
     pay(&upstream).await.unwrap().unwrap();
     assert_eq!(upstream.replicas[0].backlog.server(), Server::Gunicorn);
+}
+
+#[tokio::test]
+async fn request_queues_for_a_busy_uvicorn_but_not_for_a_draining_one() {
+    let connects = async |is_draining: bool| {
+        let (_listener, upstream) = replica(&[UVICORN]).await;
+        let backlog = &upstream.replicas[0].backlog;
+        backlog.known().is_confirmed = true;
+        backlog.known().silent_since = Some(Instant::now());
+        if is_draining {
+            backlog.closed_idle();
+        }
+        upstream.within_lease(protocol::lease::LEASE_MIN).connection().await.is_ok()
+    };
+    assert_eq!(tokio::join!(connects(false), connects(true)), (true, false));
 }

@@ -131,3 +131,61 @@ async fn failures_that_use_up_no_key_refuse_nothing() {
         assert!(keyed.admits_new_key());
     }
 }
+
+fn unlisted(service: &Upstream, path: &str) -> Upstream {
+    service.clone().with_source(Source::new(0_usize, "").at(path), Protection::Keyed)
+}
+
+/// Like [`traffic`], while the same caller succeeds on `/carts` at every replica.
+async fn beside_carts(payments: impl Fn(usize) -> Upstream, statuses: &[u16]) -> (usize, usize) {
+    let carts = unlisted(&payments(0), "/carts");
+    let mut results = Vec::new();
+    for number in 0..120 {
+        results.push(pay(&payments(number), statuses).await);
+        assert!(carts.admits_new_key());
+        carts.replicas.iter().for_each(|replica| carts.succeeded(replica));
+    }
+    let failed = results.iter().filter(|status| **status >= Some(500)).count();
+    (failed, results.iter().filter(|status| status.is_none()).count())
+}
+
+#[tokio::test(start_paused = true)]
+async fn working_route_does_not_hide_a_replica_that_fails_another() {
+    let service = service(2);
+    let _pending = service.replicas[1].health.begin();
+    let with_id = |number| unlisted(&service, &format!("/v1/orders/{number}/pay"));
+    assert_eq!(beside_carts(|_| caller(&service, 0), &[500, 201]).await, (6, 0));
+    assert_eq!(beside_carts(with_id, &[500, 201]).await, (6, 0));
+    assert!(!unlisted(&service, "/carts").is_ejected(&service.replicas[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn working_route_neither_hides_nor_shares_the_outage_of_another() {
+    let service = service(2);
+    for failing in [caller(&service, 0), unlisted(&service, "/reports")] {
+        let (failed, _) = beside_carts(|_| failing.clone(), &[503, 503]).await;
+        assert!((20..30).contains(&failed), "{failed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn distinct_paths_are_refused_only_in_a_long_outage_of_the_service() {
+    let service = service(1);
+    let order = |number| unlisted(&service, &format!("/orders/{number}/pay"));
+    assert_eq!(beside_carts(order, &[503]).await, (120, 0));
+    let (failed, _) = traffic(order, &[503]).await;
+    assert!((30..45).contains(&failed), "{failed}");
+    assert!((0..10).all(|_| unlisted(&service, "/refunds").admits_new_key()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_of_failing_paths_does_not_displace_a_failing_route() {
+    let service = service(1);
+    let payment = caller(&service, 0);
+    while pay(&payment, &[503]).await.is_some() {}
+    for number in 0..1000 {
+        unlisted(&service, &format!("/{number}")).failed(&service.replicas[0], Effect::Store);
+    }
+    unlisted(&service, "/carts").succeeded(&service.replicas[0]);
+    assert!(!payment.admits_new_key());
+}

@@ -1,0 +1,46 @@
+//! Detects a request that the upstream has routed back to this gateway, with `CDN-Loop` (RFC 8586).
+//!
+//! The mark covers the request's method, host and path. An API may therefore call another route
+//! through the gateway, even if it copies the headers that it has received.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use http::header::HOST;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName};
+
+use super::headers::{append, elements};
+use crate::problem::{Code, Problem};
+
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+
+const MARK_PREFIX: &str = "oncegate; id=";
+
+/// Ends a loop in which the path grows, as it does if the upstream's URL has a path.
+const MARKS_MAX: usize = 16;
+
+/// Marks the `upstream` headers of a request as forwarded by this process.
+pub(super) fn mark(upstream: &mut HeaderMap, request: &Parts) {
+    append(upstream, CDN_LOOP, &mark_of(request));
+}
+
+/// Rejects a request that this process has already forwarded.
+pub(super) fn check(request: &Parts) -> Result<(), Problem> {
+    let name = CDN_LOOP;
+    let marks = elements(&request.headers, &name);
+    let mut marks = marks.filter(|mark| mark.starts_with(MARK_PREFIX.as_bytes())).enumerate();
+    if !marks.any(|(count, mark)| count == MARKS_MAX || mark == mark_of(request).as_bytes()) {
+        return Ok(());
+    }
+    let detail = "the upstream routed the request back to this gateway, and nothing was executed; \
+                  if it routes by Host, set gateway.upstream_host to \"upstream\"";
+    tracing::warn!("{detail}");
+    Err(Problem::new(Code::UpstreamUnreachable, detail))
+}
+
+fn mark_of(request: &Parts) -> String {
+    static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    let id = PROCESS.hash_one((&request.method, request.headers.get(HOST), request.uri.path()));
+    format!("{MARK_PREFIX}{id:016x}")
+}

@@ -1,0 +1,50 @@
+//! The caller and the route of a request, by which its failure is counted.
+
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+use std::sync::LazyLock;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// How the failures of a request count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// Counted apart: a replica may serve reads while its writes fail, and anybody can send them.
+    Unprotected,
+    Keyed,
+    /// Never refused, because a failed attempt does not use up its key.
+    Resumable,
+}
+
+/// Digests of a request's caller, and of three ever narrower sets of requests that it belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(super) caller: u64,
+    pub(super) operation: u64,
+    /// The paths that probably have the same handler, because they differ only in IDs.
+    pub(super) shape: u64,
+    /// The paths that certainly have the same handler.
+    pub(super) route: u64,
+}
+
+impl Source {
+    /// The source of a request to an operation that is one route.
+    pub(crate) fn new(caller: impl Hash, operation: impl Hash) -> Self {
+        let operation = HASHER.hash_one(operation);
+        Self { caller: HASHER.hash_one(caller), operation, shape: operation, route: operation }
+    }
+
+    /// Narrows an operation that stands for many routes, as the unlisted ones or a catch-all do.
+    pub(crate) fn at(self, path: &str) -> Self {
+        let mut shape = HASHER.build_hasher();
+        self.operation.hash(&mut shape);
+        for segment in path.split('/') {
+            Some(segment).filter(|segment| !may_be_id(segment)).hash(&mut shape);
+        }
+        Self { shape: shape.finish(), route: HASHER.hash_one((self.operation, path)), ..self }
+    }
+}
+
+fn may_be_id(segment: &str) -> bool {
+    let is_version = matches!(segment.as_bytes(), [b'v', b'0'..=b'9']);
+    !is_version && segment.bytes().any(|byte| byte.is_ascii_digit())
+}

@@ -1,0 +1,85 @@
+//! Shuts a gateway down without failing its clients.
+//!
+//! A gateway usually closes its port at once, so that clients turn to another. The clients of a
+//! cluster's only node have no other, and most give up after a second or two of refusals. That
+//! node therefore keeps serving while its earlier requests run. Then it leaves new connections in
+//! the accept queue until it exits, so that their first retry reaches the next process.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use cluster::Readiness;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::runtime::{HostedGateway, is_only_node};
+use crate::gateway::Gateway;
+use crate::net::shutdown::Stopper;
+
+/// How long unprotected requests may continue. An open stream would use up any wait.
+const UNPROTECTED_WAIT: Duration = Duration::from_secs(8);
+
+/// How long the last responses may take to leave.
+const DELIVERY_WAIT: Duration = Duration::from_secs(1);
+
+/// The only node keeps serving for at most this share of `finish_within`, so that the requests that
+/// it admits have the rest.
+const SERVING_SHARE: f64 = 0.25;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl HostedGateway {
+    /// Stops the listeners through `edge`, and waits up to `finish_within` for protected requests.
+    /// Returns the gateway's port if it should stay open until the process exits.
+    pub(super) async fn drain(self, edge: &Stopper) -> Option<TcpListener> {
+        let Self { client, gateway, mut served, finish_within, socket, event_streams } = self;
+        let gateway = gateway.borrow().clone().map(|(gateway, _)| gateway);
+        let began = Instant::now();
+        let deadline = began + finish_within;
+        tracing::info!("shutting down: draining in-flight requests");
+
+        let is_needed = || is_only_node(&client) && client.readiness() == Readiness::Ready;
+        if let Some(open) = gateway.as_ref().map(Gateway::open_requests) {
+            open.set_apart();
+            let until = began + finish_within.mul_f64(SERVING_SHARE);
+            while open.has_earlier() && Instant::now() < until && is_needed() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        let mut socket = is_needed().then_some(socket);
+        if socket.is_some() {
+            event_streams.stop();
+        }
+        edge.stop();
+
+        let only_unprotected_remain = async {
+            sleep_until(began + UNPROTECTED_WAIT - DELIVERY_WAIT).await;
+            while gateway.as_ref().is_some_and(|gateway| !gateway.open_requests().is_empty()) {
+                sleep(POLL_INTERVAL).await;
+            }
+            sleep(DELIVERY_WAIT).await;
+        };
+        let has_responded = tokio::select! {
+            finished = &mut served => finished.unwrap_or(false),
+            () = only_unprotected_remain => true,
+            () = sleep_until(deadline) => false,
+        };
+        served.abort();
+
+        // An execution outlives a client that has left, or that has got an early response.
+        let mut has_finished = true;
+        if let Some(gateway) = &gateway {
+            while !gateway.drain(POLL_INTERVAL).await {
+                if Instant::now() >= deadline {
+                    has_finished = false;
+                    break;
+                }
+                // A node whose disk hangs will not be replaced soon.
+                socket.take_if(|_| !is_needed());
+            }
+        }
+        if !(has_responded && has_finished) {
+            tracing::warn!("shutdown aborted some requests; their leases will expire");
+        }
+        socket
+    }
+}
