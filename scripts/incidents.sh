@@ -2,7 +2,7 @@
 # Restarts and breaks real API servers behind oncegate and nginx, and prints a Markdown table.
 # It needs nginx, Node.js and Debian's PostgreSQL. docs/benchmarks.md describes the method.
 #
-# usage: scripts/incidents.sh BINARY [--events NAME...] [--servers NAME...] [OPTION...]     (see --help)
+# usage: scripts/incidents.sh BINARY [--previous BINARY] [--events NAME...] [OPTION...]     (see --help)
 # Environment: ONCEGATE_TOOLS holds the Python and npm packages [.oncegate/tools].
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")

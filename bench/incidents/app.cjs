@@ -9,6 +9,10 @@ const journal = new Journal(new Pool({ connectionString: process.env.DATABASE_UR
 const app = express().use(express.json());
 
 app.get("/healthz", (request, response) => response.json({}));
+app.post("/reports", (request, response) => response.status(500).json({}));
+app.post(["/refunds", "/reviews", "/carts/:id/items"], (request, response) =>
+  response.status(201).json({}),
+);
 app.post("/payments", async ({ body: order }, response) => {
   appendFileSync("requests", `${order.id}\n`);
   const failure = JSON.parse(readFileSync(process.env.FAILURE, "utf8"));

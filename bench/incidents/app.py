@@ -34,9 +34,9 @@ def append(file: str, line: str) -> None:
         log.write(f"{line}\n")
 
 
-def respond(request: object, body: bytes) -> Response:
-    if not body:  # A health check.
-        return 200, {}
+def respond(request: object, path: str, body: bytes) -> Response:
+    if path != "/payments":
+        return {"/healthz": 200, "/reports": 500}.get(path, 201), {}
     order = json.loads(body)
     append("requests", order["id"])
     attempt = journal().begin(request)
@@ -50,7 +50,7 @@ def respond(request: object, body: bytes) -> Response:
 
 
 def serve_wsgi(environ: dict[str, Any], start_response: Any) -> list[bytes]:
-    status, headers = respond(environ, environ["wsgi.input"].read())
+    status, headers = respond(environ, environ["PATH_INFO"], environ["wsgi.input"].read())
     lines = [*headers.items(), ("content-length", "2")]
     start_response(f"{status} {HTTPStatus(status).phrase}", lines)
     return [b"{}"]
@@ -61,7 +61,7 @@ async def serve_asgi(scope: dict[str, Any], receive: Any, send: Any) -> None:
     while has_more:
         message = await receive()
         body, has_more = body + message.get("body", b""), message.get("more_body", False)
-    status, headers = await asyncio.wrap_future(threads.submit(respond, scope, body))
+    status, headers = await asyncio.wrap_future(threads.submit(respond, scope, scope["path"], body))
     lines = [(name.encode(), value.encode()) for name, value in headers.items()]
     await send({"type": "http.response.start", "status": status, "headers": lines})
     await send({"type": "http.response.body", "body": b"{}"})

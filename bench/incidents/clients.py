@@ -1,5 +1,6 @@
 """Clients that retry as Stripe's SDKs do."""
 
+import itertools
 import json
 import random
 import threading
@@ -14,6 +15,12 @@ from typing import NamedTuple
 TOKEN = "benchmark"
 RETRIES = 2
 TIMEOUT = 80
+
+# Keyed routes whose handlers always work. The policy lists only the first.
+OTHER_ROUTES = ("/refunds", "/reviews", "/carts/{id}/items")
+
+# An unlisted route whose handler always answers 500.
+BROKEN_ROUTE = "/reports"
 
 
 class Response(NamedTuple):
@@ -50,22 +57,29 @@ class Clients:
     def __init__(self, port: int) -> None:
         self.port = port
         self.payments: list[Future[Payment]] = []
+        self.others: list[Future[Payment]] = []
         self._threads = ThreadPoolExecutor(1024)
 
     def pay(self, seconds: float = 0.05, crashes: bool = False) -> Future[Payment]:
         """Start a payment whose handler runs for `seconds` after the charge, or crashes."""
-        payment = self._threads.submit(self._attempts, seconds, crashes)
+        payment = self._threads.submit(self._attempts, "/payments", seconds, crashes)
         self.payments.append(payment)
         return payment
 
+    def post(self, route: str) -> Future[Payment]:
+        """Start a keyed request that is not a payment."""
+        return self._threads.submit(self._attempts, route, 0, False)
+
     @contextmanager
     def arriving(self, rate: float) -> Iterator[None]:
-        """Start `rate` payments a second at random times, and finally wait for all of them."""
+        """Start `rate` payments and as many other requests a second, and finally wait for all."""
         stopped, gaps = threading.Event(), random.Random(0)
 
         def arrive() -> None:
+            routes = itertools.cycle(OTHER_ROUTES)
             while not stopped.wait(gaps.expovariate(rate)):
                 self.pay()
+                self.others.append(self.post(next(routes)))
 
         with self._threads:
             arrivals = self._threads.submit(arrive)
@@ -75,13 +89,14 @@ class Clients:
                 stopped.set()
                 arrivals.result()
 
-    def _attempts(self, seconds: float, crashes: bool) -> Payment:
+    def _attempts(self, route: str, seconds: float, crashes: bool) -> Payment:
         key, started = str(uuid.uuid4()), time.monotonic()
+        path = route.replace("{id}", key)
         body = json.dumps({"id": key, "seconds": seconds, "crashes": crashes}).encode()
-        response = send(self.port, "/payments", key, body)
+        response = send(self.port, path, key, body)
         for retry in range(RETRIES):
             if not response.invites_retry():
                 break
             time.sleep(max(0.5, 0.5 * 2**retry * random.uniform(0.5, 1)))
-            response = send(self.port, "/payments", key, body)
+            response = send(self.port, path, key, body)
         return Payment(response.status == 201, time.monotonic() - started)

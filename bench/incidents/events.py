@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from time import sleep
 
-from .clients import Clients
+from .clients import BROKEN_ROUTE, Clients
 from .stack import SERVERS, Stack
 
 PYTHON = ("gunicorn-sync", "gunicorn-gthread", "uvicorn")
@@ -17,6 +17,8 @@ class Event:
     run: Callable[[Stack, Clients], None]
     servers: tuple[str, ...] = ("node",)
     checks_health: bool = False
+    has_one_proxy: bool = False
+    is_upgrade: bool = False
 
 
 def occupy(clients: Clients, seconds: float) -> None:
@@ -46,6 +48,12 @@ def reload(stack: Stack, clients: Clients) -> None:
 def failing_replica(stack: Stack, _clients: Clients) -> None:
     stack.fail(0, 500)
     sleep(12)
+
+
+def failing_route(_stack: Stack, clients: Clients) -> None:
+    for _ in range(160):
+        clients.post(BROKEN_ROUTE)
+        sleep(0.05)
 
 
 def outage(stack: Stack, seconds: float, headers: dict[str, str]) -> None:
@@ -91,10 +99,26 @@ def stopped_proxy(stack: Stack, clients: Clients) -> None:
     sleep(18)
 
 
+def restarted_proxy(stack: Stack, clients: Clients) -> None:
+    """Restart once with only the event stream open, and once during slow payments."""
+    for seconds in (0, 10):
+        sleep(3)
+        occupy(clients, seconds)
+        stack.restart_proxy()
+    sleep(3)
+
+
+def upgraded_proxy(stack: Stack, _clients: Clients) -> None:
+    sleep(3)
+    stack.restart_proxy()
+    sleep(12)  # The new feature version becomes active after five seconds.
+
+
 EVENTS = {
     "restart": Event("Four graceful restarts (`TERM`)", restart, tuple(SERVERS)),
     "reload": Event("Four reloads (`HUP`)", reload, PYTHON),
     "failing-replica": Event("One replica answers 500", failing_replica, ("gunicorn-sync", "node")),
+    "failing-route": Event("An unlisted route answers 500", failing_route),
     "outage": Event("Both replicas answer 503 for 15 s", lambda it, _: outage(it, 15, {})),
     "retry-after": Event(
         "Both answer 503 with `Retry-After: 5` for 4 s",
@@ -105,4 +129,8 @@ EVENTS = {
     "frozen-replica": Event("One replica freezes for 20 s", frozen_replica, checks_health=True),
     "killed-proxy": Event("The proxy is killed", killed_proxy),
     "stopped-proxy": Event("The proxy shuts down during 10 s requests", stopped_proxy),
+    "one-node-restart": Event("The only node restarts twice", restarted_proxy, has_one_proxy=True),
+    "one-node-upgrade": Event(
+        "The only node is upgraded", upgraded_proxy, has_one_proxy=True, is_upgrade=True
+    ),
 }

@@ -1,4 +1,4 @@
-"""Two replicas of the API behind two nginx or oncegate proxies, all on loopback."""
+"""Two replicas of the API behind nginx or oncegate proxies, all on loopback."""
 
 import hashlib
 import itertools
@@ -15,6 +15,7 @@ from collections import Counter
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from . import stream
 from .clients import TOKEN, send
 
 GUNICORN = "gunicorn incidents.app:wsgi --preload --bind=127.0.0.1:{port}"
@@ -76,22 +77,41 @@ class Stack:
     def __init__(self, cleanup: ExitStack, directory: Path, server: str, database: str) -> None:
         self._cleanup, self._directory = cleanup, directory
         self._admin_port: int | None = None
+        self._stream_port = free_port()
+        cleanup.enter_context(stream.serving(self._stream_port))
         self.proxies: list[Process] = []
         self.replicas = [self._replica(server, index, database) for index in range(2)]
         for replica in self.replicas:
             replica.wait_until_ready()
 
-    def start_proxies(self, proxy: str, binary: Path, checks_health: bool) -> None:
-        """Clients use the first proxy. With oncegate, the second is also the cluster's node."""
+    def install(self, binary: Path) -> None:
+        """Choose the oncegate binary of every later start."""
+        link = self._directory / "oncegate"
+        link.unlink(missing_ok=True)
+        link.symlink_to(binary.resolve())
+
+    def start_proxies(self, proxy: str, count: int, checks_health: bool) -> None:
+        """Clients use the first proxy. With oncegate, the last is also the cluster's node."""
         if proxy == "nginx":
-            self.proxies = [self._nginx(), self._nginx()]
+            self.proxies = [self._nginx() for _ in range(count)]
         else:
-            self.proxies = self._oncegate(binary, proxy == "resume", checks_health)
+            self.proxies = self._oncegate(count, proxy == "resume", checks_health)
         for process in self.proxies:
             process.wait_until_ready()
 
     def stop_proxy_gracefully(self) -> None:
         self.proxies[0].child.send_signal(signal.SIGTERM if self._admin_port else signal.SIGQUIT)
+
+    def restart_proxy(self) -> None:
+        """Stop oncegate and start it again, as a supervisor does. nginx reloads instead."""
+        proxy = self.proxies[0]
+        if self._admin_port is None:
+            proxy.child.send_signal(signal.SIGHUP)
+            return
+        proxy.child.terminate()
+        proxy.child.wait()
+        proxy.start()
+        proxy.wait_until_ready()
 
     def fail(self, replica: int, status: int | None, headers: dict[str, str] | None = None) -> None:
         """Make a replica answer every payment with `status`, or work again."""
@@ -137,17 +157,22 @@ class Stack:
                 access_log off;
                 {" ".join(f"{it}_temp_path buffers;" for it in buffers)}
                 upstream api {{ {servers} }}
-                server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://api; }} }}
+                server {{
+                    listen 127.0.0.1:{port};
+                    location / {{ proxy_pass http://api; }}
+                    location {stream.PATH} {{ proxy_pass http://127.0.0.1:{self._stream_port}; }}
+                }}
             }}
         """)
         return self._spawn(["nginx", "-e", "stderr", "-p", ".", "-c", f"{port}.conf"], port)
 
-    def _oncegate(self, binary: Path, resumes: bool, checks_health: bool) -> list[Process]:
+    def _oncegate(self, count: int, resumes: bool, checks_health: bool) -> list[Process]:
         (self._directory / "policy.toml").write_text(policy(resumes))
         (secret := self._directory / "secret").touch(0o600)
         secret.write_text(secrets.token_hex())
         peer, processes = f"127.0.0.1:{free_port()}", []
-        for node in ("", f'node = {{ id = 1, data_dir = "data", peer_listen = "{peer}" }}'):
+        node_table = f'node = {{ id = 1, data_dir = "data", peer_listen = "{peer}" }}'
+        for node in [""] * (count - 1) + [node_table]:
             port, self._admin_port = free_port(), free_port()
             (self._directory / f"{port}.toml").write_text(f"""
                 {node}
@@ -162,9 +187,12 @@ class Stack:
                 upstream = {[f"http://127.0.0.1:{it.port}" for it in self.replicas]}
                 {'health_check = { path = "/healthz" }' if checks_health else ""}
                 {"" if node else 'region = "local"'}
+                [[gateway.service]]
+                name = "events"
+                upstream = "http://127.0.0.1:{self._stream_port}"
             """)
             command = ["serve", "--policy=policy.toml"] if node else ["gateway"]
-            processes.append(self._spawn([str(binary), *command, f"--config={port}.toml"], port))
+            processes.append(self._spawn(["./oncegate", *command, f"--config={port}.toml"], port))
         return processes
 
     def _spawn(self, command: list[str], port: int, **env: str) -> Process:
@@ -177,9 +205,13 @@ def policy(resumes: bool) -> str:
     key, admin = (hashlib.sha256(it.encode()).hexdigest() for it in (TOKEN, f"{TOKEN}-admin"))
     return f"""
         admin = [{{ name = "benchmark", role = "operator", token_sha256 = "{admin}" }}]
+        service = [{{ name = "events", path = "{stream.PATH}" }}]
         [[tenant]]
         name = "shop"
         credentials = [{{ name = "web", api_key_sha256 = "{key}", use = ["gateway"] }}]
+        [[operation]]
+        match = "POST /refunds"
+        money = true
         [[operation]]
         match = "POST /payments"
         money = true
