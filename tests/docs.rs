@@ -310,3 +310,10 @@ fn examples_with_an_upstream_have_their_own_data_directory() {
         commands.iter().filter_map(|line| Some(line.split_once("--data-dir ")?.1)).collect();
     assert!(!commands.is_empty() && directories.len() == commands.len(), "{commands:#?}");
 }
+
+#[test]
+fn payment_guide_shows_the_policy_of_the_examples() {
+    let guide = read("docs/guides/payments.md");
+    let shown = between(&guide, "# policy.toml\n", "```").next().unwrap();
+    assert_eq!(shown, read("examples/payments/policy.toml"));
+}
