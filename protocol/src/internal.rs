@@ -4,6 +4,7 @@
 //! may change it. The same holds for hidden methods elsewhere that take its types.
 
 pub mod annex;
+pub mod background;
 pub mod command;
 pub mod decide;
 pub mod envelope;
@@ -14,6 +15,7 @@ pub mod journal;
 pub mod lineage;
 pub mod machine;
 pub mod naming;
+pub mod next;
 pub mod reconcile;
 pub mod record;
 mod replay;

@@ -66,16 +66,41 @@ pub struct Reconciliation {
 }
 
 impl Generation {
+    /// Whether a lookup's verdict may end this request. It would delete a stored request that is
+    /// about to be finished, skip the remaining steps of an open journal, or overrule a pause.
+    pub fn allows_lookup(&self, now: Timestamp) -> bool {
+        let is_paused = self.journal.iter().any(|journal| journal.steps.paused_by.is_some());
+        !(self.is_scheduled(now) || self.has_open_journal() || is_paused)
+    }
+
     /// When the next lookup of this indeterminate generation is due, if a reconciler with this
     /// `max_age` may still decide it.
     pub fn awaited_lookup(&self, max_age: Millis, now: Timestamp) -> Option<Timestamp> {
-        let next_at = match (self.trail().and_then(|trail| trail.lookup), &self.state) {
-            (Some(lookup), _) => lookup.next_at.filter(|_| !lookup.result.needs_operator())?,
-            (None, State::Indeterminate { since }) => *since,
-            (None, _) => now,
+        let first_at = if let State::Indeterminate { since } = self.state { since } else { now };
+        self.planned_lookup(first_at, max_age, now).filter(|at| now.since(*at) < OVERDUE)
+    }
+
+    /// Like [`Self::awaited_lookup`], for a generation that a restore has left open.
+    pub(crate) fn awaited_lookup_after_restore(
+        &self,
+        max_age: Millis,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        self.planned_lookup(self.drained_at(), max_age, now)
+    }
+
+    fn planned_lookup(
+        &self,
+        first_at: Timestamp,
+        max_age: Millis,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let next_at = match self.trail().and_then(|trail| trail.lookup) {
+            Some(lookup) => lookup.next_at.filter(|_| !lookup.result.needs_operator())?,
+            None => first_at,
         };
         let is_young = now.max(next_at).since(self.first_granted_at) <= max_age;
-        (is_young && now.since(next_at) < OVERDUE).then_some(next_at)
+        (is_young && self.allows_lookup(now)).then_some(next_at)
     }
 }
 

@@ -104,8 +104,9 @@ impl Obstacle {
             }
             Self::TimePassed => "The time in resume_for has passed. Resume it to start that again.",
             Self::CredentialRejected => {
-                "Its credential has expired or was revoked. A retry by the same caller continues \
-                 it; for expired tokens, see the setting resume_auth."
+                "Its credential has expired or was revoked, so resuming cannot finish it. Have its \
+                 client retry with a valid one, restore its API key, or resolve it. For tokens \
+                 that oncegate verifies, see the setting resume_auth."
             }
             Self::NoJournal => {
                 "Its handler has not shown that it keeps a journal. Resume it only if the handler \
@@ -197,13 +198,18 @@ impl Generation {
         }
     }
 
+    /// How the latest attempt has ended. Unlike [`Self::cause()`], it shows an expired lease.
+    pub(crate) fn latest_cause(&self) -> Cause {
+        match self.recorded_attempts().last().map(|attempt| attempt.outcome) {
+            Some(AttemptOutcome::Unknown(cause)) => cause,
+            _ => self.cause(),
+        }
+    }
+
     /// Keeps only what a gateway needs to schedule the request. The cause becomes the latest
     /// attempt's own.
     pub fn reduce_to_schedule(&mut self) {
-        self.cause = Some(match self.recorded_attempts().last().map(|it| it.outcome) {
-            Some(AttemptOutcome::Unknown(cause)) => cause,
-            _ => self.cause(),
-        });
+        self.cause = Some(self.latest_cause());
         (self.print, self.lineage, self.history) = (self.print.erased(), None, Vec::new());
     }
 

@@ -112,13 +112,9 @@ pub(super) fn rejection(context: &Context, generation: &Generation, claim: &Clai
     let Some(max_age) = claim.quarantine.and_then(|rule| rule.lookup_max_age()) else {
         return Outcome::Indeterminate;
     };
-    let lookup = generation.trail().and_then(|trail| trail.lookup);
-    let next_at = lookup.and_then(|it| it.next_at).unwrap_or(generation.drained_at());
-    let is_awaited = (generation.is_held() || generation.fence.epoch() < context.epoch)
-        && context.now.max(next_at).since(generation.first_granted_at) <= max_age
-        && lookup.is_none_or(|it| it.next_at.is_some() && !it.result.needs_operator());
-    match is_awaited {
-        true => Outcome::InProgress { lease_until: next_at.max(context.now.plus(RETRY_MIN)) },
-        false => Outcome::Indeterminate,
+    let is_restored = generation.is_held() || generation.fence.epoch() < context.epoch;
+    match generation.awaited_lookup_after_restore(max_age, context.now).filter(|_| is_restored) {
+        Some(at) => Outcome::InProgress { lease_until: at.max(context.now.plus(RETRY_MIN)) },
+        None => Outcome::Indeterminate,
     }
 }

@@ -13,6 +13,15 @@ const REFILL: Millis = Millis::from_secs(1);
 /// The resends that a finished request earns. More than one lets a backlog drain exponentially.
 const EARNED: u64 = 2;
 
+/// The resends that background attempts leave to clients that are waiting.
+const RESERVED: u64 = BURST / 2;
+
+/// The most resends that background attempts can save beyond the burst.
+const SURPLUS_MAX: u32 = 16;
+
+/// After this time without a background attempt, one goes ahead of the waiting clients.
+const BACKGROUND_WAIT_MAX: Millis = Millis::from_secs(5);
+
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct OperationState {
@@ -27,6 +36,10 @@ pub struct OperationState {
     pub(super) lacks_journal: bool,
     /// When the budget is full again.
     full_at: Millis,
+    /// From when a background attempt may overdraw the budget.
+    background_due_at: Millis,
+    /// The resends that background attempts have earned for each other.
+    surplus: u32,
     crashed: Crashed,
     trials_begun: u64,
     trials_running: u64,
@@ -52,13 +65,35 @@ pub(super) struct Trial {
 
 impl OperationState {
     /// Takes one resend from the budget, if it has one.
-    pub(super) fn withdraw(&mut self, now: Millis) -> bool {
+    pub(crate) fn withdraw(&mut self, now: Millis) -> bool {
         let full_at = self.full_at.max(now).plus(REFILL);
         let is_allowed = full_at <= now.plus(REFILL.times(BURST));
         if is_allowed {
             self.full_at = full_at;
         }
         is_allowed
+    }
+
+    /// Takes one resend for a background attempt, if waiting clients can spare it.
+    pub fn withdraw_for_background(&mut self, now: Millis) -> bool {
+        if self.surplus > 0 {
+            self.surplus -= 1;
+            return true;
+        }
+
+        let full_at = self.full_at.max(now).plus(REFILL);
+        let is_spare = full_at <= now.plus(REFILL.times(BURST - RESERVED));
+        let is_allowed = is_spare || self.background_due_at <= now;
+        if is_allowed {
+            self.full_at = full_at;
+            self.background_due_at = now.plus(BACKGROUND_WAIT_MAX);
+        }
+        is_allowed
+    }
+
+    /// Adds resends that only background attempts can take.
+    pub(crate) fn deposit_for_background(&mut self, resends: u32) {
+        self.surplus = (self.surplus + resends).min(SURPLUS_MAX);
     }
 
     pub(super) fn deposit(&mut self, resends: u64) {
