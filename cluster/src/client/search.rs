@@ -1,13 +1,16 @@
 //! Searches the records of all shards, in resumable steps.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use futures_util::future::try_join_all;
 use protocol::RecordName;
+use protocol::internal::next::RETRIED;
+use protocol::internal::stored::SCHEDULED;
 
 use super::RecordClient;
-use crate::control::queries::{Answer, Query};
+use crate::control::queries::{Answer, Query, StatusQuery};
 use crate::control::stored::StoredQuery;
 use crate::error::SubmitError;
 use crate::raft::SearchPage;
@@ -32,6 +35,35 @@ impl RecordClient<'_> {
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
         self.search_all(&Query::WithoutTerms { after }, deadline).await
+    }
+
+    /// A step of a scan for the records that first stored one of `statuses`. Requires
+    /// [`RELEASE_0_6`](crate::features::RELEASE_0_6).
+    pub async fn with_statuses(
+        self,
+        statuses: RangeInclusive<u16>,
+        after: Option<RecordName>,
+        deadline: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        self.search_all(&Query::WithStatuses(StatusQuery { statuses, after }), deadline).await
+    }
+
+    /// A page of the requests in `shards` that are being retried or await a background attempt.
+    /// Every other request that has failed is in the indeterminate queue.
+    pub async fn retried(
+        self,
+        shards: Vec<ShardId>,
+        after: Option<RecordName>,
+        deadline: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        let query = Query::WithTerms { terms: vec![RETRIED, SCHEDULED], after };
+        self.search_in(shards, &query, deadline).await
+    }
+
+    /// The shards that this process leads.
+    pub fn led_shards(self) -> Vec<ShardId> {
+        let router = &self.0.inner.router;
+        self.0.shards().filter(|shard| router.leader(*shard) == Some(router.own())).collect()
     }
 
     /// Up to `limit` of each shard's newest records, of `tenants` or of all. Requires
@@ -67,7 +99,17 @@ impl RecordClient<'_> {
     }
 
     async fn search_all(self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {
-        let answers = self.0.shards().map(|id| self.0.inner.control.queries.ask(id, query, until));
+        self.search_in(self.shards(), query, until).await
+    }
+
+    async fn search_in(
+        self,
+        shards: Vec<ShardId>,
+        query: &Query,
+        until: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        let answers =
+            shards.into_iter().map(|id| self.0.inner.control.queries.ask(id, query, until));
         let mut merged = SearchPage::default();
         for answer in try_join_all(answers).await? {
             let Answer::Search(page) = answer else { return Err(SubmitError::Lost) };

@@ -29,8 +29,8 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
         Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
-        Format::of::<(Query<Unreleased, Unreleased>, u64), { codec::QUERY }>("query"),
-        Format::of::<(Query<RecentQuery, Unreleased>, u64), { codec::QUERY }>(
+        Format::of::<(Query<Unreleased, Unreleased, Unreleased>, u64), { codec::QUERY }>("query"),
+        Format::of::<(Query<RecentQuery, Unreleased, Unreleased>, u64), { codec::QUERY }>(
             "query of feature version 8",
         ),
         Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),

@@ -1,6 +1,7 @@
 //! Read-only requests that a group's leader answers from its applied state. They require
 //! [`LEADER_QUERIES`](crate::features::LEADER_QUERIES).
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -33,7 +34,7 @@ const STORED_MAX: usize = 500;
 
 /// The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Query<R = RecentQuery, S = StoredQuery> {
+pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery> {
     Changes(Option<ChangeCursor>),
     /// Refused by a replica that has not applied the index `applied`.
     Records {
@@ -53,7 +54,18 @@ pub(crate) enum Query<R = RecentQuery, S = StoredQuery> {
     Recent(R),
     /// Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
     Stored(S),
+    /// Requires [`RELEASE_0_6`](crate::features::RELEASE_0_6).
+    WithStatuses(T),
 }
+
+/// Asks for a step of a scan for stored statuses.
+#[derive(Clone, Debug)]
+pub(crate) struct StatusQuery {
+    pub(crate) statuses: RangeInclusive<u16>,
+    pub(crate) after: Option<RecordName>,
+}
+
+protocol::envelope! { struct StatusQuery { statuses, after } }
 
 /// Likewise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -137,11 +149,10 @@ impl Queries {
                 replica.with_terms(terms, after, FOUND_MAX).await.map(Answer::Search)
             }
             Query::WithoutTerms { after } => {
-                let (_permit, started) = (self.scans.acquire().await?, clock::now());
-                let page = replica.without_terms(after).await;
-                // Scans therefore take at most half of one core.
-                tokio::time::sleep(clock::now().duration_since(started)).await;
-                page.map(Answer::Search)
+                self.paced(replica.without_terms(after)).await?.map(Answer::Search)
+            }
+            Query::WithStatuses(StatusQuery { statuses, after }) => {
+                self.paced(replica.with_statuses(statuses, after)).await?.map(Answer::Search)
             }
             Query::Recent(query) => {
                 let _permit = self.index_searches.acquire().await?;
@@ -160,6 +171,15 @@ impl Queries {
             }
         };
         answer.map_err(|_| SubmitError::Stopping)
+    }
+
+    /// Runs one step of a scan, and then rests as long, so that scans take at most half of a core.
+    async fn paced<T>(&self, step: impl Future<Output = T>) -> Result<T, SubmitError> {
+        let _permit = self.scans.acquire().await?;
+        let started = clock::now();
+        let page = step.await;
+        tokio::time::sleep(clock::now().duration_since(started)).await;
+        Ok(page)
     }
 
     async fn changes(&self, replica: &Replica, cursor: Option<ChangeCursor>) -> QueryResult {

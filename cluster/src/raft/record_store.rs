@@ -212,7 +212,8 @@ fn index_entries(record: &Record) -> impl Iterator<Item = (Index, u64)> {
         [(Index::Due, record.due_at()), (Index::Indeterminate, record.indeterminate_since())];
     let times = times.into_iter().filter_map(|(index, time)| Some((index, time?.as_millis())));
     let scheduled = record.awaits_attempt().then_some(protocol::internal::stored::SCHEDULED);
-    let terms = record.search_terms().iter().copied().chain(scheduled);
+    let retried = record.is_being_retried().then_some(protocol::internal::next::RETRIED);
+    let terms = record.search_terms().iter().copied().chain(scheduled).chain(retried);
     times.chain(terms.map(|term| (Index::Term, term)))
 }
 

@@ -1,6 +1,7 @@
-//! Finds a replica's records by search term, or by scanning those that have none.
+//! Finds a replica's records by search term, or by scanning them.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use protocol::RecordName;
 use protocol::internal::Record;
@@ -65,6 +66,29 @@ impl Replica {
         &self,
         after: Option<RecordName>,
     ) -> Result<SearchPage, Stopped> {
+        self.scan_step(after, needs_scan).await
+    }
+
+    /// The records that first stored one of `statuses`, among the next ones after `after`.
+    pub(crate) async fn with_statuses(
+        &self,
+        statuses: RangeInclusive<u16>,
+        after: Option<RecordName>,
+    ) -> Result<SearchPage, Stopped> {
+        let has_status = move |record: &Record| match record.generation().map(|live| &live.state) {
+            Some(State::Done { revisions, .. }) => {
+                revisions.first().is_some_and(|first| statuses.contains(&first.response.status))
+            }
+            _ => false,
+        };
+        self.scan_step(after, has_status).await
+    }
+
+    async fn scan_step(
+        &self,
+        after: Option<RecordName>,
+        selects: impl Fn(&Record) -> bool + Send + 'static,
+    ) -> Result<SearchPage, Stopped> {
         let records = self.records.clone();
         let page = task::blocking(move || {
             let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
@@ -73,7 +97,7 @@ impl Replica {
             let mut page = SearchPage { next, total_bytes: view.live_bytes(), records: Vec::new() };
             for (name, stored) in chunk.entries {
                 let record = record_store::decode(Some(&stored))?;
-                let record = record.filter(needs_scan);
+                let record = record.filter(&selects);
                 let name = RecordName::from_bytes(name.into());
                 page.records.extend(record.map(|record| (name, without_content(record))));
             }
