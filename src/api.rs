@@ -21,6 +21,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
 use crate::service::backend::Store;
+use crate::service::next::Forecast;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
 
@@ -55,6 +56,7 @@ pub(crate) struct Api {
     traffic: Traffic,
     imports: Imports,
     reconciler: ReconcilerSettings,
+    forecast: Forecast,
 }
 
 /// What the routers of a process's successive policies share.
@@ -92,6 +94,7 @@ pub(crate) fn next_router(
     let traffic = Traffic::new(&policy);
     let terms = TermsPage::new(None);
     let api = Arc::new(Api {
+        forecast: Forecast::new(&backend, &policy),
         backend,
         policy,
         tenants,
@@ -129,6 +132,7 @@ fn admin_routes() -> Router<Arc<Api>> {
         .route("/v1/admin/records/resume", post(admin::resume))
         .route("/v1/admin/records/pause", post(admin::pause))
         .route("/v1/admin/records/decide", post(admin::decide_step))
+        .route("/v1/admin/records/accept-database", post(admin::accept_database))
         .route("/v1/admin/records/lookup", post(admin::look_up))
         .route("/v1/admin/records/reject", post(admin::reject))
         .route("/v1/admin/records/forget", post(admin::forget))

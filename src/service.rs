@@ -12,6 +12,7 @@ pub(crate) mod journal;
 pub(crate) mod latency;
 pub(crate) mod misrouted;
 pub(crate) mod naming;
+pub(crate) mod next;
 pub(crate) mod policy;
 pub(crate) mod quarantine;
 pub mod rate_limit;

@@ -33,6 +33,7 @@ use crate::service::backend::Store;
 use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
 
+mod accept_database;
 mod approval;
 mod audit;
 pub(super) mod audit_trail;
@@ -47,6 +48,7 @@ mod healing;
 mod import;
 mod lookup;
 mod members;
+mod next;
 pub(super) mod openapi;
 mod operations;
 mod policy;
@@ -69,6 +71,7 @@ mod tests;
 mod timeline;
 mod whoami;
 
+pub(super) use accept_database::accept_database;
 pub(super) use approval::reject;
 pub(super) use audit::list_audit;
 pub(super) use clock::accept_clock;
@@ -99,6 +102,7 @@ pub(super) use whoami::whoami;
 ///
 /// Earlier releases reject unknown fields, so a new field is an `Option`, which the CLI can omit.
 pub(crate) mod requests {
+    pub(crate) use super::accept_database::AcceptDatabaseBody;
     pub(crate) use super::approval::RejectBody;
     pub(crate) use super::clock::AcceptClockBody;
     pub(crate) use super::cluster::TransferBody;
@@ -115,6 +119,7 @@ pub(crate) mod requests {
 ///
 /// The CLI also calls earlier releases, so a new field is an `Option` or has `#[serde(default)]`.
 pub(crate) mod responses {
+    pub(crate) use super::accept_database::AcceptDatabaseResponse;
     pub(crate) use super::audit::AuditEntry;
     pub(crate) use super::backup::BackupView;
     pub(crate) use super::clock::{AcceptClockResponse, ClockStepView};
@@ -125,6 +130,7 @@ pub(crate) mod responses {
     pub(crate) use super::forget::ForgetResponse;
     pub(crate) use super::healing::HealingView;
     pub(crate) use super::lookup::LookupVerdict;
+    pub(crate) use super::next::NextView;
     pub(crate) use super::policy::{ApplyPolicyResponse, PolicyResponse, WarningView};
     pub(crate) use super::policy_history::PolicyHistory;
     pub(crate) use super::quarantine::{EndQuarantineResponse, OutlookView, QuarantineView};

@@ -2,6 +2,7 @@
 
 use protocol::Timestamp;
 use protocol::internal::decide::{RecordStatus, standing};
+use protocol::internal::next::{Actor, Next, Retry};
 use protocol::internal::record::{Generation, Record, Resolution, Revision, State};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -47,6 +48,9 @@ pub(crate) struct GenerationView {
     /// Whether the next retry continues this unfinished request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) resumable: bool,
+    /// Whether the request was rejected after effects, so that its retries continue its journal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_journal: bool,
 }
 
 /// Fields of an in-flight generation.
@@ -84,7 +88,7 @@ pub(crate) struct Decision<'a> {
     pub(crate) fence: u64,
     pub(crate) verdict: &'a str,
     forced: bool,
-    by: &'a str,
+    pub(crate) by: &'a str,
     pub(crate) reason: &'a str,
 }
 
@@ -100,6 +104,9 @@ pub(super) fn view(now: Timestamp, record: &Record) -> Option<RecordView<'_>> {
         RecordStatus::Forgotten => "forgotten",
     };
     match record {
+        Record::Live(rejected) if rejected.keeps_rejection() => {
+            Some(generation_view(now, rejected, state))
+        }
         Record::Live(it) if record.generation().is_none() && it.history.is_empty() => None,
         Record::Live(generation) => Some(generation_view(now, generation, state)),
         Record::Tombstone(tombstone) if tombstone.history.is_empty() => None,
@@ -108,6 +115,22 @@ pub(super) fn view(now: Timestamp, record: &Record) -> Option<RecordView<'_>> {
             history: history(&tombstone.history),
             ..RecordView::default()
         }),
+    }
+}
+
+impl RecordView<'_> {
+    /// Sets `resumable`, which depends on the record's operation.
+    pub(super) fn with_next(mut self, next: Option<Next>) -> Self {
+        let continues = next.is_some_and(|next| match next.retry {
+            Retry::Granted => self.state != "released",
+            // Otherwise, the retry only has to wait for the pause after a crash.
+            Retry::Later => !matches!(next.actor(), Actor::Attempt | Actor::Reconciler),
+            Retry::Refused => false,
+        });
+        if let Some(generation) = &mut self.generation {
+            generation.resumable = continues && generation.journal.is_some();
+        }
+        self
     }
 }
 
@@ -135,7 +158,8 @@ fn generation_view<'a>(
             granted_at: time(generation.granted_at),
             journal: journal.map(ToString::to_string),
             blocked_step: journal.and_then(|it| it.blocked_step()).map(str::to_owned),
-            resumable: generation.is_resumable() && matches!(state, "claimable" | "indeterminate"),
+            resumable: false,
+            keeps_journal: generation.keeps_rejection(),
         }),
         indeterminate_since: generation.trail().and_then(|it| it.indeterminate_since).map(time),
         history: history(&generation.history),

@@ -1,12 +1,16 @@
 //! `oncegate records`: inspects, resolves and imports records.
 
+mod accept_database;
 mod bulk;
 mod decisions;
 mod export;
+mod forgotten;
 mod list;
+mod next;
 mod session;
 mod steer;
 mod steps;
+mod summary;
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +21,9 @@ use super::CliError;
 use super::admin_api::ApiArgs;
 use super::import::{self, ImportArgs};
 use crate::api::requests::RejectBody;
-use crate::api::responses::{ForgetResponse, LookupVerdict, ResolveResponse, StateResponse};
+use crate::api::responses::{
+    ForgetResponse, LookupVerdict, NextView, ResolveResponse, StateResponse,
+};
 use crate::cli::response::decode;
 use crate::net::text_file;
 
@@ -27,6 +33,8 @@ const RESPONSE_MAX: usize = 4 << 20;
 const PENDING: &str = "awaiting a second approval: another operator must run the same command or \
                        approve it in the console";
 
+const ABANDON: &str = "to free the key, undo its steps and release it with --abandon";
+
 #[derive(Debug, Args)]
 pub(super) struct RecordsArgs {
     #[command(subcommand)]
@@ -35,16 +43,17 @@ pub(super) struct RecordsArgs {
 
 #[derive(Debug, Subcommand)]
 enum RecordsCommand {
-    /// List indeterminate records, oldest first, or search records in any state
+    /// List unfinished requests and who acts on each, or search records in any state
     #[command(after_help = "Examples:\n  \
         ONCEGATE_TOKEN=... oncegate records list --api 127.0.0.1:7201\n  \
+        oncegate records list --next operator\n  \
         oncegate records list --reference 4711")]
     List(list::ListArgs),
     /// Write all matching indeterminate records, or those with a stored --status
     #[command(after_help = "Example:\n  \
         oncegate records export --cause lease_expired --format csv > incident.csv")]
     Export(export::ExportArgs),
-    /// Show a record with its history and steps
+    /// Summarize a record and its steps; with --json or in a pipe, print all of it as JSON
     #[command(after_help = "Example:\n  \
         oncegate records get --token-file token --tenant acme --operation capture --key K")]
     Get(GetArgs),
@@ -68,6 +77,11 @@ enum RecordsCommand {
         oncegate records decide --record ID --fence 7 --step receipt --start 5d1c \\\n    \
         --happened null --reason \"in the mail log\"")]
     Decide(steer::DecideArgs),
+    /// Let unfinished requests continue in a database that may lack their steps
+    #[command(after_help = "Make sure first that the former database accepts no more writes.\n\n\
+        Example:\n  \
+        oncegate records accept-database --operation pay --reason \"promoted the standby\"")]
+    AcceptDatabase(accept_database::AcceptDatabaseArgs),
     /// Send the reconciler's lookup for an indeterminate key now
     #[command(after_help = "Example:\n  oncegate records lookup --record ID")]
     Lookup(GetArgs),
@@ -144,7 +158,8 @@ struct ResolveArgs {
     /// Give the retry a new derived key, which providers cannot recognize as a duplicate
     #[arg(long, requires = "released", conflicts_with = "completed")]
     new_key: bool,
-    /// Take the request out of the queue even if its steps may have taken effect
+    /// End the request's journal although its steps may have taken effect, so that a retry starts
+    /// over; also frees a rejection that keeps its journal
     #[arg(long, requires = "released", conflicts_with = "completed")]
     abandon: bool,
     /// Resolve the records in FILE: an export (NDJSON or CSV) with "verdict", "response" and
@@ -189,13 +204,14 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
         RecordsCommand::Export(args) => export::run(args),
         RecordsCommand::Get(args) => {
             let record = args.api.get("/v1/admin/record", &args.which.members())?;
-            steps::print_record(record, args.api.json);
+            summary::print_record(record, args.api.json);
             Ok(())
         }
         RecordsCommand::Resolve(args) => resolve(args),
         RecordsCommand::Resume(args) => steer::run(args, "resume"),
         RecordsCommand::Pause(args) => steer::run(args, "pause"),
         RecordsCommand::Decide(args) => steer::decide(args),
+        RecordsCommand::AcceptDatabase(args) => accept_database::run(args),
         RecordsCommand::Lookup(args) => look_up(args),
         RecordsCommand::Erase(args) => super::erase::run(args),
         RecordsCommand::Reject(args) => reject(args),
@@ -219,6 +235,12 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
 }
 
 fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
+    if args.abandon {
+        eprintln!(
+            "warning: a retry starts over with new derived provider keys; if the application \
+             chooses its own, they must change too, or a provider replays the abandoned call"
+        );
+    }
     if let Some(file) = &args.file {
         return bulk::run(args, file);
     }
@@ -245,7 +267,7 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         }
     }
     let reply = args.api.post("/v1/admin/records/resolve", body)?;
-    let ResolveResponse { state, fence, stays_queued, .. } = decode(&reply)?;
+    let ResolveResponse { state, fence, stays_queued, next, .. } = decode(&reply)?;
     match state {
         _ if args.api.json => println!("{reply}"),
         "pending_approval" if args.dry_run => {
@@ -257,6 +279,16 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
     }
     if stays_queued && !args.api.json {
         println!("it may be partly done, so it stays in the queue until a retry finishes it");
+        next.iter().for_each(next::print);
+        if !next.as_ref().is_some_and(NextView::needs_operator) {
+            println!("{ABANDON}");
+        }
+    }
+    if let Some(next) = next.filter(NextView::needs_operator) {
+        return Err(CliError::Message(format!(
+            "the key stays blocked ({}); {ABANDON}",
+            next.reason
+        )));
     }
     Ok(())
 }

@@ -326,7 +326,9 @@ impl Driver {
             {
                 self.job.terms.render_problem(problem)
             }
-            (reply, _) if let Some(it) = self.promise(&reply) => self.job.terms.style.render(it),
+            (reply, _) if let Some(promise) = self.promise(&reply) => {
+                return self.confirm_promise(client, promise, reply);
+            }
             (ClientResponse::ShardUnavailable, _) if self.is_retry => {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }
@@ -347,10 +349,7 @@ impl Driver {
             }
         };
         let mut response = held(response, reservation);
-        let pause = self.resender.retry_after(now(&self.job.backend)).get();
-        if pause > 0 && response.extensions().get::<Code>().is_some() {
-            response.headers_mut().insert(RETRY_AFTER, pause.div_ceil(1000).into());
-        }
+        pass_on_retry_after(&mut response, self.resender.retry_after(now(&self.job.backend)));
         tracing::debug!(status = response.status().as_u16(), "answered");
         if took_over && !client.is_closed() && !self.job.claim.is_background() {
             return self.report_expiry(client, response);
@@ -502,6 +501,14 @@ fn now(backend: &Store) -> Millis {
     Millis::new(u64::try_from(backend.boot().as_millis()).unwrap_or(u64::MAX))
 }
 
+/// Gives one of our own errors what is left of the upstream's `Retry-After`.
+fn pass_on_retry_after(response: &mut Response, pause: Millis) {
+    if pause > Millis::ZERO && response.extensions().get::<Code>().is_some() {
+        response.headers_mut().insert(RETRY_AFTER, pause.get().div_ceil(1000).into());
+    }
+}
+
+mod promise;
 mod resend;
 mod submission;
 #[cfg(test)]

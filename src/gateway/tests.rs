@@ -7,6 +7,7 @@ pub(in crate::gateway) mod stub;
 mod account_scope;
 mod any;
 mod authentication;
+mod background;
 mod bodies;
 mod callers;
 mod client;

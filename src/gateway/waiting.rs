@@ -9,12 +9,12 @@ mod waiters;
 use std::time::Duration;
 
 use axum::response::Response;
+use cluster::internal::RecordLookup;
 use futures_util::future::Either;
-use protocol::internal::Record;
 use protocol::internal::execution::HEARTBEAT;
-use protocol::internal::reconcile::Reconciliation;
+use protocol::internal::next::{Actor, Operation, Retry, next};
 use protocol::internal::record::{Generation, State};
-use protocol::{Millis, RecordName, ShardPosition};
+use protocol::{Millis, RecordName};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
@@ -60,11 +60,17 @@ impl From<Response> for Reply {
 /// A `key-in-progress` that has not been rendered or counted yet, and the record to watch.
 pub(crate) struct Conflict {
     problem: Problem,
-    backend: Store,
-    name: RecordName,
+    record: WatchedRecord,
     /// Whether the key may be held for a lookup that is about to be sent.
     awaits_lookup: bool,
     outlives_holder: bool,
+}
+
+#[derive(Clone)]
+struct WatchedRecord {
+    backend: Store,
+    name: RecordName,
+    operation: Operation,
 }
 
 /// A request whose key is in progress.
@@ -83,8 +89,12 @@ pub(super) fn conflict(job: &Job, lease_left: Millis) -> Reply {
     if job.timing.wait == Millis::ZERO && !awaits_lookup && !may_recover {
         return job.terms.render_problem(problem).into();
     }
-    let (backend, name) = (job.backend.clone(), job.claim.name.clone());
-    Reply::Wait(Box::new(Conflict { problem, backend, name, awaits_lookup, outlives_holder }))
+    let record = WatchedRecord {
+        backend: job.backend.clone(),
+        name: job.claim.name.clone(),
+        operation: Operation::of_claim(&job.claim, job.answer_within),
+    };
+    Reply::Wait(Box::new(Conflict { problem, record, awaits_lookup, outlives_holder }))
 }
 
 impl Gateway {
@@ -101,18 +111,16 @@ impl Gateway {
         let deadline = started + wait.max(for_lookup.unwrap_or_default());
         loop {
             let Duplicate { conflict, request, identity } = *duplicate;
-            let Conflict { problem, backend, name, outlives_holder, .. } = conflict;
-            let lookup = settings.reconcile.as_ref().filter(|_| backend.stores_lineage());
-            let (max_age, last) =
-                (lookup.map(|it| it.max_age), started + settings.answer_within.to_std());
-            let recovered = until_recovered(backend.clone(), name.clone(), max_age, last);
+            let Conflict { problem, record, outlives_holder, .. } = conflict;
+            let name = record.name.clone();
+            let recovered = record.until_recovered(started + settings.answer_within.to_std());
             let finished = match wait.is_zero() {
                 true => Either::Left(quarantine::until_looked_up(
-                    backend,
+                    record.backend.clone(),
                     name.clone(),
                     deadline.into_std(),
                 )),
-                false => Either::Right(until_finished(backend, name.clone(), max_age)),
+                false => Either::Right(record.clone().until_finished()),
             };
             let Some(waiter) = self.shared.resources.waiters.join(&identity.tenant, name, finished)
             else {
@@ -148,70 +156,59 @@ impl Gateway {
     }
 }
 
-/// Reads a record until it is no longer in progress.
-async fn until_finished(backend: Store, name: RecordName, lookup_max_age: Option<Millis>) {
-    let started = Instant::now();
-    loop {
-        sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
-        let deadline = (Instant::now() + READ_TIMEOUT).into_std();
-        let Ok(found) = backend.read(&name, deadline).await else { continue };
-        let Some(Record::Live(generation)) = found.record else { return };
-        match generation.state {
-            State::InFlight { lease_until } if found.basis.time < lease_until => {}
-            State::Over { .. } | State::Indeterminate { .. }
-                if generation.paused_until(found.basis.time).is_some() => {}
-            State::Indeterminate { .. } if is_awaited(&generation, found.basis, lookup_max_age) => {
-            }
-            _ => return,
-        }
-    }
-}
-
-/// Reads a record for as long as its holder seems dead and the request will soon be decided without
-/// it. Returns whether to serve the request again. Many clients ignore `Retry-After`, and would use
-/// up their retries before the lease ends.
-async fn until_recovered(
-    backend: Store,
-    name: RecordName,
-    max_age: Option<Millis>,
-    deadline: Instant,
-) -> bool {
-    let (started, mut is_dead) = (Instant::now(), false);
-    while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-        if let Ok(found) = backend.read(&name, (Instant::now() + READ_TIMEOUT).into_std()).await {
-            let (Some(Record::Live(it)), now) = (found.record, found.basis.time) else {
-                return true;
-            };
-            let waits = match it.state {
-                State::InFlight { lease_until } if now < lease_until || max_age.is_some() => {
-                    let lease_left = lease_until.since(now);
-                    is_dead = lease_left.plus(SILENCE) <= it.lease;
-                    is_dead && lease_left.to_std() < left
-                }
-                State::Indeterminate { since } if is_awaited(&it, found.basis, max_age) => {
-                    let is_first = it.trail().is_none_or(|trail| trail.lookup.is_none());
-                    let longest = if is_dead { LOOKUPS_WAIT } else { FIRST_LOOKUP_WAIT };
-                    (is_dead || is_first) && now.since(since) < longest
-                }
-                State::Over { .. } | State::Indeterminate { .. } => {
-                    return it.paused_until(now).is_none();
-                }
-                _ => return true,
-            };
-            if !waits {
-                break;
+impl WatchedRecord {
+    /// Reads the record until a retry would no longer be told that its key is in progress.
+    async fn until_finished(self) {
+        let started = Instant::now();
+        loop {
+            sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
+            if self.read().await.is_some_and(|found| self.in_progress(&found).is_none()) {
+                return;
             }
         }
-        sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
     }
-    false
-}
 
-/// Whether the reconciler may still decide an indeterminate generation.
-fn is_awaited(generation: &Generation, read: ShardPosition, max_age: Option<Millis>) -> bool {
-    if !Reconciliation::new(generation).spans_restore(read.epoch) {
-        return max_age.and_then(|it| generation.awaited_lookup(it, read.time)).is_some();
+    /// Reads the record for as long as its holder seems dead and the request will soon be decided
+    /// without it. Returns whether to serve the request again. Many clients ignore `Retry-After`,
+    /// and would use up their retries before the lease ends.
+    async fn until_recovered(&self, deadline: Instant) -> bool {
+        let started = Instant::now();
+        let mut is_dead = false;
+        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
+            if let Some(found) = self.read().await {
+                let Some((actor, generation)) = self.in_progress(&found) else { return true };
+                let now = found.basis.time;
+                let ends_soon = match (actor, &generation.state) {
+                    (Actor::Attempt | Actor::Reconciler, State::InFlight { lease_until }) => {
+                        let lease_left = lease_until.since(now);
+                        is_dead = lease_left.plus(SILENCE) <= generation.lease;
+                        is_dead && lease_left.to_std() < left
+                    }
+                    (Actor::Reconciler, State::Indeterminate { since }) => {
+                        let is_first =
+                            generation.trail().is_none_or(|trail| trail.lookup.is_none());
+                        let longest = if is_dead { LOOKUPS_WAIT } else { FIRST_LOOKUP_WAIT };
+                        (is_dead || is_first) && now.since(*since) < longest
+                    }
+                    _ => false,
+                };
+                if !ends_soon {
+                    break;
+                }
+            }
+            sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
+        }
+        false
     }
-    let lookup = generation.trail().and_then(|trail| trail.lookup);
-    lookup.is_none_or(|it| !it.result.needs_operator())
+
+    async fn read(&self) -> Option<RecordLookup> {
+        self.backend.read(&self.name, (Instant::now() + READ_TIMEOUT).into_std()).await.ok()
+    }
+
+    /// Who acts next on which generation, if a retry would have to wait for that.
+    fn in_progress<'a>(&self, found: &'a RecordLookup) -> Option<(Actor, &'a Generation)> {
+        let record = found.record.as_ref()?;
+        let next = next(record, &self.operation, found.basis.time)?;
+        (next.retry == Retry::Later).then_some((next.actor(), record.generation()?))
+    }
 }

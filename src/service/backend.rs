@@ -5,6 +5,7 @@
 
 mod calls;
 mod metadata;
+mod search;
 mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -60,6 +61,16 @@ pub(crate) trait CustomStore: Send + Sync {
     fn quarantine(&self) -> Option<(Quarantine, Vec<EndedScope>)>;
     fn under_policy(&self, policy: &Policy) -> Store;
     fn qualified(&self, qualifier: Qualifier) -> Option<Store>;
+
+    /// The keys of stored requests. The released traits cannot store any.
+    fn request_keys(&self) -> Option<Encryption> {
+        None
+    }
+
+    /// The records that await a background attempt.
+    fn scheduled(&self) -> Vec<(RecordName, Record)> {
+        Vec::new()
+    }
 }
 
 impl From<Client> for Store {

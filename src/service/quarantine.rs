@@ -42,17 +42,28 @@ pub(super) fn mark(
         claim.quarantine = store.quarantine_rule(tenant, &route.name);
         return;
     }
-    claim.quarantine = store.with_quarantine(|quarantine, scopes| {
+    claim.quarantine = rule_under(store, policy, route, tenant);
+    if let Some(QuarantineRule::Hold { .. } | QuarantineRule::HoldUntilDecided { .. }) =
+        claim.quarantine
+        && let OnUnknown::Takeover { by_client_key, .. } = &mut claim.terms.on_unknown
+    {
+        *by_client_key &= policy.precedents.of(route.settings).is_some_and(|lost| lost.keeps_key);
+    }
+}
+
+/// The rule for a tenant's claims on `route`; `None` unless the cluster has been restored.
+pub(super) fn rule_under(
+    store: &Store,
+    policy: &Policy,
+    route: &RouteMatch<'_>,
+    tenant: &str,
+) -> Option<QuarantineRule> {
+    store.with_quarantine(|quarantine, scopes| {
         let (operation, clock, epoch) = (route.settings, store.cluster_time(), quarantine.epoch);
         let lookup_max_age = outlook::lookup_max_age(policy, operation).ok();
         let lookup_max_age = lookup_max_age.map(|it| it.minus(clock.latest().since(clock.time)));
         let restored_at = restored_at(quarantine, clock);
         let ended = Endings { quarantine, scopes, policy }.of(tenant, operation, &route.name);
-        if let (None, OnUnknown::Takeover { by_client_key, .. }) =
-            (ended, &mut claim.terms.on_unknown)
-        {
-            *by_client_key &= policy.precedents.of(operation).is_some_and(|it| it.keeps_key);
-        }
         let frees = ended == Some(EndedBy::Operator) && operation.reconcile.is_none();
         match (ended, store.supports(ENVELOPES)) {
             (None, false) => QuarantineRule::Hold { restored_at, lookup_max_age },
@@ -60,7 +71,7 @@ pub(super) fn mark(
             (Some(_), true) if !frees => QuarantineRule::ExemptUnlessHeld { epoch, lookup_max_age },
             (Some(_), _) => QuarantineRule::Exempt { epoch },
         }
-    });
+    })
 }
 
 /// The rule for a custom backend that wraps the cluster, and so knows no policy. `None` unless the

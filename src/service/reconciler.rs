@@ -21,6 +21,7 @@ use futures_util::future::join_all;
 use protocol::annex::LookupResult;
 use protocol::cause::Cause;
 use protocol::internal::Record;
+use protocol::internal::next::{Operation, next};
 use protocol::internal::reconcile::{Finding, Reconciliation};
 use protocol::internal::record::{Generation, State};
 use protocol::{Millis, RecordName, Timestamp};
@@ -31,7 +32,7 @@ pub(crate) use self::attempt::Conclusion;
 use self::attempt::Worker;
 use self::client::LookupClient;
 use self::queue::Candidates;
-use self::targets::Targets;
+pub(super) use self::targets::Targets;
 use super::backend::Store;
 use crate::config::Policy;
 use crate::config::encryption::EncryptionPolicy;
@@ -123,6 +124,11 @@ pub(crate) async fn look_up_now(
     let targets = Targets::new(policy);
     let target = targets.of_record(name, generation).map(|at| &targets.all[at]);
     let target = target.ok_or_else(|| conflict("no \"reconcile\" table applies to this record"))?;
+    if generation.has_open_journal() {
+        let detail = "the request has an open journal, whose remaining steps a lookup would skip; \
+                      resume it, or end it yourself";
+        return Err(conflict(detail));
+    }
     if has_timed_out(generation) && read.basis.time < generation.drained_at() {
         let wait = generation.drained_at().since(read.basis.time);
         let detail = "the handler timed out and may still undo its work; retry after releasable_at";
@@ -150,6 +156,12 @@ pub(crate) async fn try_lookup(
     let lookup = lookup::Lookup { target: target.clone(), values };
     let response = LookupClient::new(settings.clone()).send(lookup.clone()).await?;
     Ok(lookup.interpret(&response))
+}
+
+/// Whether a lookup with this `max_age` may decide the record. No other setting affects that.
+fn allows_lookup(record: &Record, max_age: Millis, now: Timestamp) -> bool {
+    let operation = Operation { lookup_max_age: Some(max_age), ..Operation::default() };
+    next(record, &operation, now).is_some_and(|next| next.allows_lookup)
 }
 
 /// Whether somebody stopped waiting for the handler. It is then probably still running, and may
@@ -242,9 +254,7 @@ async fn scan(
                 generation.is_held() && lookup.is_none_or(|it| it.result == LookupResult::NotFound);
             let at = target * QUEUES + usize::from(is_new && !settings.has_own_rate);
             if lookup.is_none_or(|it| it.next_at.is_some() || it.at < began_at)
-                && now.since(generation.first_granted_at) <= settings.max_age
-                // A verdict would delete a request that is about to be finished.
-                && !generation.is_scheduled(now)
+                && allows_lookup(&listed.record, settings.max_age, now)
                 && found[at].len() < CANDIDATES_MAX
                 // A name that was abandoned for key digests can no longer be read.
                 && backend.stored_name(&listed.name).is_ok_and(|stored| stored == listed.name)

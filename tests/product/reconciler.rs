@@ -105,20 +105,29 @@ async fn start(lookups: &Lookups, encryption: &str) -> (Cluster, Upstream) {
 }
 
 #[test]
-fn reconciler_never_releases_a_partly_done_request() {
+fn reconciler_never_decides_a_request_with_an_open_journal() {
     run(async {
-        let (cluster, upstream) = start(&Lookups::default(), "").await;
+        let lookups = Lookups::default();
+        let (cluster, upstream) = start(&lookups, "").await;
         let ops = Admin("ops", cluster.api(0));
         ops.features_active().await;
         upstream.on("/resumed", |_, _| {
             let response = Response::builder().header("idempotency-journal", "blocked; step=\"a\"");
             response.body(whole("")).unwrap()
         });
-        Order::new("lost-1").path("/resumed").post(cluster.gateway(0)).await;
-        until("a miss proves nothing", async || {
-            ops.get("records").await["records"][0]["reconciler"]["result"] == "unproven"
-        })
-        .await;
+        for key in ["lost-open", "paid-open"] {
+            Order::new(key).path("/resumed").post(cluster.gateway(0)).await;
+        }
+
+        // Two lookups of a later request show that the reconciler has passed over these.
+        Order::new("pending-1").path("/orders?drop=after").post(cluster.gateway(0)).await;
+        until("it is looked up twice", async || lookups.lock().unwrap().len() >= 2).await;
+        assert!(lookups.lock().unwrap().iter().all(|(key, _)| key == "pending-1"));
+        assert_eq!(ops.get("records?next=reconciler").await["records"][0]["key"], "pending-1");
+        assert!(records(&cluster, "list --next operator").await.unwrap().ends_with("2 waiting\n"));
+
+        let by_hand = "lookup --tenant a --operation resumed --key paid-open";
+        assert!(records(&cluster, by_hand).await.unwrap_err().contains("open journal"));
     });
 }
 

@@ -3,9 +3,12 @@
 mod claims;
 mod faults;
 mod identity;
+mod next;
+mod open_journals;
 mod protocols;
 mod rejections;
 mod repairs;
+mod required;
 mod stored;
 
 use std::time::Duration;
@@ -50,10 +53,21 @@ async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
     assert_eq!(Order::new("marked").post(cluster.gateway(0)).await.status, 201);
 }
 
-/// The request header of each attempt with this key, without the flag that all of them have.
+/// A request header without the flags that do not identify its journal.
+fn identity(header: &str) -> String {
+    let identifies = |part: &&str| !["report", "stores", "continued"].contains(part);
+    Vec::from_iter(header.split("; ").filter(identifies)).join("; ")
+}
+
+/// The [`identity`] of each attempt with this key.
 fn journals(upstream: &Upstream, key: &str) -> Vec<String> {
     let attempts = upstream.ledger().into_iter().filter(|it| it.key == key);
-    attempts.map(|it| it.headers[JOURNAL].to_str().unwrap().replace("; report", "")).collect()
+    attempts.map(|attempt| identity(attempt.headers[JOURNAL].to_str().unwrap())).collect()
+}
+
+/// The whole request header of the latest attempt.
+fn last_header(upstream: &Upstream) -> String {
+    upstream.ledger().pop().unwrap().headers[JOURNAL].to_str().unwrap().to_owned()
 }
 
 fn key_and_since(journal: &str) -> (&str, u64) {
@@ -75,7 +89,7 @@ async fn metrics(cluster: &Cluster) -> String {
 fn gateway_resends_until_the_journal_is_complete() {
     run(async {
         let (cluster, upstream) = start("money = true").await;
-        script(&upstream, &[(200, "incomplete"), (500, ""), (503, "complete"), (409, "complete")]);
+        script(&upstream, &[(200, "incomplete"), (503, ""), (503, "complete"), (409, "complete")]);
         let response = Order::new("k").post(cluster.gateway(0)).await;
         assert_eq!((response.status.as_u16(), response.header(JOURNAL)), (409, None));
         assert!(Order::new("k").post(cluster.gateway(0)).await.is_replay());

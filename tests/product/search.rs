@@ -1,5 +1,7 @@
 //! Finds records in any state by reference, key, request ID or trace ID.
 
+mod property;
+
 use http::Method;
 use serde_json::{Value, json};
 

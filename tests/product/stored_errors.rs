@@ -77,6 +77,30 @@ fn stored_errors_are_exported_corrected_and_forgotten() {
 }
 
 #[test]
+fn forgotten_row_that_matches_nothing_is_rejected_unless_an_earlier_run_applied_it() {
+    run(async {
+        let (cluster, _upstream) = after_outage("").await;
+        let ops = Admin("ops", cluster.api(0));
+        let read = async || ops.get("record?tenant=a&operation=orders&key=lost").await;
+        let found = read().await;
+        let forget = async |mut row: Value| {
+            row["verdict"] = json!("forgotten");
+            row["fence"] = found["fence"].clone();
+            std::fs::write(cluster.folder.path().join("f"), row.to_string()).unwrap();
+            records(&cluster, "resolve --file f --reason outage").await
+        };
+        let by_key = |key| json!({ "tenant": "a", "operation": "orders", "key": key });
+
+        assert!(forget(by_key("lost")).await.unwrap().contains("1 forgotten"));
+        until("the record is gone", async || read().await["code"] == "not-found").await;
+        for row in [by_key("lost"), json!({ "record": found["record"] })] {
+            assert!(forget(row).await.unwrap().contains("1 already resolved"));
+        }
+        assert!(forget(by_key("lsot")).await.unwrap_err().contains("line 1: no record matches"));
+    });
+}
+
+#[test]
 fn second_operator_approves_only_the_same_correction() {
     run(async {
         let (cluster, _upstream) = after_outage("second_approval = true").await;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use cluster::internal::RecordClient;
@@ -29,7 +30,7 @@ use super::upstream::{Job, Reply, Upstream};
 
 const READ_WAIT: Duration = Duration::from_secs(2);
 /// The client timeout, which exceeds the longest execution plus a lease expiry.
-const RESPONSE_TIMEOUT: Millis = Millis::from_secs(8);
+pub(crate) const RESPONSE_TIMEOUT: Millis = Millis::from_secs(8);
 const RESEND_FOR: Millis = Millis::from_secs(4);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -77,14 +78,26 @@ pub(crate) fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
+/// The state of an operation that has shown a marker.
+pub(crate) fn journaled_operation() -> Mutex<OperationState> {
+    let mut operation = OperationState::default();
+    operation.has_journal = Some(true);
+    Mutex::new(operation)
+}
+
 impl Driver {
     /// Runs to completion, even if the client disconnects.
     pub(crate) async fn run(self) {
+        self.run_within(&journaled_operation()).await;
+    }
+
+    /// Like [`Self::run`], with a resend budget that other requests share.
+    pub(crate) async fn run_within(self, operation: &Mutex<OperationState>) {
         let begun = boot(&self.node);
         let seed = u128::from_le_bytes(*self.claim.token.as_bytes()) as u64;
         let schedule = Schedule {
             answer_within: RESPONSE_TIMEOUT,
-            resend_for: RESEND_FOR,
+            resend_for: if self.claim.is_background() { Millis::ZERO } else { RESEND_FOR },
             responds_early: false,
             seed,
         };
@@ -99,8 +112,6 @@ impl Driver {
             nonce: None,
             connecting: None,
         };
-        let mut operation = OperationState::default();
-        operation.has_journal = Some(true);
         loop {
             let mut prepared = None;
             for output in outputs {
@@ -117,7 +128,7 @@ impl Driver {
                 Some(input) => input,
                 None => run.next_input().await,
             };
-            outputs = run.resender.handle(run.clock(), input, &mut operation);
+            outputs = run.resender.handle(run.clock(), input, &mut operation.lock().unwrap());
         }
     }
 
@@ -374,7 +385,7 @@ pub(crate) fn nonce_of(response: &StoredResponse) -> String {
     }
 }
 
-fn boot(node: &Client) -> Millis {
+pub(crate) fn boot(node: &Client) -> Millis {
     Millis::new(node.boot().as_millis() as u64)
 }
 

@@ -8,6 +8,7 @@
     reason = "a test that cannot go on has failed, and says so"
 )]
 
+mod background;
 mod checks;
 mod clocks;
 mod gateway;

@@ -24,7 +24,7 @@ const LOAD: Duration = Duration::from_secs(14);
 /// How long faults are injected. The load lasts longer, so that it also covers recovery.
 const FAULTS: Duration = Duration::from_secs(12);
 /// How long a healed cluster may take to be ready.
-const HEALED: Duration = Duration::from_secs(20);
+pub(crate) const HEALED: Duration = Duration::from_secs(20);
 /// The time for all work started under load to finish.
 const SETTLED: Duration = Duration::from_secs(9);
 /// The time for the lease of the last delayed claim to expire.
@@ -54,7 +54,7 @@ pub(crate) fn simulate_script(seed: u64, script: impl AsyncFnOnce(&World)) -> Ou
     observe(run(seed, true, script))
 }
 
-fn observe(run: impl Future<Output = Vec<Event>>) -> Outcome {
+pub(crate) fn observe(run: impl Future<Output = Vec<Event>>) -> Outcome {
     count_panics();
     PANICS.set(0);
     take_steps();
@@ -139,7 +139,7 @@ async fn load(world: &World, users: &Users, seed: u64, faults: impl Future<Outpu
     tasks.shutdown().await;
 }
 
-async fn random_faults(world: &World, seed: u64) {
+pub(crate) async fn random_faults(world: &World, seed: u64) {
     let begin = world.history.now();
     let mut faults = JoinSet::new();
     for part in 0..2 {
@@ -150,7 +150,7 @@ async fn random_faults(world: &World, seed: u64) {
 }
 
 /// Heals all faults and waits for the cluster to recover.
-async fn heal(world: &World) {
+pub(crate) async fn heal(world: &World) {
     for from in 0..NODES {
         world.usual_ways(from);
     }

@@ -78,7 +78,7 @@ pub(in crate::api) async fn forget(
     };
     let command = Command::Forget { name: target.name.clone(), fence: Fence::from_number(fence) };
     if dry_run {
-        rehearse(&api.backend, &call, &command).await?;
+        rehearse(&api, &call, &command).await?;
         return Ok(rendered(&ForgetResponse { state: "forgotten", free_in_ms: 0, dry_run }));
     }
     let entry = call.record_entry(&api.backend, &target, "record.forget", &reason).await?;
@@ -86,7 +86,7 @@ pub(in crate::api) async fn forget(
     // The command is idempotent, so it is retried if the response is lost.
     let decided = submit::command(&api.backend, command.clone(), call.deadline).await?;
     let Outcome::Forgotten { until } = decided.outcome else {
-        return Err(refused(&api.backend, &command, &decided).await);
+        return Err(refused(&api, &command, &decided).await);
     };
     tracing::info!(
         by = call.admin.name,

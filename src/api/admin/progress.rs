@@ -2,6 +2,7 @@
 
 use protocol::Timestamp;
 use protocol::internal::decide::steerable;
+use protocol::internal::next::Next;
 use protocol::internal::record::Record;
 use protocol::internal::steps::{DecisionStatus, Steering, Step, StepVerdict};
 use protocol::internal::stored::Obstacle;
@@ -29,6 +30,12 @@ pub(crate) struct ProgressView {
     pub(crate) message: Option<String>,
     /// Why the handler is blocked.
     pub(crate) reason: Option<String>,
+    /// The database to which a request with a required journal is pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) database: Option<String>,
+    /// The database that its latest attempt met instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) other_database: Option<String>,
     pub(crate) paused_by: Option<String>,
     pub(crate) decision: Option<StepDecisionView>,
     /// `null` if only its client can send the request again.
@@ -103,7 +110,11 @@ pub(crate) struct StepDecisionView {
 }
 
 /// `None` without a journal, and for a request that has ended without any report.
-pub(super) fn progress(now: Timestamp, record: &Record) -> Option<ProgressView> {
+pub(super) fn progress(
+    now: Timestamp,
+    record: &Record,
+    next: Option<Next>,
+) -> Option<ProgressView> {
     let Record::Live(generation) = record else { return None };
     let journal = generation.journal.as_deref()?;
     let can_resume = steerable(now, 0, Some(record), &Steering::Resume).is_ok();
@@ -118,6 +129,8 @@ pub(super) fn progress(now: Timestamp, record: &Record) -> Option<ProgressView> 
         as_of_attempt: attempts.find(|it| Some(it.fence) == steps.listed_by).map(|it| it.number),
         finished: report.finished,
         omitted: report.omitted,
+        database: journal.pin.as_ref().map(|pin| pin.database.clone()),
+        other_database: journal.other_database().map(str::to_owned),
         step: step.map(str::to_owned),
         error: report.error.clone().or_else(|| failed?.error.clone()),
         message: text(&report.message).or_else(|| text(&failed?.message)),
@@ -137,7 +150,7 @@ pub(super) fn progress(now: Timestamp, record: &Record) -> Option<ProgressView> 
         }),
         stored_request: generation.stored.as_ref().map(|it| StoredRequestView {
             resends_until: time(it.until()),
-            scheduled: generation.is_scheduled(now),
+            scheduled: next.is_some_and(|next| next.finishes_alone),
             obstacle: obstacle.map(|it| it.name().to_owned()),
             advice: obstacle.map(|it| it.advice().to_owned()),
             needs_force: obstacle.is_some_and(needs_force),

@@ -4,9 +4,11 @@ use std::ops::RangeInclusive;
 
 use protocol::Timestamp;
 use protocol::cause::Cause;
+use protocol::internal::next::{Actor, Reason};
 use protocol::internal::record::{Record, State};
 use serde::Deserialize;
 
+use super::next::NextView;
 use crate::api::record_view::STATES;
 use crate::config::{parse_duration, parse_time};
 use crate::problem::Problem;
@@ -17,6 +19,9 @@ pub(super) const LIST_MAX: usize = 100;
 
 /// Longer than any key.
 const VALUE_BYTES_MAX: usize = 4096;
+
+/// The value of `next` that matches every actor.
+pub(super) const ANY_ACTOR: &str = "any";
 
 /// Pagination and filters. A record must match every filter.
 #[derive(Debug, Default, Deserialize, utoipa::IntoParams)]
@@ -30,6 +35,12 @@ pub(super) struct ListQuery {
     pub(super) tenant: Option<String>,
     pub(super) operation: Option<String>,
     pub(super) cause: Option<String>,
+    /// Lists the unfinished requests on which this actor acts next, even outside the indeterminate
+    /// queue: `attempt`, `gateway`, `reconciler`, `client`, `operator` or `any`.
+    pub(super) next: Option<String>,
+    /// Only rejected requests that keep their journals.
+    #[serde(default)]
+    pub(super) keeps_journal: bool,
     /// The step at which a request with a journal has stopped, or `no step`.
     pub(super) step: Option<String>,
     /// The client's key, the key that the upstream received, or a step's provider key.
@@ -52,7 +63,8 @@ pub(super) struct ListQuery {
     /// Only completed records with this stored status or class, such as `500` or `5xx`. Times and
     /// ages then refer to their completion.
     pub(super) status: Option<String>,
-    /// Indeterminate since this time or later: RFC 3339, or an age such as `2h`.
+    /// Indeterminate since this time or later: RFC 3339, or an age such as `2h`. A request outside
+    /// the queue counts from its first attempt.
     since: Option<String>,
     /// Indeterminate since this time or earlier.
     until: Option<String>,
@@ -72,12 +84,16 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// Whether the record has stored a wanted status in the period, if the query names any.
+    /// Whether the record is in the period, and has stored a wanted status if the query names any.
     pub(super) fn admits(&self, record: &Record) -> bool {
-        let Some(statuses) = &self.statuses else { return true };
+        let period = self.earliest.unwrap_or_default()..=self.latest;
+        let Some(statuses) = &self.statuses else {
+            let Record::Live(generation) = record else { return true };
+            return period.contains(&record.indeterminate_since().unwrap_or(generation.began_at()));
+        };
         let state = record.generation().map(|it| &it.state);
         let Some(State::Done { completed_at, revisions, .. }) = state else { return false };
-        (self.earliest.unwrap_or_default()..=self.latest).contains(completed_at)
+        period.contains(completed_at)
             && revisions.first().is_some_and(|it| statuses.contains(&it.response.status))
     }
 }
@@ -88,11 +104,32 @@ impl ListQuery {
         Self { key: Some(key.to_owned()), ..Self::default() }
     }
 
+    /// Whether the query lists the requests that have failed and have no outcome, in any state.
+    pub(super) fn lists_unfinished(&self) -> bool {
+        (self.next.is_some() || self.step.is_some())
+            && !(self.recent || self.keeps_journal)
+            && self.state.as_deref() != Some("indeterminate")
+    }
+
+    /// Applies the filters `next` and `keeps_journal`.
+    pub(super) fn admits_next(&self, next: Option<&NextView>) -> bool {
+        let Some(next) = next else { return self.next.is_none() && !self.keeps_journal };
+        self.next.iter().all(|wanted| wanted == ANY_ACTOR || *wanted == next.actor)
+            && (!self.keeps_journal || next.reason == Reason::Rejected.name())
+    }
+
+    /// The valid range that `status` names.
+    pub(super) fn statuses(&self) -> Option<RangeInclusive<u16>> {
+        statuses(self.status.as_deref()?).ok()
+    }
+
     /// Whether only indeterminate records can match.
     pub(super) fn is_limited_to_queue(&self) -> bool {
         let is_filtered = self.has_period()
             || [&self.cause, &self.step, &self.log_id].iter().any(|it| it.is_some());
-        self.status.is_none() && (is_filtered || self.state.as_deref() == Some("indeterminate"))
+        let has_other_source =
+            self.status.is_some() || self.keeps_journal || self.lists_unfinished();
+        !has_other_source && (is_filtered || self.state.as_deref() == Some("indeterminate"))
     }
 
     fn has_period(&self) -> bool {
@@ -114,6 +151,7 @@ impl ListQuery {
                 Err(Problem::invalid(format!("\"state\" must be one of {}", STATES.join(", "))))
             }
             Some(_) if self.recent || self.status.is_some() => Ok(()),
+            Some(_) if self.keeps_journal || self.lists_unfinished() => Ok(()),
             Some(_) if values.is_empty() || self.is_limited_to_queue() => Err(Problem::invalid(
                 "this \"state\" needs a value to search for, such as \"reference\", and no filter \
                  of the indeterminate queue",
@@ -131,6 +169,11 @@ impl ListQuery {
         if self.cause.as_deref().is_some_and(|cause| !Cause::NAMES.contains(&cause)) {
             let names = Cause::NAMES.join(", ");
             return Err(Problem::invalid(format!("\"cause\" must be one of {names}")));
+        }
+        let actors = Actor::ALL.map(Actor::name);
+        if self.next.as_deref().is_some_and(|next| next != ANY_ACTOR && !actors.contains(&next)) {
+            let actors = actors.join(", ");
+            return Err(Problem::invalid(format!("\"next\" must be {actors} or {ANY_ACTOR}")));
         }
         let ago = |name: &str, age: Option<&str>| match age.map(parse_duration) {
             None => Ok(None),

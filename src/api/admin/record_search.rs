@@ -3,6 +3,8 @@
 //! A search has three stages, and each record belongs to one of them. The index has the records of
 //! operations that list references. The indeterminate queue is read next, because it is short and
 //! its derived keys are not indexed. The remaining records can only be scanned.
+//!
+//! A list of unfinished requests has two stages: the queue, and those that are being retried.
 
 use std::time::{Duration, Instant};
 
@@ -21,6 +23,7 @@ use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind, term};
 use crate::service::journal::wire;
+use crate::service::next::is_listed_as_retried;
 
 /// How long one call searches before it returns a partial page: with records to show, and without.
 const TIME_WITH_RESULTS: Duration = Duration::from_millis(200);
@@ -36,6 +39,7 @@ enum Stage {
     Index = 0,
     Queue = 1,
     Scan = 2,
+    Retried = 3,
 }
 
 /// The last record that a stage has examined. The time counts only in the queue.
@@ -61,7 +65,9 @@ impl<'a> Search<'a> {
     /// `None` if the query only lists the indeterminate queue.
     pub(super) fn of(backend: &'a Store, query: &'a ListQuery) -> Option<Self> {
         let needles = needles(query);
-        let is_search = !needles.is_empty() || (query.status.is_some() && !query.recent);
+        let is_search = !needles.is_empty()
+            || query.lists_unfinished()
+            || ((query.status.is_some() || query.keeps_journal) && !query.recent);
         (is_search && !query.is_limited_to_queue() && backend.stores_annex()).then_some(Self {
             backend,
             query,
@@ -73,10 +79,9 @@ impl<'a> Search<'a> {
     pub(super) async fn run(
         &self,
         limit: usize,
-        accepts: impl Fn(&RecordName, &Record) -> bool,
+        mut accepts: impl FnMut(&RecordName, &Record) -> bool,
     ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
-        let stage = if self.needles.is_empty() { Stage::Scan } else { Stage::Index };
-        let first = Cursor { stage, after: None };
+        let first = Cursor { stage: self.stages()[0], after: None };
         let mut cursor = self.query.after.as_deref().map_or(Ok(first), |it| self.open(it))?;
         let (started, mut found) = (Instant::now(), Vec::new());
         loop {
@@ -91,16 +96,26 @@ impl<'a> Search<'a> {
                     }
                 }
             }
-            cursor = match (next, cursor.stage) {
-                (Some(after), stage) => Cursor { stage, after: Some(after) },
-                (None, Stage::Index) => Cursor { stage: Stage::Queue, after: None },
-                (None, Stage::Queue) => Cursor { stage: Stage::Scan, after: None },
-                (None, Stage::Scan) => return Ok((found, None)),
+            let following = self.stages().iter().skip_while(|stage| **stage != cursor.stage).nth(1);
+            cursor = match (next, following) {
+                (Some(after), _) => Cursor { stage: cursor.stage, after: Some(after) },
+                (None, Some(stage)) => Cursor { stage: *stage, after: None },
+                (None, None) => return Ok((found, None)),
             };
             let time = if found.is_empty() { TIME_MAX } else { TIME_WITH_RESULTS };
             if cursor.after.is_some() && started.elapsed() >= time {
                 return Ok((found, Some(self.seal(&cursor))));
             }
+        }
+    }
+
+    fn stages(&self) -> &'static [Stage] {
+        if self.query.lists_unfinished() {
+            &[Stage::Queue, Stage::Retried]
+        } else if self.needles.is_empty() {
+            &[Stage::Scan]
+        } else {
+            &[Stage::Index, Stage::Queue, Stage::Scan]
         }
     }
 
@@ -119,6 +134,14 @@ impl<'a> Search<'a> {
                 let next = page.get(LIST_MAX - 1).map(|last| (last.since, last.name.clone()));
                 (page.into_iter().map(|it| (it.name, it.record)).collect(), next)
             }
+            Stage::Retried => step(self.backend.retried(name, deadline).await?),
+            // No other stage has covered the indexed records.
+            Stage::Scan
+                if self.needles.is_empty()
+                    && let Some(statuses) = self.query.statuses() =>
+            {
+                step(self.backend.with_statuses(statuses, name, deadline).await?)
+            }
             Stage::Scan => {
                 let is_optional = self.query.reference.is_some() && !self.query.scan;
                 // A search without terms only reports the size.
@@ -135,6 +158,9 @@ impl<'a> Search<'a> {
     fn stage_of(&self, name: &RecordName, record: &Record) -> Option<Stage> {
         let is_indexed =
             !self.needles.is_empty() && first_match(self.backend, &self.needles, name, record)?;
+        if self.query.lists_unfinished() {
+            return Some(if is_listed_as_retried(record) { Stage::Retried } else { Stage::Queue });
+        }
         Some(match record.indeterminate_since() {
             _ if is_indexed => Stage::Index,
             Some(_) => Stage::Queue,
@@ -163,7 +189,7 @@ impl<'a> Search<'a> {
             let sealed = URL_SAFE_NO_PAD.decode(text).ok()?;
             let plain = self.cipher().decrypt(&Nonce::default(), &sealed[..]).ok()?;
             let (stage, rest) = plain.split_first()?;
-            let stage = *[Stage::Index, Stage::Queue, Stage::Scan].get(usize::from(*stage))?;
+            let stage = *self.stages().iter().find(|known| **known as u8 == *stage)?;
             let after = rest.split_first_chunk().map(|(since, name)| {
                 let since = Timestamp::from_millis(u64::from_be_bytes(*since));
                 (since, RecordName::from_bytes(name.to_vec()))

@@ -9,6 +9,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster::features::RELEASE_0_6;
 use cluster::internal::IndeterminateRecord;
 use futures_util::future::try_join_all;
 use protocol::cause::Cause;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{self, PendingApproval};
+use super::next::NextView;
 use super::progress::{ProgressView, progress};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
 use super::record_search::{Search, first_match, needles, of_only_caller};
@@ -58,6 +60,9 @@ pub(crate) struct Item<'a> {
     pub(crate) record: RecordView<'a>,
     #[serde(flatten)]
     pub(crate) details: DetailsView<'a>,
+    /// Who acts next. Absent once the request has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<NextView>,
     /// The key's attempts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timeline: Vec<AttemptView>,
@@ -67,7 +72,7 @@ pub(crate) struct Item<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<ProgressView>,
     /// The earliest time at which a release does not require `force`.
-    releasable_at: Option<String>,
+    pub(crate) releasable_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reconciler: Option<ReconcilerView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -178,8 +183,9 @@ async fn show(api: &Api, target: &Target<'_>) -> Result<Option<Response>, Proble
     Ok(item.map(|item| rendered(&item)))
 }
 
-/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first, or
-/// those in any state that are recent or have a reference, key, request ID, trace ID or status.
+/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first; with
+/// `next`, all unfinished ones; or those in any state that are recent or have a reference, key,
+/// request ID, trace ID or status.
 #[utoipa::path(
     get,
     path = "/v1/admin/records",
@@ -195,8 +201,9 @@ pub(in crate::api) async fn list(
     let (query, now): (ListQuery, _) = (extract::query(request.uri())?, api.backend.time());
     query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
     let bounds = query.validate(now)?;
-    // The record's own time applies while this process's clock is behind it.
-    let time_of = |record: &Record| record.indeterminate_since().unwrap_or(now);
+    if query.status.is_some() && !query.recent && needles(&query).is_empty() {
+        require_full_scan(&api)?;
+    }
     let accepts = |name: &RecordName, record: &Record| {
         bounds.admits(record) && with_match(&api, &admin, &query, name, record, |_| ()).is_some()
     };
@@ -210,11 +217,23 @@ pub(in crate::api) async fn list(
     let targets = found.iter().map(|(name, _)| named(&api.policy, name.clone()));
     let targets: Vec<_> = targets.collect::<Result<_, _>>()?;
     let records = found.iter().zip(&targets);
-    let records = Vec::from_iter(
-        records.map(|((_, it), target)| with_approval(&api, target, time_of(it), Some(it))),
-    );
+    let records =
+        Vec::from_iter(records.map(|((_, it), target)| with_approval(&api, target, now, Some(it))));
     let records = try_join_all(records).await?.into_iter().flatten().collect();
     Ok(rendered(&List { records, next }))
+}
+
+/// An earlier release scans only the records that are not indexed, which would hide all others.
+fn require_full_scan(api: &Api) -> Result<(), Problem> {
+    let has_index = api.policy.listed().any(|operation| !operation.references.is_empty());
+    if has_index && matches!(api.backend, Store::Cluster(..)) && !api.backend.supports(RELEASE_0_6)
+    {
+        return Err(Problem::unavailable(
+            "a search by \"status\" alone needs every member to run 0.6.0 or later, because an \
+             operation lists references",
+        ));
+    }
+    Ok(())
 }
 
 /// Passes a record's view to `then`, if the admin may see it and it passes the query's filters.
@@ -228,8 +247,7 @@ pub(super) fn with_match(
 ) -> Option<()> {
     let target =
         named(&api.policy, name.clone()).ok().filter(|it| admin.may_access(&it.scope.tenant))?;
-    let now = record.indeterminate_since().unwrap_or_else(|| api.backend.time());
-    item(api, &target, now, record).filter(|it| it.matches(query)).map(then)
+    item(api, &target, api.backend.time(), record).filter(|it| it.matches(query)).map(then)
 }
 
 /// Returns the indeterminate records that match, and the cursor at which to continue.
@@ -308,6 +326,7 @@ impl Item<'_> {
             && is(&query.step, self.failing_step())
             && is(&query.state, Some(self.record.state))
             && is(&query.log_id, Some(&named.log_id))
+            && query.admits_next(self.next.as_ref())
     }
 }
 
@@ -373,12 +392,17 @@ fn item<'a>(
         named.key = key.into();
     }
     let settings = api.policy.of_stored(named.operation.unwrap_or_default()).settings;
-    let reconciler = reconciler(record, settings.reconcile.as_ref().map(|it| it.max_age));
+    let next = api.forecast.next(&target.name, record, now);
+    let mut reconciler = reconciler(record, settings.reconcile.as_ref().map(|it| it.max_age));
+    if let Some(lookups) = &mut reconciler {
+        lookups.next_at.take_if(|_| !next.is_some_and(|next| next.allows_lookup));
+    }
     let timeline = timeline(&target.name, now, record);
-    let progress = progress(now, record);
+    let progress = progress(now, record, next);
     let has_journal = matches!(record, Record::Live(it) if it.journal.is_some());
     let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
-    let mut record = view(now, record)?;
+    let shown_next = next.and_then(|next| NextView::of(next, record));
+    let mut record = view(now, record)?.with_next(next);
     if let Some((generation, last)) = record.generation.as_mut().zip(timeline.last()) {
         generation.attempts = generation.attempts.max(last.attempt);
     }
@@ -386,6 +410,7 @@ fn item<'a>(
         named,
         record,
         details,
+        next: shown_next,
         attempt_runs: if is_collapsed { runs(&timeline) } else { Vec::new() },
         progress,
         timeline,

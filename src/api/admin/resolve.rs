@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::RELEASE_0_5;
+use cluster::features::{RELEASE_0_5, RELEASE_0_6};
 use cluster::{Certainty, SubmitError};
 use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{Context, decide};
 use protocol::internal::lineage::Handover;
+use protocol::internal::next::Next;
 use protocol::internal::record::{Record, Resolution};
 use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::{Fence, Timestamp};
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{ApprovalAction, ApprovalState, Proposal, Review};
+use super::next::NextView;
 use super::{Call, RecordSelector, Target, reason_of};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
@@ -56,7 +58,8 @@ struct ResolveBody<'a> {
     /// Gives the retry of a released request a new derived key.
     #[serde(default)]
     new_key: bool,
-    /// Frees the key of a released request even if its steps may have taken effect.
+    /// Frees the key of a released request even if its steps may have taken effect, or of a
+    /// rejection that keeps its journal. The next request gets a new journal.
     #[serde(default)]
     abandon: bool,
     /// Checks the request against the record without changing it.
@@ -73,6 +76,9 @@ pub(crate) struct ResolveResponse<'a> {
     /// Whether the released request stays in the queue until a retry has finished its steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stays_queued: bool,
+    /// Who acts next, unless the request has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<NextView>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
@@ -112,8 +118,13 @@ pub(in crate::api) async fn resolve(
         Verdict::Released(_) => (Some(ApprovalAction::Release), None),
         Verdict::Completed(it) => (corrects.then_some(ApprovalAction::Correct), Some(it)),
     };
-    let may_stay = response.is_none() && !abandon && api.backend.supports(RELEASE_0_5);
-    let stays_queued = may_stay && has_steps(&api.backend, &call, &target, new_key).await?;
+    let ending = match response {
+        Some(_) => Ending::Outcome,
+        None if abandon => Ending::Abandonment,
+        None => Ending::Release,
+    };
+    let handover = handover(&api.backend, &call, &target, ending, new_key).await?;
+    let stays_queued = handover == Handover::Queued;
     if let Some(action) = action {
         if !force && !corrects {
             refuse_pending(&api.backend, &call, &target).await?;
@@ -125,17 +136,22 @@ pub(in crate::api) async fn resolve(
             Review::Pending(response) => return Ok(response),
         }
     }
-    let handover = if stays_queued { Handover::Queued } else { api.backend.handover(new_key) };
     let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
     let (state, seen) = (decision.word(), Fence::from_number(fence));
+    let next = match stays_queued {
+        true => {
+            NextView::predict(&api, &decision.command(&call, &target, seen), call.deadline).await?
+        }
+        false => None,
+    };
     if dry_run {
-        rehearse(&api.backend, &call, &decision.command(&call, &target, seen)).await?;
-        return Ok(rendered(&ResolveResponse { state, fence, stays_queued, dry_run }));
+        rehearse(&api, &call, &decision.command(&call, &target, seen)).await?;
+        return Ok(rendered(&ResolveResponse { state, fence, stays_queued, next, dry_run }));
     }
     let entry = call.record_entry(&api.backend, &target, "record.resolve", &reason).await?;
     let entry = entry.detail("abandon", abandon.then_some(true));
     call.audit(decision.describe(entry, fence).detail("requested_by", requested_by)).await?;
-    let resolved = decision.apply_decision(&api.backend, &call, &target, seen).await?;
+    let resolved = decision.apply_decision(&api, &call, &target, seen).await?;
     tracing::info!(
         by = call.admin.name,
         log_id = api.backend.log_id(&target.name),
@@ -147,7 +163,13 @@ pub(in crate::api) async fn resolve(
         force,
         "record resolved"
     );
-    Ok(rendered(&ResolveResponse { state, fence: resolved.as_number(), stays_queued, dry_run }))
+    Ok(rendered(&ResolveResponse {
+        state,
+        fence: resolved.as_number(),
+        stays_queued,
+        next,
+        dry_run,
+    }))
 }
 
 fn read_verdict(
@@ -169,18 +191,42 @@ fn read_verdict(
     Err(Problem::invalid(error))
 }
 
-/// Whether a release must leave the request in the queue, because it may be partly done.
-async fn has_steps(
+/// What an operator does with a request.
+#[derive(Clone, Copy)]
+enum Ending {
+    Outcome,
+    Release,
+    Abandonment,
+}
+
+/// What becomes of the request's journal and derived key.
+async fn handover(
     backend: &Store,
     call: &Call<'_>,
     target: &Target<'_>,
+    ending: Ending,
     new_key: bool,
-) -> Result<bool, Problem> {
+) -> Result<Handover, Problem> {
+    let usual = backend.handover(new_key);
+    if !backend.stores_lineage() {
+        return Ok(usual);
+    }
     let record = backend.read(&target.name, call.deadline).await?.record;
-    Ok(record.as_ref().and_then(Record::generation).is_some_and(|it| {
-        // Only a new generation gets another derived key.
-        it.may_have_steps() && !(new_key && Details::of(&target.name, it).is_key_derived)
-    }))
+    let Some(Record::Live(generation)) = &record else { return Ok(usual) };
+    match ending {
+        Ending::Release => {
+            // Only a new generation gets another derived key.
+            let needs_generation = new_key && Details::of(&target.name, generation).is_key_derived;
+            let stays =
+                generation.may_have_steps() && !needs_generation && backend.supports(RELEASE_0_5);
+            Ok(if stays { Handover::Queued } else { usual })
+        }
+        _ if backend.supports(RELEASE_0_6) => Ok(Handover::EndJournal { new_key }),
+        Ending::Abandonment if generation.journal.is_some() => Err(Problem::unavailable(
+            "a retry would continue an abandoned journal until every member runs 0.6.0 or later",
+        )),
+        Ending::Abandonment | Ending::Outcome => Ok(usual),
+    }
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.
@@ -228,7 +274,7 @@ impl AdminDecision<'_> {
             .detail("verdict", self.word())
             .detail("fence", fence)
             .detail("force", self.force)
-            .detail("new_key", (self.handover == Handover::NewKey).then_some(true))
+            .detail("new_key", self.handover.changes_key().then_some(true))
     }
 
     fn command(&self, call: &Call<'_>, target: &Target<'_>, fence: Fence) -> Command {
@@ -245,17 +291,17 @@ impl AdminDecision<'_> {
     /// Commits the resolution and returns the new fence.
     async fn apply_decision(
         &self,
-        backend: &Store,
+        api: &Api,
         call: &Call<'_>,
         target: &Target<'_>,
         fence: Fence,
     ) -> Result<Fence, Problem> {
         let command = self.command(call, target, fence);
-        match backend.submit(command.clone(), call.deadline).await {
+        match api.backend.submit(command.clone(), call.deadline).await {
             Ok(CommandOutput { outcome: Outcome::Resolved { fence }, .. }) => Ok(fence),
-            Ok(decided) => Err(refused(backend, &command, &decided).await),
+            Ok(decided) => Err(refused(api, &command, &decided).await),
             Err(error) if error.certainty() == Certainty::Definite => Err(error.into()),
-            Err(error) => self.look_for_it(backend, call, target, fence, error).await,
+            Err(error) => self.look_for_it(&api.backend, call, target, fence, error).await,
         }
     }
 
@@ -287,34 +333,26 @@ impl AdminDecision<'_> {
 }
 
 /// Decides a command on a copy of its record, and fails as committing it would.
-pub(super) async fn rehearse(
-    backend: &Store,
-    call: &Call<'_>,
-    command: &Command,
-) -> Result<(), Problem> {
-    let found = backend.read(command.name(), call.deadline).await?;
+pub(super) async fn rehearse(api: &Api, call: &Call<'_>, command: &Command) -> Result<(), Problem> {
+    let found = api.backend.read(command.name(), call.deadline).await?;
     let (now, record) = (found.basis.time, found.record.as_ref());
     let (epoch, index) = (found.basis.epoch, found.basis.index);
     let next_fence = Fence::from_number(0);
     let context = Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
     match decide(&context, record, command).outcome {
         Outcome::Resolved { .. } | Outcome::Forgotten { .. } => Ok(()),
-        outcome => Err(rejection(&outcome, now, record, command)),
+        outcome => Err(rejection(api, &outcome, now, record, command)),
     }
 }
 
 /// Explains a rejected command using the record's current state.
-pub(super) async fn refused(
-    backend: &Store,
-    command: &Command,
-    decided: &CommandOutput,
-) -> Problem {
+pub(super) async fn refused(api: &Api, command: &Command, decided: &CommandOutput) -> Problem {
     if let Outcome::Stale { record } = &decided.outcome {
-        return rejection(&decided.outcome, decided.basis.time, record.as_deref(), command);
+        return rejection(api, &decided.outcome, decided.basis.time, record.as_deref(), command);
     }
-    match backend.read(command.name(), Instant::now() + SUBMIT_TIMEOUT).await {
+    match api.backend.read(command.name(), Instant::now() + SUBMIT_TIMEOUT).await {
         Ok(found) => {
-            rejection(&decided.outcome, decided.basis.time, found.record.as_ref(), command)
+            rejection(api, &decided.outcome, decided.basis.time, found.record.as_ref(), command)
         }
         // The rejection is definite. Only its explanation is unavailable.
         Err(error) => Problem::new(
@@ -328,6 +366,7 @@ pub(super) async fn refused(
 }
 
 fn rejection(
+    api: &Api,
     outcome: &Outcome,
     now: Timestamp,
     record: Option<&Record>,
@@ -341,11 +380,11 @@ fn rejection(
             Code::StaleFence,
             "the record has changed: read it again for its current fence; nothing was changed",
         ),
-        _ => conflict(now, record, command),
+        _ => conflict(now, record, api.forecast.next(command.name(), record, now), command),
     }
 }
 
-fn conflict(now: Timestamp, record: &Record, command: &Command) -> Problem {
+fn conflict(now: Timestamp, record: &Record, next: Option<Next>, command: &Command) -> Problem {
     let drained = match (record, record.indeterminate_since()) {
         (Record::Live(generation), Some(_)) => Some(generation.drained_at()),
         (Record::Live(it), None)
@@ -356,10 +395,13 @@ fn conflict(now: Timestamp, record: &Record, command: &Command) -> Problem {
         _ => None,
     };
     let early = drained.filter(|at| *at > now);
-    let is_resent = record
-        .generation()
-        .is_some_and(|it| it.is_scheduled(now) && it.stored.iter().all(|it| it.obstacle.is_none()));
+    let is_resent = next.is_some_and(|next| next.finishes_alone || next.resend_at.is_some());
     let detail = match (early, command) {
+        _ if matches!(record, Record::Live(released) if released.keeps_rejection()) => {
+            "the request was rejected, and its retries continue its journal; to let them start \
+             over, release it with \"abandon\" (--released --abandon)"
+                .to_owned()
+        }
         // Each attempt postpones the end of the drain period, so waiting would not help.
         (_, Command::Resolve { .. }) if is_resent => {
             "the cluster is resending the request, which may still be executing; pause it, and \

@@ -7,6 +7,7 @@ use axum::response::Response;
 use cluster::features::RELEASE_0_5;
 use protocol::Fence;
 use protocol::internal::decide::steerable;
+use protocol::internal::journal::Stop;
 use protocol::internal::steps::{DecisionStatus, Obstacle, Steering, StepDecision, StepVerdict};
 use protocol::internal::{Command, Outcome, Record};
 use serde::de::IgnoredAny;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{ApprovalAction, ApprovalState, Proposal, Review};
+use super::next::NextView;
 use super::progress::{StepFinding, needs_force};
 use super::{Call, Target, from_id, named, reason_of};
 use crate::api::claims::outcome::rendered;
@@ -24,6 +26,9 @@ use crate::problem::{Code, Problem};
 
 /// The longest result that fits into an attempt's header.
 const RESULT_BYTES_MAX: usize = 2048;
+
+const UNMARKED: &str = "Code that sent no marker has answered this request. Make sure that it had \
+    no effect outside the journal.";
 
 /// The body of `resume` and `pause`.
 #[derive(Deserialize, Serialize, ToSchema)]
@@ -72,6 +77,9 @@ pub(crate) struct SteerResponse {
     /// Whether only its client can send the next attempt, because the request is not stored.
     #[serde(default)]
     pub(crate) needs_retry: bool,
+    /// Who acts next, unless the request has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<NextView>,
 }
 
 /// `POST /v1/admin/records/resume`: allows attempts again, and sends a stored request at once.
@@ -92,9 +100,12 @@ pub(in crate::api) async fn resume(
     let (found, mut requested_by) = (Found::read(&api, &call, &record).await?, None);
     let obstacle = found.record.generation().and_then(|it| it.stored_obstacle(found.at.time));
     // Otherwise the journal decides what runs, so no second operator is needed.
-    if let Some(risk) = obstacle.filter(|it| needs_force(*it)) {
+    let risk = obstacle.filter(|obstacle| needs_force(*obstacle)).map(|obstacle| obstacle.advice());
+    let stop =
+        found.record.generation().and_then(|generation| generation.journal.as_ref()?.stop.as_ref());
+    if let Some(risk) = risk.or((stop == Some(&Stop::Unmarked)).then_some(UNMARKED)) {
         if !force {
-            let detail = format!("{} Then set \"force\" (--force)", risk.advice());
+            let detail = format!("{risk} Then set \"force\" (--force)");
             return Err(Problem::new(Code::StateConflict, detail));
         }
         let fence = found.check(&Steering::Resume)?.as_number();
@@ -241,12 +252,18 @@ impl<'a> Found<'a> {
         };
         let (fence, log_id) = (self.check(&action)?, api.backend.log_id(&self.target.name));
         let command = Command::Steer { name: self.target.name, fence, action };
+        let next = NextView::after(api, &command, &self.record, self.at);
         let Outcome::Resolved { fence } = api.backend.submit(command, call.deadline).await?.outcome
         else {
             return Err(stale());
         };
         tracing::info!(by = call.admin.name, log_id, "record {state}");
-        Ok(rendered(&SteerResponse { state: state.into(), fence: fence.as_number(), needs_retry }))
+        Ok(rendered(&SteerResponse {
+            state: state.into(),
+            fence: fence.as_number(),
+            needs_retry,
+            next,
+        }))
     }
 }
 

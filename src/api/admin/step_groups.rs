@@ -1,7 +1,8 @@
-//! Counts the unfinished requests of the indeterminate queue by their failing step.
+//! Counts the unfinished requests by their failing step, and by who acts next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -10,9 +11,11 @@ use protocol::internal::Record;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::record_filter::ListQuery;
+use super::record_filter::{ANY_ACTOR, ListQuery};
+use super::record_search::Search;
 use super::records::{Item, list_queue, with_match};
 use crate::api::claims::outcome::rendered;
+use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
@@ -21,11 +24,17 @@ use crate::problem::Problem;
 const GROUPS_MAX: usize = 100;
 const ERRORS_MAX: usize = 3;
 
+/// How long one call counts before it returns lower bounds.
+const COUNT_TIME: Duration = Duration::from_secs(2);
+
 /// The groups, largest first.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 pub(crate) struct StepGroups {
     pub(crate) groups: Vec<StepGroup>,
-    /// Whether the queue has more requests or groups than one call counts.
+    /// All matching requests by who acts next, including those without a journal.
+    #[serde(default)]
+    pub(crate) actors: BTreeMap<String, u64>,
+    /// Whether there are more requests or groups than one call counts.
     pub(crate) partial: bool,
 }
 
@@ -38,15 +47,16 @@ pub(crate) struct StepGroup {
     pub(crate) requests: u64,
     /// How many of them have finished a step.
     pub(crate) partly_done: u64,
+    /// How many wait for an operator, and are not paused.
     pub(crate) blocked: u64,
     pub(crate) paused: u64,
     /// Up to three types of error.
     pub(crate) errors: BTreeSet<String>,
-    /// When the first one entered the queue.
+    /// When the first one entered the queue, or began if it is not there.
     since: Option<String>,
 }
 
-/// `GET /v1/admin/records/steps`: the matching requests of the queue, counted by failing step.
+/// `GET /v1/admin/records/steps`: the matching unfinished requests, counted by failing step.
 #[utoipa::path(
     get,
     path = "/v1/admin/records/steps",
@@ -59,38 +69,75 @@ pub(in crate::api) async fn step_groups(
     request: Request,
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
-    let (query, now): (ListQuery, _) = (extract::query(request.uri())?, api.backend.time());
+    let mut query: ListQuery = extract::query(request.uri())?;
     query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
-    let (mut groups, mut is_full) = (BTreeMap::<_, StepGroup>::new(), false);
-    let count = |name: &RecordName, record: &Record| {
-        with_match(&api, &admin, &query, name, record, |item| {
-            let Some(step) = item.failing_step() else { return };
-            let id = (item.named.operation.unwrap_or_default().to_owned(), step.to_owned());
-            if groups.len() < GROUPS_MAX || groups.contains_key(&id) {
-                groups.entry(id).or_default().add(item);
-            } else {
-                is_full = true;
+    query.next.get_or_insert_with(|| ANY_ACTOR.to_owned());
+    let bounds = query.validate(api.backend.time())?;
+
+    let started = Instant::now();
+    let mut counts = StepGroups::default();
+    loop {
+        let count = |name: &RecordName, record: &Record| {
+            if bounds.admits(record) {
+                with_match(&api, &admin, &query, name, record, |item| counts.add(item, record));
             }
-        });
-        false
-    };
-    let (_, next) = list_queue(&api.backend, &admin, &query, query.validate(now)?, count).await?;
-    let named = |((operation, step), it)| StepGroup { operation, step, ..it };
-    let mut groups = Vec::from_iter(groups.into_iter().map(named));
-    groups.sort_by_key(|it| std::cmp::Reverse(it.requests));
-    Ok(rendered(&StepGroups { groups, partial: is_full || next.is_some() }))
+            false
+        };
+        let (_, cursor) = match Search::of(&api.backend, &query) {
+            Some(search) => search.run(bounds.limit, count).await?,
+            None => list_queue(&api.backend, &admin, &query, bounds.clone(), count).await?,
+        };
+        query.after = cursor;
+        if query.after.is_none() || started.elapsed() >= COUNT_TIME {
+            break;
+        }
+    }
+
+    counts.partial |= query.after.is_some();
+    counts.groups.sort_by_cached_key(|group| {
+        (std::cmp::Reverse(group.requests), group.operation.clone(), group.step.clone())
+    });
+    Ok(rendered(&counts))
+}
+
+impl StepGroups {
+    fn add(&mut self, item: Item<'_>, record: &Record) {
+        let Some(next) = &item.next else { return };
+        *self.actors.entry(next.actor.clone()).or_default() += 1;
+
+        let Some(step) = item.failing_step() else { return };
+        let operation = item.named.operation.unwrap_or_default();
+        let mut groups = self.groups.iter_mut();
+        if let Some(group) = groups.find(|group| group.operation == operation && group.step == step)
+        {
+            group.add(item, record);
+        } else if self.groups.len() < GROUPS_MAX {
+            let mut group = StepGroup {
+                operation: operation.into(),
+                step: step.into(),
+                ..StepGroup::default()
+            };
+            group.add(item, record);
+            self.groups.push(group);
+        } else {
+            self.partial = true;
+        }
+    }
 }
 
 impl StepGroup {
-    fn add(&mut self, Item { progress, record, .. }: Item<'_>) {
-        let Some((progress, generation)) = progress.zip(record.generation) else { return };
+    fn add(&mut self, Item { progress, next, .. }: Item<'_>, record: &Record) {
+        let Some((progress, next)) = progress.zip(next) else { return };
         self.requests += 1;
         self.partly_done += u64::from(progress.finished > 0);
         self.paused += u64::from(progress.paused_by.is_some());
-        self.blocked += u64::from(progress.paused_by.is_none() && !generation.resumable);
-        self.since = self.since.take().or(record.indeterminate_since);
+        self.blocked += u64::from(progress.paused_by.is_none() && next.needs_operator());
         if self.errors.len() < ERRORS_MAX {
             self.errors.extend(progress.error);
         }
+
+        // These times have a fixed width, so they sort as text.
+        let since = record.indeterminate_since().or_else(|| Some(record.generation()?.began_at()));
+        self.since = self.since.take().into_iter().chain(since.map(time)).min();
     }
 }

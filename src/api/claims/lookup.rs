@@ -57,7 +57,10 @@ pub(in crate::api) async fn read(
     let (matched, deadline) = (call.settings(&api.policy)?, Instant::now() + SUBMIT_TIMEOUT);
     let located = locate(&api, &identity, call, true, deadline).await?;
     let found = located.store.read(&located.record.name, deadline).await?;
-    let shown = found.record.as_ref().and_then(|record| view(found.basis.time, record));
+    let shown = found.record.as_ref().and_then(|record| {
+        let next = api.forecast.next(&located.record.name, record, found.basis.time);
+        Some(view(found.basis.time, record)?.with_next(next))
+    });
     let Some(shown) = shown else {
         return Err(Problem::new(Code::NotFound, "there is no record of this key"));
     };

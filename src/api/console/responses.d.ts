@@ -10,6 +10,7 @@ type AdminIdentity = {
 
 type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   attempt_runs?: Array<AttemptRun>;
+  next?: NextView | null;
   pending_approval?: PendingApproval | null;
   progress?: ProgressView | null;
   reconciler?: ReconcilerView | null;
@@ -17,7 +18,7 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   timeline?: Array<AttemptView>;
 };
 
-type ApprovalAction = "release" | "forget" | "correct" | "decide" | "resume";
+type ApprovalAction = "release" | "forget" | "correct" | "decide" | "resume" | "accept";
 
 type AttemptRun = {
   cause?: string | null;
@@ -187,6 +188,13 @@ type NamingProgress = {
   records?: number;
 };
 
+type NextView = {
+  actor: string;
+  advice: string;
+  at?: string | null;
+  reason: string;
+};
+
 type NodeReplicas = {
   fault?: string | null;
   id: number;
@@ -278,11 +286,13 @@ type PendingApproval = {
 type ProgressView = {
   as_of_attempt?: number | null;
   can_resume: boolean;
+  database?: string | null;
   decision?: StepDecisionView | null;
   error?: string | null;
   finished: number;
   message?: string | null;
   omitted: number;
+  other_database?: string | null;
   paused_by?: string | null;
   reason?: string | null;
   stays_queued: boolean;
@@ -341,6 +351,7 @@ type RecordView = {
   generation?: number;
   granted_at?: string;
   journal?: string | null;
+  keeps_journal?: boolean;
   resumable?: boolean;
 } & {
   lease_expires_in_ms?: number;
@@ -473,6 +484,7 @@ type StepGroup = {
 };
 
 type StepGroups = {
+  actors?: Record<string, number>;
   groups: Array<StepGroup>;
   partial: boolean;
 };

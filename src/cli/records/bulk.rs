@@ -10,9 +10,11 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::decisions::{self, Decision, Defaults, FORGOTTEN};
+use super::forgotten::ForgottenRecords;
+use super::next::NextCounts;
 use super::session::{Session, block_on};
 use super::{ResolveArgs, read_input};
-use crate::api::responses::{AdminRecord, StateResponse};
+use crate::api::responses::{AdminRecord, NextView, ResolveResponse, StateResponse};
 use crate::cli::CliError;
 use crate::cli::response::{Refusal, decode, decode_record};
 use crate::telemetry::text::printable;
@@ -20,8 +22,11 @@ use crate::telemetry::text::printable;
 const FILE_BYTES_MAX: usize = 256 << 20;
 pub(super) const CONNECTIONS: usize = 8;
 
+const NO_MATCH: &str = "no record matches, and the audit log does not show that it was forgotten; \
+                        unless it has expired, correct the row from `oncegate records export`";
+
 #[derive(Default, Serialize)]
-struct Summary {
+struct Summary<'a> {
     dry_run: bool,
     completed: usize,
     released: usize,
@@ -32,15 +37,24 @@ struct Summary {
     /// Rows without a verdict.
     skipped: usize,
     rejected: usize,
+    /// Who acts next on the released requests that keep their keys.
+    #[serde(skip_serializing_if = "NextCounts::is_empty")]
+    next: NextCounts,
+    #[serde(skip)]
+    leaves_key_blocked: bool,
+    /// The rows that have found no record to forget.
+    #[serde(skip)]
+    unmatched: Vec<&'a Decision>,
 }
 
 enum RowOutcome {
     Completed,
-    Released,
+    Released(Option<NextView>),
     Corrected,
     Forgotten,
     PendingApproval,
     AlreadyResolved,
+    Unmatched,
     Rejected(String),
 }
 
@@ -61,17 +75,21 @@ pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
     let summary = RefCell::new(Summary { dry_run, skipped: skipped.len(), ..Summary::default() });
     let (access, remaining) = (args.api.access()?, RefCell::new(decided));
     let senders = (0..CONNECTIONS).map(|_| send_all(Session::new(&access), &remaining, &summary));
-    let results = block_on(join_all(senders))?;
-    let summary = summary.into_inner();
+    let mut results = block_on(join_all(senders))?;
+    let mut summary = summary.into_inner();
+    if !summary.unmatched.is_empty() {
+        let forgotten = block_on(ForgottenRecords::read(Session::new(&access)))?;
+        results.push(forgotten.map(|forgotten| summary.explain_unmatched(&forgotten)));
+    }
     summary.print(args.api.json);
     results.into_iter().collect::<Result<(), String>>().map_err(CliError::Message)?;
-    if summary.rejected > 0 { Err(CliError::Printed) } else { Ok(()) }
+    if summary.rejected > 0 || summary.leaves_key_blocked { Err(CliError::Printed) } else { Ok(()) }
 }
 
-async fn send_all(
+async fn send_all<'a>(
     mut session: Session<'_>,
-    remaining: &RefCell<Vec<&Decision>>,
-    summary: &RefCell<Summary>,
+    remaining: &RefCell<Vec<&'a Decision>>,
+    summary: &RefCell<Summary<'a>>,
 ) -> Result<(), String> {
     loop {
         let Some(row) = remaining.borrow_mut().pop() else { return Ok(()) };
@@ -82,7 +100,12 @@ async fn send_all(
         let mut summary = summary.borrow_mut();
         match outcome {
             RowOutcome::Completed => summary.completed += 1,
-            RowOutcome::Released => summary.released += 1,
+            RowOutcome::Released(next) => {
+                summary.released += 1;
+                summary.leaves_key_blocked |= next.as_ref().is_some_and(NextView::needs_operator);
+                summary.next.add(next);
+            }
+            RowOutcome::Unmatched => summary.unmatched.push(row),
             RowOutcome::Corrected => summary.corrected += 1,
             RowOutcome::Forgotten => summary.forgotten += 1,
             RowOutcome::PendingApproval => summary.pending_approval += 1,
@@ -104,11 +127,12 @@ async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, S
     let state = decode::<StateResponse<'_>>(&response).map(|it| it.state).unwrap_or_default();
     Ok(match status.as_u16() {
         200 if state == "completed" => RowOutcome::Completed,
-        200 if state == "released" => RowOutcome::Released,
+        200 if state == "released" => RowOutcome::Released(
+            decode::<ResolveResponse<'_>>(&response).ok().and_then(|released| released.next),
+        ),
         200 if state == "corrected" => RowOutcome::Corrected,
         200 if state == FORGOTTEN => RowOutcome::Forgotten,
-        // A forgotten record leaves no history.
-        404 if row.verdict.as_deref() == Some(FORGOTTEN) => RowOutcome::AlreadyResolved,
+        404 if row.verdict.as_deref() == Some(FORGOTTEN) => RowOutcome::Unmatched,
         202 => RowOutcome::PendingApproval,
         409 if is_applied(session, row).await? => RowOutcome::AlreadyResolved,
         401 | 403 | 429 | 500.. if !other_tenant => return Err(problem),
@@ -136,7 +160,19 @@ async fn is_applied(session: &mut Session<'_>, row: &Decision) -> Result<bool, S
     }))
 }
 
-impl Summary {
+impl Summary<'_> {
+    /// Counts each row that has found nothing to forget.
+    fn explain_unmatched(&mut self, forgotten: &ForgottenRecords) {
+        for row in std::mem::take(&mut self.unmatched) {
+            if forgotten.contains(row) {
+                self.already_resolved += 1;
+            } else {
+                self.rejected += 1;
+                eprintln!("line {}: {NO_MATCH}", row.line);
+            }
+        }
+    }
+
     fn print(&self, as_json: bool) {
         if as_json {
             return println!("{}", json!(self));
@@ -155,5 +191,6 @@ impl Summary {
             }
         }
         println!(", {} rejected", self.rejected);
+        self.next.print();
     }
 }

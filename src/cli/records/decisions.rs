@@ -16,10 +16,10 @@ pub(super) const FORGOTTEN: &str = "forgotten";
 pub(super) struct Decision {
     #[serde(skip)]
     pub(super) line: usize,
-    record: Option<String>,
-    tenant: Option<String>,
-    operation: Option<String>,
-    key: Option<String>,
+    pub(super) record: Option<String>,
+    pub(super) tenant: Option<String>,
+    pub(super) operation: Option<String>,
+    pub(super) key: Option<String>,
     credential: Option<String>,
     /// A list of strings, or its JSON text.
     sub_account: Option<Value>,

@@ -54,7 +54,7 @@ enum Format {
 pub(super) fn run(args: &ExportArgs) -> Result<(), CliError> {
     let mut needs_header = args.format == Format::Csv;
     let is_queue = args.filters.status.is_none();
-    let queue_only = [("state", (is_queue && args.filters.is_search()).then_some("indeterminate"))];
+    let queue_only = [("state", args.filters.leave_queue_implicitly().then_some("indeterminate"))];
     let columns = COLUMNS.map(|column| match column {
         "indeterminate_since" if !is_queue => "completed_at",
         "upstream_status" if !is_queue => "status",

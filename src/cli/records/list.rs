@@ -3,6 +3,7 @@
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use protocol::cause::Cause;
+use protocol::internal::next::Actor;
 use serde_json::{Value, json};
 
 use super::session::{Session, block_on};
@@ -11,7 +12,7 @@ use crate::api::responses::{AdminRecord, ReconcilerView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::cells::labelled;
-use crate::cli::response::{Page, decode, decode_record};
+use crate::cli::response::{Page, Refusal, decode, decode_record};
 
 const PAGE_MAX: usize = 100;
 
@@ -29,7 +30,7 @@ pub(super) struct ListArgs {
     /// List the newest records in any state
     #[arg(long, conflicts_with_all = ["value", "after"])]
     recent: bool,
-    /// Count the queue's unfinished requests by the step at which they stopped
+    /// Count the unfinished requests by the step at which they stopped, and by who acts next
     #[arg(long, conflicts_with_all = ["value", "after", "recent", "state", "status"])]
     by_step: bool,
     #[command(flatten)]
@@ -55,6 +56,12 @@ pub(super) struct Filters {
     /// Only records with this cause
     #[arg(long, value_parser = PossibleValuesParser::new(Cause::NAMES))]
     cause: Option<String>,
+    /// Only unfinished requests on which this actor acts next, even outside the indeterminate queue
+    #[arg(long, value_name = "ACTOR", value_parser = actors())]
+    next: Option<String>,
+    /// Only rejected requests that keep their journals
+    #[arg(long)]
+    keeps_journal: bool,
     /// Only requests that stopped at this step of their journal, or at "no step"
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
@@ -90,12 +97,43 @@ pub(super) struct Filters {
     log_id: Option<String>,
 }
 
+fn actors() -> PossibleValuesParser {
+    PossibleValuesParser::new(Actor::ALL.map(Actor::name).into_iter().chain(["any"]))
+}
+
 impl Filters {
+    /// The parameter that extends a listing from the indeterminate queue to all unfinished
+    /// requests. A server that lacks it lists its queue.
+    pub(super) fn all_unfinished(
+        &self,
+        api: &ApiArgs,
+    ) -> Result<(&'static str, Option<&'static str>), CliError> {
+        if self.next.is_some() {
+            return Ok(("next", None));
+        }
+        let access = api.access()?;
+        // Every release refuses this page size, but only after it has accepted the parameters.
+        let probe = [("next", "any".to_owned()), ("limit", "0".to_owned())];
+        let response = block_on(Session::new(&access).get("/v1/admin/records", &probe))?;
+        let (_, problem) = response.map_err(CliError::Message)?;
+        Ok(match Refusal::of(&problem).detail.contains("next") {
+            true => ("state", Some("indeterminate")),
+            false => ("next", Some("any")),
+        })
+    }
+
+    /// Whether the filters would match records outside the queue without asking for them.
+    pub(super) fn leave_queue_implicitly(&self) -> bool {
+        let is_explicit = self.status.is_some() || self.next.is_some() || self.keeps_journal;
+        !is_explicit && (self.is_search() || self.step.is_some())
+    }
+
     /// Whether a filter makes the server search records in any state.
-    pub(super) fn is_search(&self) -> bool {
-        [&self.key, &self.request_id, &self.reference, &self.trace_id, &self.status]
-            .iter()
-            .any(|it| it.is_some())
+    fn is_search(&self) -> bool {
+        self.keeps_journal
+            || [&self.key, &self.request_id, &self.reference, &self.trace_id, &self.status]
+                .iter()
+                .any(|it| it.is_some())
     }
 
     /// Passes up to `limit` records that match these filters and `more` to `page`, and returns the
@@ -133,6 +171,8 @@ impl Filters {
             ("tenant", &self.tenant),
             ("operation", &self.operation),
             ("cause", &self.cause),
+            ("next", &self.next),
+            ("keeps_journal", &self.keeps_journal.then(|| "true".to_owned())),
             ("step", &self.step),
             ("status", &self.status),
             ("since", &self.since),
@@ -163,7 +203,12 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     let (mut records, (value, state)) =
         (Vec::new(), (args.value.as_deref(), args.state.as_deref()));
     let (scan, recent) = (args.scan.then_some("true"), args.recent.then_some("true"));
-    let more = [("q", value), ("state", state), ("scan", scan), ("recent", recent)];
+    let mut more = vec![("q", value), ("state", state), ("scan", scan), ("recent", recent)];
+    let is_search = args.recent || value.is_some() || args.filters.is_search();
+    // Scripts resolve what they list, so they get only the queue unless they ask for more.
+    if !is_search && state.is_none() && !args.api.json {
+        more.push(args.filters.all_unfinished(&args.api)?);
+    }
     let mut are_waiting = true;
     // A search may continue for long after its first results.
     let collect = |mut page: Vec<Value>| {
@@ -181,14 +226,10 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         println!("{}", json!({ "records": records, "next": next }));
         return Ok(());
     }
-    let is_search = args.recent || value.is_some() || args.filters.is_search();
     match next {
         Some(next) => println!("next page: --after {next}"),
         None if is_search && (records.is_empty() || !are_waiting) => {
             println!("{} found", records.len());
-        }
-        None if records.is_empty() && args.filters.step.is_some() => {
-            println!("0 waiting\n{}", super::steps::QUEUE_DELAY);
         }
         None => println!("{} waiting", records.len()),
     }
@@ -214,6 +255,7 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
     let status = completed.and_then(|it| it.revisions.last()).map(|it| it.response.status);
     let lines = [
         labelled([("state", json!(state)), ("status", json!(status))]),
+        labelled([("next", json!(listed.next.as_ref().map(super::next::headline)))]),
         labelled([("record", json!(named.record))]),
         labelled([
             ("cause", json!(details.cause)),
@@ -246,7 +288,7 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
     lines.iter().filter(|line| !line.is_empty()).for_each(|line| println!("    {line}"));
 }
 
-fn last_lookup(reconciler: &ReconcilerView<'_>) -> Option<String> {
+pub(super) fn last_lookup(reconciler: &ReconcilerView<'_>) -> Option<String> {
     let mut line =
         format!("last lookup {} at {}", reconciler.result?, reconciler.last_at.as_ref()?);
     line.extend(reconciler.next_at.as_ref().map(|at| format!(", next at {at}")));

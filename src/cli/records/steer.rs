@@ -11,6 +11,7 @@ use serde_json::json;
 use super::PENDING;
 use super::bulk::CONNECTIONS;
 use super::list::Filters;
+use super::next::{self, NextCounts};
 use super::session::{Session, block_on};
 use crate::api::requests::{DecideBody, SteerBody};
 use crate::api::responses::SteerResponse;
@@ -27,7 +28,7 @@ pub(super) struct SteerArgs {
     #[arg(long, value_name = "ID", required_unless_present = "all")]
     #[arg(conflicts_with_all = ["all", "Filters", "dry_run"])]
     record: Option<String>,
-    /// Every request in the queue that has a journal and matches the filters
+    /// Every unfinished request that has a journal and matches the filters
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -86,6 +87,8 @@ struct Summary {
     /// Requests that have ended since they were listed.
     ended: usize,
     rejected: usize,
+    #[serde(skip_serializing_if = "NextCounts::is_empty")]
+    next: NextCounts,
 }
 
 pub(super) fn decide(args: &DecideArgs) -> Result<(), CliError> {
@@ -113,11 +116,11 @@ pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
     if let Some(record) = &args.record {
         return send_one(&args.api, &route, body(record.clone()));
     }
-    // A request that fails again returns to the queue, so all are listed first.
+    // A request that changes may move within the listing, so all are listed first.
     let mut bodies = Vec::new();
     args.filters.fetch(
         &args.api,
-        &[("state", Some("indeterminate"))],
+        &[args.filters.all_unfinished(&args.api)?],
         None,
         usize::MAX,
         |page| {
@@ -136,20 +139,18 @@ pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
     let sender = |_| send_all(Session::new(&access), &route, &remaining, &summary);
     let results = block_on(join_all((0..CONNECTIONS).map(sender)))?;
     let summary = summary.into_inner();
-    let Summary { matched, changed, needs_retry, pending_approval, ended, rejected } = summary;
+    let Summary { matched, changed, needs_retry, pending_approval, ended, rejected, .. } = summary;
     if args.api.json {
         println!("{}", json!(summary));
     } else if args.dry_run {
         println!("dry run: {matched} would be {verb}d");
     } else {
         println!("{changed} {verb}d, {ended} ended meanwhile, {rejected} rejected");
-        if matched == 0 {
-            println!("{}", super::steps::QUEUE_DELAY);
-        }
+        summary.next.print();
         if pending_approval > 0 {
             println!("{pending_approval} {PENDING}");
         }
-        if needs_retry > 0 {
+        if needs_retry > 0 && summary.next.is_empty() {
             println!("{needs_retry} waiting for a client's retry, because no request is stored");
         }
     }
@@ -159,10 +160,14 @@ pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
 
 fn send_one(api: &ApiArgs, route: &str, body: impl Serialize) -> Result<(), CliError> {
     let response = api.post(route, body)?;
-    let SteerResponse { state, needs_retry, .. } = decode(&response)?;
+    let SteerResponse { state, needs_retry, next, .. } = decode(&response)?;
     match &*state {
         _ if api.json => println!("{response}"),
         "pending_approval" => println!("{PENDING}"),
+        _ if let Some(next) = &next => {
+            println!("{state}");
+            next::print(next);
+        }
         _ if needs_retry => println!("{state}; the client's next retry continues the request"),
         _ => println!("{state}"),
     }
@@ -185,9 +190,10 @@ async fn send_all(
         let (status, response) = sent.map_err(|error| stop(&error))?;
         let (mut summary, refusal) = (summary.borrow_mut(), Refusal::of(&response));
         match (status.as_u16(), decode::<SteerResponse>(&response)) {
-            (200, Ok(it)) => {
+            (200, Ok(steered)) => {
                 summary.changed += 1;
-                summary.needs_retry += usize::from(it.needs_retry);
+                summary.needs_retry += usize::from(steered.needs_retry);
+                summary.next.add(steered.next);
             }
             (202, _) => summary.pending_approval += 1,
             _ if status == 404 || response["ended"] == true => summary.ended += 1,

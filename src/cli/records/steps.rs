@@ -1,34 +1,14 @@
-//! Prints the steps of one request, and the queue's requests by failing step.
-
-use std::io::IsTerminal;
+//! Prints the steps of one request, and the unfinished requests by failing step.
 
 use serde_json::{Value, json};
 
 use crate::api::responses::{AdminRecord, StepGroups};
 use crate::cli::CliError;
-use crate::cli::admin_api::print_document;
 use crate::cli::cells::labelled;
-use crate::cli::response::{decode, decode_record};
-use crate::telemetry::text::printable;
+use crate::cli::response::decode;
 
-/// Explains an empty queue during the first minutes of an incident.
-pub(super) const QUEUE_DELAY: &str = "a failing request enters the queue after two minutes; \
-                                      `oncegate records list --recent` shows newer ones";
-
-/// Prints a record. Scripts read standard output as JSON, so the summary goes to standard error.
-pub(super) fn print_record(mut document: Value, as_json: bool) {
-    let mut copy = document.clone();
-    let record = decode_record(&mut copy).ok().filter(|_| !as_json);
-    let lines = record.as_ref().map(summary).unwrap_or_default();
-    let is_replaced = !lines.is_empty() && std::io::stdout().is_terminal();
-    if let Some(fields) = document.as_object_mut().filter(|_| is_replaced) {
-        fields.retain(|name, _| !matches!(&**name, "timeline" | "attempt_runs" | "progress"));
-    }
-    print_document(&document);
-    lines.iter().for_each(|line| eprintln!("{}", printable(line.trim_end())));
-}
-
-fn summary(record: &AdminRecord<'_>) -> Vec<String> {
+/// The attempts and steps of a request with a journal.
+pub(super) fn lines(record: &AdminRecord<'_>) -> Vec<String> {
     let Some(progress) = &record.progress else { return Vec::new() };
     let mut lines = Vec::from_iter(record.attempt_runs.iter().map(|run| {
         let numbers = match (run.first, run.last) {
@@ -54,6 +34,8 @@ fn summary(record: &AdminRecord<'_>) -> Vec<String> {
     lines.push(labelled([
         ("blocked-because", json!(progress.reason)),
         ("message", json!(progress.message)),
+        ("database", json!(progress.other_database.as_ref().and(progress.database.as_ref()))),
+        ("other-database", json!(progress.other_database)),
         ("paused-by", json!(progress.paused_by)),
     ]));
     lines.extend(progress.decision.as_ref().map(|it| {
@@ -65,16 +47,14 @@ fn summary(record: &AdminRecord<'_>) -> Vec<String> {
             ("status", json!(progress.can_resume.then_some(it.status))),
         ])
     }));
-    if let Some(stored) = &progress.stored_request {
-        let schedule = stored.scheduled.then(|| format!("resent until {}", stored.resends_until));
-        lines.extend(stored.advice.clone().or(schedule));
-    }
+    let scheduled = progress.stored_request.iter().filter(|stored| stored.scheduled);
+    lines.extend(scheduled.map(|stored| format!("resent until {}", stored.resends_until)));
     lines.retain(|line| !line.is_empty());
     lines
 }
 
 pub(super) fn print_groups(response: &Value) -> Result<(), CliError> {
-    let StepGroups { groups, partial } = decode(response)?;
+    let StepGroups { groups, actors, partial } = decode(response)?;
     for it in &groups {
         let details = labelled([
             ("operation", json!(it.operation)),
@@ -86,10 +66,17 @@ pub(super) fn print_groups(response: &Value) -> Result<(), CliError> {
         ]);
         println!("{:>6}  {details}", it.requests);
     }
-    let total: u64 = groups.iter().map(|it| it.requests).sum();
-    println!("{}{total} unfinished", if partial { "at least " } else { "" });
-    if total == 0 {
-        println!("{QUEUE_DELAY}");
+    let with_steps: u64 = groups.iter().map(|group| group.requests).sum();
+    let total = with_steps.max(actors.values().sum());
+    if total > with_steps && !partial {
+        println!("{:>6}  without a journal", total - with_steps);
     }
+    if !actors.is_empty() {
+        println!(
+            "next: {}",
+            labelled(actors.iter().map(|(actor, count)| (&**actor, json!(count))))
+        );
+    }
+    println!("{}{total} unfinished", if partial { "at least " } else { "" });
     Ok(())
 }

@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
 use protocol::Millis;
+use protocol::internal::background::{Candidate, Conclusion};
 use protocol::internal::record::Generation;
 use protocol::internal::stored::{JournalEvidence, Obstacle};
 use protocol::internal::{Command, Record};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use super::queue::Candidate;
 use crate::auth::tenant::Identity;
 use crate::config::RouteMatch;
 use crate::gateway::Gateway;
+use crate::gateway::decision::{Decision, EntryPoint, Facts, Routed, decide};
 use crate::gateway::pipeline::Context;
 use crate::gateway::stored_request::Original;
 use crate::problem::{Code, Problem};
@@ -29,27 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const RECHECK_MIN: Millis = Millis::from_secs(2);
 const RECHECK_MAX: Millis = Millis::from_secs(20);
 const CREDENTIAL_RECHECK_MAX: Millis = Millis::from_secs(600);
-
-#[derive(Clone, Copy)]
-pub(super) enum Conclusion {
-    /// The request has an outcome.
-    Finished,
-    Failed,
-    /// The record has changed since the scan.
-    Overtaken,
-    Postponed(Obstacle),
-}
-
-impl Conclusion {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Finished => "finished",
-            Self::Failed => "failed",
-            Self::Overtaken => "overtaken",
-            Self::Postponed(obstacle) => obstacle.name(),
-        }
-    }
-}
 
 /// Why a request is not sent.
 enum Refusal {
@@ -79,16 +59,24 @@ impl From<SubmitError> for Refusal {
 impl Gateway {
     /// Resends a stored request, or notes in its record why not. `version` is the policy's.
     pub(super) async fn resend(&self, candidate: &Candidate, version: u64) -> Conclusion {
-        let (store, Candidate { name, fence, since, .. }) = (&self.shared.backend, candidate);
+        let Candidate { name, fence, since, .. } = candidate;
+        let store = &self.shared.backend;
         let Ok(read) = store.read_stored(name, Instant::now() + TIMEOUT).await else {
             return Conclusion::Failed;
         };
-        let (record, now) = (read.record.filter(Record::awaits_attempt), read.basis.time);
-        let generation = record
-            .as_ref()
-            .and_then(Record::generation)
-            .filter(|it| it.fence == *fence && it.stored.iter().all(|it| it.retry_at <= Some(now)));
-        let Some(generation) = generation else { return Conclusion::Overtaken };
+        let now = read.basis.time;
+
+        // Another gateway may have resent or postponed the request since our scan.
+        let is_due = |record: &Record| {
+            let next = self.shared.forecast.next(name, record, now);
+            next.and_then(|next| next.resend_at).is_some_and(|at| at <= now)
+        };
+        let record = read.record.filter(is_due);
+        let generation = record.as_ref().and_then(Record::generation);
+        let Some(generation) = generation.filter(|generation| generation.fence == *fence) else {
+            return Conclusion::Overtaken;
+        };
+
         let (obstacle, longest) = match self.send_stored(candidate, generation, version).await {
             Ok(conclusion) => return conclusion,
             Err(Refusal::Unavailable) => return Conclusion::Failed,
@@ -121,13 +109,12 @@ impl Gateway {
         let original = plain.as_deref().and_then(Original::decode);
         let original = original.ok_or(Refusal::ForNow(Obstacle::Unreadable))?;
         let head = &original.head;
-        policy.disabled.check_request(&head.method, head.uri.path())?;
         let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         if route.service.unwrap_or_default() != original.service {
             return Err(Refusal::ForNow(Obstacle::Rerouted));
         }
+        let identity = self.admit_stored(&original, &route).await?;
         self.check_operation(&route, generation, version).await?;
-        let identity = self.identify_again(&original, &route).await?;
         let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
         let body = original.body.clone().into();
         let (body, slot, reservation) =
@@ -148,6 +135,33 @@ impl Gateway {
         let span = tracing::info_span!("execution", operation = %route.name);
         job.run(client, slot).instrument(span).await;
         Ok(outcome.await.map_or(Conclusion::Failed, |_| Conclusion::Finished))
+    }
+
+    /// Feeds the edge's decision, as a retry of the request would, and returns its caller.
+    async fn admit_stored(
+        &self,
+        original: &Original,
+        route: &RouteMatch<'_>,
+    ) -> Result<Identity, Refusal> {
+        let head = &original.head;
+        let request = Routed::new(EntryPoint::Gateway, &self.shared.policy, route, head);
+        let mut facts = Facts::none();
+        loop {
+            match decide(&request, &facts) {
+                Decision::NeedBody(extent) => {
+                    let mut body = original.body.clone().into();
+                    facts.body = Some(self.read_body(head, &mut body, route, extent).await);
+                }
+                // The request comes from its record, and is sent only if it leads back there.
+                Decision::NeedFormerRecord => facts.has_former_record = Some(true),
+                Decision::NeedCaller => {
+                    facts.caller = Some(self.identify_again(original, route).await)
+                }
+                Decision::Protect { caller, .. } => return Ok(caller),
+                Decision::Reject(problem) => return Err(problem.into()),
+                Decision::Pass(_) => return Err(Refusal::ForNow(Obstacle::Rerouted)),
+            }
+        }
     }
 
     /// Checks that the operation still stores requests, and that this gateway can resume them.

@@ -9,7 +9,7 @@ use http::header::{DATE, RETRY_AFTER};
 use protocol::internal::Command;
 use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
 use protocol::internal::execution::{ClientResponse, Disposition, Event, UnknownCause, Upstream};
-use protocol::internal::journal::{Miss, Progress};
+use protocol::internal::journal::{Miss, Progress, origin_of};
 use protocol::{HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
 
@@ -74,7 +74,8 @@ impl Job {
 }
 
 impl Driver {
-    /// The error that replaces `response` if the cluster is going to finish the request.
+    /// The error that replaces `response` if the attempts leave the request to the cluster. Its
+    /// record may not show their end yet, so this tests what only they know.
     pub(super) fn promise(&self, response: &ClientResponse) -> Option<Problem> {
         let span = self.job.claim.stored_request()?.resume_for;
         let journal = self.resender.journal().filter(|it| it.stop.is_none())?;
@@ -196,8 +197,12 @@ impl Driver {
         if let Progress::Missed(Miss::WrongDatabase { database, is_conclusive }) = progress {
             self.is_declined =
                 !self.resender.journal().is_some_and(|journal| journal.may_move_to(database));
+            // A replica that is down may have the pinned database, unless a copy has replaced that.
+            let pin = self.resender.journal().and_then(|journal| journal.pin.as_ref());
+            let is_failover =
+                pin.is_some_and(|pin| origin_of(&pin.database) == origin_of(&database.id));
             match self.is_declined {
-                true => *is_conclusive = upstream.note_declined(),
+                true => *is_conclusive = upstream.note_declined() || is_failover,
                 false => upstream.stay(),
             }
         } else {

@@ -31,6 +31,7 @@ pub(in crate::gateway) enum Kind {
     Revise,
     Withdraw,
     Report,
+    Postpone,
 }
 
 /// A fault to inject into a submission.
@@ -301,6 +302,7 @@ impl Kind {
             Command::Revise { .. } => Self::Revise,
             Command::Withdraw { .. } => Self::Withdraw,
             Command::Report { .. } | Command::Miss { .. } => Self::Report,
+            Command::Postpone { .. } => Self::Postpone,
             other => panic!("a gateway never submits {other:?}"),
         }
     }

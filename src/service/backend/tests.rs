@@ -22,6 +22,7 @@ pub(crate) use self::current::current;
 pub(crate) use self::memory::MemoryBackend;
 pub(crate) use self::worker::Worker;
 use super::{ClaimStore, CustomAdmin};
+use crate::service::encryption::Encryption;
 
 /// A backend that takes the internal types, which the released traits would cut down.
 pub(crate) trait Double: ClaimStore {
@@ -49,12 +50,20 @@ pub(crate) struct MemoryShard {
     pub(crate) index: u64,
     pub(crate) feature_version: u16,
     pub(crate) quarantine: Option<(Quarantine, Vec<EndedScope>)>,
+    pub(crate) request_keys: Option<Encryption>,
 }
 
 impl Default for MemoryShard {
     fn default() -> Self {
         let (machine, records) = Default::default();
-        Self { machine, records, index: 0, feature_version: SUPPORTED, quarantine: None }
+        Self {
+            machine,
+            records,
+            index: 0,
+            feature_version: SUPPORTED,
+            quarantine: None,
+            request_keys: None,
+        }
     }
 }
 

@@ -91,9 +91,12 @@ impl Worker<'_> {
     ) -> Result<(), String> {
         let read = self.backend.read(name, Instant::now() + SUBMIT_TIMEOUT).await;
         let read = read.map_err(|error| format!("cannot read the record: {error}"))?;
-        let Some(Record::Live(generation)) = &read.record else { return Ok(()) };
+        let Some(record @ Record::Live(generation)) = &read.record else { return Ok(()) };
         let now = read.basis.time;
-        if !progress.may_look_up(generation, now) || !self.is_young(generation, now) {
+        // A late report may have shown an open journal since the scan.
+        if !progress.may_look_up(generation, now)
+            || !super::allows_lookup(record, self.target.settings.max_age, now)
+        {
             return Ok(());
         }
         if generation.trail().is_some_and(|trail| trail.may_be_pending) {

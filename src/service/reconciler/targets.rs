@@ -29,7 +29,7 @@ pub(super) struct Target {
 
 /// Every lookup that the reconciler may send.
 #[derive(Clone, Default)]
-pub(super) struct Targets {
+pub(in crate::service) struct Targets {
     pub(super) all: Vec<Target>,
     /// Positions in `all`, by operation name.
     positions: HashMap<String, usize>,
@@ -63,7 +63,7 @@ impl Target {
 }
 
 impl Targets {
-    pub(super) fn new(policy: &Arc<Policy>) -> Self {
+    pub(in crate::service) fn new(policy: &Arc<Policy>) -> Self {
         // The unreadable settings may decide who the callers are, or which key is forwarded.
         if policy.disabled.all_operations() || policy.former.unreadable.is_some() {
             return Self::default();
@@ -72,6 +72,15 @@ impl Targets {
         let positions = all.iter().map(|it| it.operation.clone()).zip(0..).collect();
         let policy = (!all.is_empty()).then(|| Arc::clone(policy));
         Self { all, positions, policy }
+    }
+
+    /// The `max_age` of the lookup that applies to a record, if one does.
+    pub(in crate::service) fn max_age(
+        &self,
+        name: &RecordName,
+        generation: &Generation,
+    ) -> Option<Millis> {
+        self.of_record(name, generation).map(|position| self.all[position].settings.max_age)
     }
 
     /// The position of the target whose policy applies to a record. Nothing else in the reconciler

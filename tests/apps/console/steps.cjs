@@ -19,6 +19,7 @@ async function open(page, key) {
 async function decide(ops) {
   await open(ops, "sent-1");
   await check(ops, "Blocked on receipt, with 2 steps already done");
+  await see(ops, "is not safe to repeat");
   await capture(ops, "blocked");
   await click(ops, "It happened…");
   await ops.getByLabel("Result, as JSON").fill('{"id": 9007199254740993}');
@@ -43,7 +44,12 @@ run(async (signIn, [api, gateway, shop]) => {
   for (const response of await Promise.all(ORDERS.map(post))) assert.ok(!response.ok);
 
   const ops = await signIn(api, "ops");
+  await check(ops, "2 for an operator");
+  await see(ops, "KeyError");
+  await capture(ops, "overview");
   await follow(ops, "Indeterminate");
+  await ops.getByRole("heading", { name: "5 records" }).waitFor();
+  await capture(ops, "failing");
   for (const key of ["replayed-1", "bug-1", "bug-2"]) {
     await open(ops, key);
     await click(ops, "Pause…");

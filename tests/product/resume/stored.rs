@@ -13,14 +13,14 @@ use crate::support::http::HttpResponse;
 use crate::support::policy::digest;
 use crate::support::signer::Key;
 
-const STORED: &str = "resume_for = '1h'\nanswer_within = '3s'\nlease = '4s'\n";
+pub(super) const STORED: &str = "resume_for = '1h'\nanswer_within = '3s'\nlease = '4s'\n";
 const FAILS: &[(u16, &str)] = &[(500, "incomplete")];
-const SUCCEEDS: &[(u16, &str)] = &[(201, "complete")];
+pub(super) const SUCCEEDS: &[(u16, &str)] = &[(201, "complete")];
 const JWT: &str = "[auth.jwt]\nissuer = 'https://id.example'\naudience = 'payments'\n\
                    jwks_file = 'jwks.json'\ntenant_claim = 'tid'\n";
 
 /// A node with an encryption key, in front of an API that fails.
-async fn failing(settings: &str) -> (Cluster, Upstream) {
+pub(super) async fn failing(settings: &str) -> (Cluster, Upstream) {
     let upstream = Upstream::start().await;
     let setup = Setup::single(rules(settings), upstream.address);
     let mut cluster = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
@@ -33,25 +33,25 @@ async fn failing(settings: &str) -> (Cluster, Upstream) {
     (cluster, upstream)
 }
 
-async fn abandon(cluster: &Cluster, order: Order) -> HttpResponse {
+pub(super) async fn abandon(cluster: &Cluster, order: Order) -> HttpResponse {
     let response = order.deliver(cluster.gateway(0)).await;
     assert_eq!(response.code(), "outcome-pending", "{response:?}");
     response
 }
 
-async fn apply(cluster: &Cluster, policy: &str) {
+pub(super) async fn apply(cluster: &Cluster, policy: &str) {
     let response = cluster.apply(0, policy, false).await;
     assert_eq!(response.status, 200, "{}", response.text());
 }
 
 /// The admin API's view of a record, under whichever name it has.
-async fn found(cluster: &Cluster, key: &str) -> Value {
+pub(super) async fn found(cluster: &Cluster, key: &str) -> Value {
     tokio::time::sleep(Duration::from_millis(200)).await;
     let (path, admin) = (format!("/v1/admin/records?key={key}"), [("authorization", "Bearer ops")]);
     send(cluster.api(0), Method::GET, &path, &admin, "").await.unwrap().json()["records"][0].clone()
 }
 
-async fn completed(cluster: &Cluster, key: &str) {
+pub(super) async fn completed(cluster: &Cluster, key: &str) {
     until(key, async || found(cluster, key).await["state"] == "completed").await;
 }
 
@@ -102,12 +102,19 @@ fn request_survives_its_gateway_a_renaming_and_a_resharding() {
         completed(&cluster, "k").await;
         assert!(Order::new("k").deliver(cluster.gateway(0)).await.is_replay());
         let mut sent = Vec::from_iter(upstream.ledger().into_iter().map(|it| it.headers));
-        for name in
-            ["idempotency-fence", "idempotency-attempt", "idempotency-grant", "x-request-id"]
-        {
+        for name in [
+            "idempotency-fence",
+            "idempotency-attempt",
+            "idempotency-grant",
+            "x-request-id",
+            "idempotency-journal",
+            "cdn-loop",
+        ] {
             sent.iter_mut().for_each(|headers| drop(headers.remove(name)));
         }
         assert_eq!(sent.first(), sent.last());
+        let journals = journals(&upstream, &upstream.ledger()[0].key);
+        assert_eq!(journals.first(), journals.last());
     });
 }
 
@@ -201,10 +208,7 @@ fn operator_is_told_how_to_find_and_release_a_request_that_is_being_resent() {
             cluster.cli(&format!("records {words} --api {}", cluster.api(0))).await
         };
         abandon(&cluster, Order::new("k")).await;
-        for words in ["list --by-step", "list --step save", "pause --all --reason bug"] {
-            assert!(records(words).await.unwrap().contains("list --recent"), "{words}");
-        }
-        assert!(records("list --recent").await.unwrap().contains("key k"));
+        assert!(records("list").await.unwrap().contains("key k"));
         // An attempt may change the fence meanwhile.
         until("the refusal names the remedy", async || {
             let record = found(&cluster, "k").await;
@@ -224,6 +228,12 @@ fn revoked_key_and_another_service_stop_it() {
         abandon(&cluster, Order::new("k")).await;
         apply(&cluster, &rules(&settings).replace(&digest(&api_key("a")), &digest("new"))).await;
         waits(&cluster, "k", "credential_rejected").await;
+        let record = found(&cluster, "k").await;
+        assert_eq!(record["next"]["actor"], "operator");
+        assert_eq!(record["progress"]["stored_request"]["scheduled"], false);
+        let resume = format!("records resume --all --reason hope --api {}", cluster.api(0));
+        assert!(cluster.cli(&resume).await.unwrap().contains("resuming cannot finish it"));
+
         let refused = Order::new("k").deliver(cluster.gateway(0)).await;
         assert_eq!(
             json!([refused.status.as_u16(), refused.json()["executed"]]),

@@ -156,7 +156,7 @@ export async function fillPage(query, size, load) {
   return { items, next };
 }
 
-/** @typedef {{state: string, stays_queued?: boolean, needs_retry?: boolean}} Changed */
+/** @typedef {{state: string, next?: NextView | null}} Changed */
 
 /** @type {(action: string, body: object) => Promise<Changed>} */
 export const changeRecord = (action, body) => call(`records/${action}`, body);

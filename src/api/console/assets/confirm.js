@@ -115,12 +115,12 @@ async function applyAll(action, records, form, progress, cancelled) {
       try {
         const [endpoint, body] = change;
         await action.verify?.(record);
-        const { state, stays_queued, needs_retry } = await api.changeRecord(endpoint, {
+        const { state, next } = await api.changeRecord(endpoint, {
           ...body,
           record: record.record,
           reason: form.reason,
         });
-        const rest = stays_queued || needs_retry ? " and waiting for the client's retry" : "";
+        const rest = next ? ` (next: ${next.actor}, ${next.reason.replaceAll("_", " ")})` : "";
         outcomes.push(state === "pending_approval" ? "awaiting a second approval" : state + rest);
       } catch (error) {
         failures.set(record, message(error));

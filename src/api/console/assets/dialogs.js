@@ -6,7 +6,7 @@ import { confirm } from "./confirm.js";
 import { h } from "./dom.js";
 import { message, plural, utc } from "./format.js";
 import { LOOKUPS, mayBePending } from "./record-state.js";
-import { describeFinding, pause, resume } from "./repairs.js";
+import { OWN_KEYS, abandon, describeFinding, pause, resume } from "./repairs.js";
 import { draft, encode, httpText, placeholders } from "./template.js";
 
 /** @typedef {import("./confirm.js").Action} Action */
@@ -52,6 +52,7 @@ export function actionButtons(context, records) {
       button("Complete…", complete, records, "c"),
       button(rest.some(mayBePending) ? "Release anyway…" : "Release…", release, rest, "r"),
     ],
+    rest[0]?.next?.reason === "rejected" && button("Abandon…", abandon, rest),
     rest[0]?.state === "completed" && button("Forget…", forget, rest),
   ];
 }
@@ -173,6 +174,7 @@ function partlyDone(records) {
       "warn",
       h("p", {}, h("strong", {}, `${plural(length, "request")} may be partly done.`), text),
       h("label.row", {}, box, "Abandon it: I have closed its journal and undone its steps"),
+      h("p", {}, OWN_KEYS),
     )
   );
 }

@@ -21,6 +21,8 @@ export const CAUSES = {
   upstream_status: "Upstream status",
   reported: "Reported by worker",
   crashing: "Keeps crashing its handler",
+  wrong_database: "Met another database",
+  journal_missing: "The API lacks its journal",
   handler_error: "Handler raised an error",
   incomplete: "Journal unfinished",
   blocked: "Blocked on a step",

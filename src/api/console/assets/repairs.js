@@ -8,6 +8,10 @@ import { message, plural, utc } from "./format.js";
 
 /** @typedef {import("./confirm.js").Action} Action */
 
+export const OWN_KEYS =
+  "If the application chooses its own provider keys, they must change after you abandon a " +
+  "request. Otherwise, a provider replays the abandoned call.";
+
 /** @type {(text: string, attributes: object) => Element} */
 const checkbox = (text, attributes) =>
   h("label.row", {}, h("input", { type: "checkbox", ...attributes }), text);
@@ -27,7 +31,10 @@ export function describeFinding({ step, verdict, result_json }) {
 export function resume(records) {
   const stored = records.flatMap((it) => it.progress?.stored_request ?? []);
   const unstored = records.length - stored.filter((it) => it.obstacle !== "deleted").length;
-  const risky = stored.filter((it) => it.needs_force);
+  const risky = records.flatMap(({ next, progress }) => {
+    if (progress?.stored_request?.needs_force) return [progress.stored_request.advice];
+    return next?.reason === "unmarked" ? [next.advice] : [];
+  });
   return {
     verb: "Resume",
     style: "primary",
@@ -38,7 +45,7 @@ export function resume(records) {
       risky.length > 0 &&
         notice(
           "bad",
-          [...new Set(risky.map((it) => it.advice))].map((advice) => h("p", {}, advice)),
+          [...new Set(risky)].map((advice) => h("p", {}, advice)),
           checkbox(`Resume ${plural(risky.length, "such request")} anyway`, { name: "force" }),
         ),
     ],
@@ -55,6 +62,19 @@ export function pause() {
   return { verb: "Pause", style: "primary", content, change: () => ["pause", {}] };
 }
 
+/** @type {() => Action} */
+export function abandon() {
+  const text =
+    "Use this only if nothing remains of the rejected request's steps. " +
+    "Its next retry gets a new journal, and runs all of them again.";
+  return {
+    verb: "Abandon",
+    style: "danger",
+    content: [h("p", {}, text), notice("warn", OWN_KEYS)],
+    change: ({ fence }) => ["resolve", { fence, verdict: "released", abandon: true }],
+  };
+}
+
 /**
  * Lists the matching requests of every page, and confirms the action for exactly those.
  * @param {PageContext} context
@@ -67,7 +87,7 @@ export async function confirmForAll({ admin, refresh, isOpen }, query, action) {
   let after = "";
   try {
     do {
-      const page = await api.records({ ...query, state: "indeterminate", limit: "100", after });
+      const page = await api.records({ ...query, limit: "100", after });
       records.push(...page.records.filter((it) => mayChange(admin, it) && !it.pending_approval));
       after = page.next ?? "";
       if (!isOpen()) return;

@@ -1,10 +1,10 @@
-// Shows the steps of requests that have a journal, and says what an operator should do next.
+// Shows the steps of requests that have a journal.
 
 import * as api from "./api.js";
 import { ago, badge, card, cells, code, copyable, notice, table } from "./components.js";
 import { confirm } from "./confirm.js";
 import { h } from "./dom.js";
-import { cause, integer, plural, utc, withQuery } from "./format.js";
+import { cause, integer, plural, withQuery } from "./format.js";
 import * as repairs from "./repairs.js";
 
 /** @type {Record<string, [tone: string, label: string] | undefined>} */
@@ -13,26 +13,6 @@ const STEP_STATES = {
   open: ["warn", "May have happened"],
   failed: ["neutral", "Failed for good"],
   pending: ["neutral", "Not done"],
-};
-
-const ASK = "Ask the provider whether it happened, and give the answer below.";
-const END = "Finish or undo its steps yourself, and complete the record.";
-
-/** @type {Record<string, string | undefined>} Why a handler is blocked, and the remedy. */
-const REASONS = {
-  unrepeatable: `The step started, and is not safe to repeat. ${ASK}`,
-  expired: `The step started so long ago that the provider may have forgotten its key. ${ASK}`,
-  skipped: "The handler no longer reaches this step. Deploy code that does, and resume.",
-  new: `An earlier attempt ended the request without this step. ${END}`,
-  unrecordable: "The step's result cannot be stored. Fix the handler, and decide any open step.",
-  decision: "The handler could not use the decision. Check the result's form, and decide again.",
-  migration: "The journal's tables lack a column. Migrate them, and decide again.",
-  behind:
-    "The journal has fewer steps than were reported, so this is another database or one that " +
-    "has lost commits. Resume once the handler uses the right one.",
-  closed: "Its journal is closed. Reopen it and resume, or complete the record.",
-  reused: "Its journal belongs to another, unfinished request with this key. Release this one.",
-  pruned: `Its journal is missing after the retention. ${END}`,
 };
 
 /** @type {Record<string, [tone: string, text: string] | undefined>} */
@@ -47,47 +27,22 @@ const DECISIONS = {
   refused: ["bad", "The handler has refused it."],
 };
 
-/**
- * What happens next to an unfinished request, if nobody acts.
- * @param {AdminRecord} record
- */
-export function outlook({ progress, resumable, state }) {
-  if (!progress?.can_resume) return null;
-  if (progress.paused_by) return `Paused by ${progress.paused_by}.`;
-  if (state === "claimed") return null;
-  if (!resumable) return "It waits for an operator.";
-  const stored = progress.stored_request;
-  if (stored?.obstacle) return "The cluster cannot finish it by itself for now.";
-  if (stored?.scheduled) return `The cluster resends it until ${utc(stored.resends_until, "s")}.`;
-  return "The client's next retry resumes it.";
-}
-
 /** @type {(record: AdminRecord, progress: ProgressView) => Child} */
 function failure(record, { step, error }) {
   if (record.blocked_step) return ["Blocked on ", code(record.blocked_step)];
-  if (record.cause !== "incomplete") return cause(record);
+  if (record.cause && record.cause !== "incomplete") return cause(record);
   if (step) return ["Failed in ", code(step)];
   return error ? "Failed between steps" : cause(record);
 }
 
-/** @type {(record: AdminRecord, progress: ProgressView) => string} */
-function remedy(record, { reason, steps, paused_by }) {
-  if (reason) return REASONS[reason] ?? reason;
-  if (record.cause === "blocked" && !record.resumable && !paused_by)
-    return "The handler gave no reason. Repair the journal in the application, and resume.";
-  const fix = "Fix the cause, and resume.";
-  if (!steps.some((it) => it.state === "open")) return fix;
-  return paused_by ? ASK : `${fix} To decide the open step yourself, pause the request first.`;
-}
-
 /**
- * What has gone wrong, and how to repair it.
+ * What has gone wrong, and what has been decided about it.
  * @param {AdminRecord} record
  */
 export function diagnosis(record) {
   const { progress } = record;
   if (!progress?.can_resume || record.state === "claimed") return null;
-  const { decision, error, message, finished, stored_request: stored } = progress;
+  const { decision, error, message, finished } = progress;
   const [tone, text] = DECISIONS[decision?.status ?? ""] ?? ["neutral", ""];
   const isDecided = ["pending", "library_too_old"].includes(decision?.status ?? "");
   const done = finished > 0 && `, with ${plural(finished, "step")} already done`;
@@ -97,7 +52,6 @@ export function diagnosis(record) {
         "warn",
         h("strong", {}, failure(record, progress), done, "."),
         error && h("p", {}, code(error), message && `: ${message}`),
-        h("p", {}, remedy(record, progress)),
       ),
     decision &&
       notice(
@@ -105,7 +59,6 @@ export function diagnosis(record) {
         h("strong", {}, `${decision.by} decided that ${repairs.describeFinding(decision)}.`),
         h("p", {}, text),
       ),
-    stored?.advice && notice("warn", stored.advice),
   ];
 }
 
@@ -116,14 +69,11 @@ export function diagnosis(record) {
 export function progressSummary(record) {
   const { progress: it } = record;
   if (!it?.can_resume) return null;
-  const { obstacle, scheduled } = it.stored_request ?? {};
-  const next = scheduled ? "Being resent" : record.resumable && "A retry resumes it";
-  const lines = [it.error, it.paused_by ? `Paused by ${it.paused_by}` : next];
-  const trouble = it.decision?.status === "library_too_old" ? it.decision.status : obstacle;
+  const isTooOld = it.decision?.status === "library_too_old";
   return [
     failure(record, it),
-    lines.map((line) => line && h("small.muted", { title: line }, line)),
-    trouble && h("div", {}, badge("bad", trouble.replaceAll("_", " "))),
+    it.error && h("small.muted", { title: it.error }, it.error),
+    isTooOld && h("div", {}, badge("bad", "library too old")),
   ];
 }
 

@@ -13,7 +13,7 @@ use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
 use cluster::{Client, NodeId, Readiness, ShardId, SubmitError};
 use protocol::annex::QuarantineRule;
 use protocol::command::ShardCommand;
-use protocol::internal::{Claim, Command, CommandOutput};
+use protocol::internal::{Claim, Command, CommandOutput, Record};
 use protocol::naming::{NameStatus, Qualifier};
 use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::watch;
@@ -24,6 +24,7 @@ use crate::problem::Problem;
 use crate::service::backend::{
     CustomAdmin, CustomClaims, CustomClock, CustomStore, DigestResult, Store,
 };
+use crate::service::encryption::Encryption;
 
 type Submitted<T> = Result<T, SubmitError>;
 
@@ -74,6 +75,17 @@ impl<D: Double> CustomStore for Current<D> {
 
     fn quarantine(&self) -> Option<(Quarantine, Vec<EndedScope>)> {
         self.double.with_shard(|it| it.quarantine.clone())
+    }
+
+    fn request_keys(&self) -> Option<Encryption> {
+        self.double.with_shard(|shard| shard.request_keys.clone())
+    }
+
+    fn scheduled(&self) -> Vec<(RecordName, Record)> {
+        self.double.with_shard(|shard| {
+            let scheduled = shard.records.iter().filter(|(_, record)| record.awaits_attempt());
+            scheduled.map(|(name, record)| (name.clone(), record.clone())).collect()
+        })
     }
 
     fn under_policy(&self, _: &Policy) -> Store {

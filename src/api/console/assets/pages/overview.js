@@ -2,10 +2,12 @@
 
 import * as api from "../api.js";
 import { chart, slotsOf } from "../chart.js";
-import { ago, breakdown, card, coverage, pageHeader } from "../components.js";
+import { breakdown, card, coverage, pageHeader } from "../components.js";
 import { h } from "../dom.js";
 import { compact, duration, integer, percent, sum } from "../format.js";
+import { groupsCard } from "../steps.js";
 import { trafficCard } from "../traffic.js";
+import { pacedReader } from "./audit.js";
 import { clusterMap, clusterNotices, nodeHealth } from "./cluster.js";
 
 const WINDOWS = [300, 900, 3600];
@@ -15,7 +17,8 @@ const OPERATIONS_SHOWN = 5;
 const errors = (sample) => sum(Object.values(sample.errors));
 
 /** @type {(context: PageContext) => PageLoader} */
-export function overviewPage({ params, redraw }) {
+export function overviewPage(context) {
+  const { params, redraw } = context;
   const seconds = WINDOWS.find((it) => it === Number(params.window)) ?? WINDOWS[0];
   /** @type {number | null} */
   let cursor = null;
@@ -32,8 +35,14 @@ export function overviewPage({ params, redraw }) {
       { href: `#/?window=${it}`, "aria-current": it === seconds && "true" },
       duration(it * 1000),
     );
+  /** @type {ReturnType<typeof pacedReader<StepGroups>>} */
+  const paced = pacedReader();
   return async () => {
     const [cluster, stats] = await Promise.all([api.cluster(), api.stats(seconds)]);
+    // Counting waits for every shard, which must not delay this page during an outage.
+    const counts = stats.indeterminate.complete
+      ? await paced(() => api.stepGroups({})).catch(() => null)
+      : null;
     const slots = slotsOf(stats, seconds);
     return () => [
       pageHeader(
@@ -42,7 +51,14 @@ export function overviewPage({ params, redraw }) {
         h("nav.segments", { "aria-label": "Period" }, WINDOWS.map(link)),
       ),
       clusterNotices(cluster),
-      h("div.tiles", {}, healthTile(cluster), trafficTiles(stats, seconds), queueTile(stats)),
+      h(
+        "div.tiles",
+        {},
+        healthTile(cluster),
+        trafficTiles(stats, seconds),
+        unfinishedTile(stats, counts),
+      ),
+      groupsCard({ ...context, params: {} }, counts),
       h(
         "div.charts",
         {},
@@ -93,19 +109,20 @@ function trafficTiles({ samples }, seconds) {
   ];
 }
 
-/** @param {Stats} stats */
-function queueTile({ indeterminate: { records, oldest_since, complete } }) {
-  if (!complete)
-    return tile(
-      "Indeterminate",
-      records ? `${integer(records)}+` : "Unknown",
-      "Some shards did not respond",
-    );
-  if (!oldest_since) return tile("Indeterminate", 0, "Nothing to resolve");
-  return tile("Indeterminate", h("span.toned.warn", {}, integer(records)), [
-    "Oldest ",
-    ago(oldest_since),
-    " · ",
+/** @type {(stats: Stats, counts: StepGroups | null) => Element} */
+function unfinishedTile({ indeterminate: { records } }, counts) {
+  if (!counts?.actors) {
+    const known = records ? `${integer(records)}+` : "Unknown";
+    return tile("Unfinished", known, "Some shards did not respond");
+  }
+  const total = sum(Object.values(counts.actors));
+  if (total === 0) return tile("Unfinished", 0, "Nothing to resolve");
+
+  const forOperator = counts.actors.operator ?? 0;
+  const more = counts.partial ? "+" : "";
+  const value = h(`span.toned.${forOperator ? "bad" : "warn"}`, {}, integer(total), more);
+  return tile("Unfinished", value, [
+    `${integer(forOperator)}${more} for an operator · `,
     h("a", { href: "#/indeterminate" }, "Review"),
   ]);
 }

@@ -1,4 +1,4 @@
-// The indeterminate records, with filters and bulk actions.
+// The unfinished requests, with filters and bulk actions.
 
 import * as api from "../api.js";
 import {
@@ -18,6 +18,7 @@ import {
 import { actionButtons } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { CAUSES, cause, plural, withQuery } from "../format.js";
+import { ACTORS, nextSummary } from "../next.js";
 import { lookupSummary, mayBePending, recordLink } from "../record-state.js";
 import { groupsCard, progressSummary } from "../steps.js";
 import { pacedReader } from "./audit.js";
@@ -26,9 +27,6 @@ import { pacedReader } from "./audit.js";
 
 const PATH = "#/indeterminate";
 const PAGE_SIZE = 100;
-
-/** Without a state, these parameters find records in any state. */
-const SEARCHES = ["q", "reference", "key", "request_id", "trace_id"];
 
 const AGES = { "1m": "1 minute", "10m": "10 minutes", "1h": "1 hour", "24h": "1 day" };
 
@@ -67,6 +65,7 @@ export function queuePage(context) {
         plural(records.length, "record") + (next || params.after ? " on this page" : "");
       const columns = [
         h("div.pick", {}, checkbox("Select all", records), "Key"),
+        "Next",
         "Last lookup",
         "Release",
         "Cause",
@@ -82,7 +81,7 @@ export function queuePage(context) {
       return [
         pageHeader(
           "Indeterminate records",
-          "These requests may or may not have executed. Unless they can resume, retries are blocked.",
+          "These requests may or may not have executed. Each one says who acts on it next.",
         ),
         filters(params),
         groupsCard(context, groups),
@@ -101,8 +100,7 @@ export function queuePage(context) {
 
 /** @param {Record<string, string>} params */
 function loadPage(params) {
-  const state = SEARCHES.some((name) => params[name]) ? "indeterminate" : "";
-  return api.fillPage({ ...params, state }, PAGE_SIZE, async (query) => {
+  return api.fillPage({ ...params, next: params.next || "any" }, PAGE_SIZE, async (query) => {
     const page = await api.records(query);
     return [page.records, page.next];
   });
@@ -126,7 +124,7 @@ function nothingFound(params, next) {
     return empty(
       "check",
       "Nothing to resolve",
-      "A record appears here when a response is lost or a lease expires.",
+      "A record appears here when a step fails, a response is lost or a lease expires.",
     );
   return empty(
     "search",
@@ -150,6 +148,7 @@ function filters(params) {
     field("Operation", input("operation", params.operation, { placeholder: "Any" })),
     field("Request ID", input("request_id", params.request_id, { placeholder: "Any" })),
     params.step && field("Step", input("step", params.step)),
+    field("Acts next", select("next", params.next, ACTORS)),
     field("Cause", select("cause", params.cause, CAUSES)),
     field("Older than", select("older_than", params.older_than, AGES)),
     h("button", {}, "Filter"),
@@ -161,7 +160,7 @@ function filters(params) {
 function row(record, checkbox) {
   /** @param {Maybe<string>[]} parts */
   const detail = (...parts) => h("small.muted", { title: parts.join(" ") }, parts.join(" ").trim());
-  const since = record.indeterminate_since;
+  const since = record.indeterminate_since ?? record.first_granted_at;
   const link = recordLink(record.record, code(record.key));
   const references = Object.entries(record.references ?? {}).map(([name, value]) =>
     h("div", { title: name }, code(value)),
@@ -171,6 +170,7 @@ function row(record, checkbox) {
     { "data-key": identity(record) },
     cells([
       h("div.pick", {}, checkbox, h("div", {}, link, detail(record.request_id))),
+      nextSummary(record),
       lookup(record),
       releaseState(record),
       [
@@ -206,6 +206,7 @@ function releaseState(record) {
     ];
   if (mayBePending(record)) return badge("bad", "Unsafe");
   if (record.progress?.finished) return badge("warn", "Partly done");
+  if (record.state !== "indeterminate") return h("span.muted", {}, "–");
   const isEarly = releasable_at && Date.parse(releasable_at) > api.now();
   return isEarly ? badge("warn", ["Allowed ", ago(releasable_at)]) : badge("neutral", "Allowed");
 }

@@ -20,9 +20,10 @@ import {
 import { actionButtons, approvalRequests } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, utc, withQuery } from "../format.js";
+import { nextNotice } from "../next.js";
 import { LOOKUPS, STATES, mayBePending, recordLink } from "../record-state.js";
 import { describeFinding } from "../repairs.js";
-import { diagnosis, outlook, stepsCard } from "../steps.js";
+import { diagnosis, stepsCard } from "../steps.js";
 import { httpText } from "../template.js";
 import { AUDIT_PATH, auditTimeline, pacedReader } from "./audit.js";
 import { SUMMARY_COLUMNS, summaryCells } from "./search.js";
@@ -163,7 +164,7 @@ function details(context, record, audit) {
   return [
     pageHeader(
       code(record.key),
-      [badge(tone, record.state), " ", outlook(record) ?? effect],
+      [badge(tone, record.state), " ", !record.next && effect],
       actionButtons(context, [record]),
     ),
     warnings(record),
@@ -187,6 +188,7 @@ function details(context, record, audit) {
 /** @param {AdminRecord} record */
 const warnings = (record) => [
   diagnosis(record),
+  nextNotice(record),
   mayBePending(record) &&
     notice(
       "bad",

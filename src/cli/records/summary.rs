@@ -1,0 +1,87 @@
+//! `oncegate records get`: a summary for people, and JSON for scripts.
+
+use std::io::IsTerminal;
+
+use serde_json::{Value, json};
+
+use super::{list, next, steps};
+use crate::api::responses::AdminRecord;
+use crate::cli::admin_api::print_document;
+use crate::cli::cells::cell;
+use crate::cli::output::wrap;
+use crate::cli::response::decode_record;
+use crate::telemetry::text::printable;
+
+const LABEL_WIDTH: usize = 14;
+
+/// Scripts read standard output as JSON even without `--json`. Unless that is a terminal, only the
+/// steps and any remedy are summarized, on standard error.
+pub(super) fn print_record(document: Value, as_json: bool) {
+    let mut copy = document.clone();
+    match decode_record(&mut copy).ok().filter(|_| !as_json) {
+        Some(record) if std::io::stdout().is_terminal() => {
+            println!("{}\nAdd --json for the whole record.", summary(&record));
+        }
+        Some(record) => {
+            print_document(&document);
+            let remedy = record.next.as_ref().filter(|next| next.needs_operator());
+            for line in steps::lines(&record).iter().chain(remedy.map(|next| &next.advice)) {
+                eprintln!("{}", printable(line.trim_end()));
+            }
+        }
+        None => print_document(&document),
+    }
+}
+
+fn summary(shown: &AdminRecord<'_>) -> String {
+    let mut text = String::new();
+    for (label, value) in fields(shown).iter().filter(|(_, value)| !value.is_null()) {
+        text += &format!("{label:LABEL_WIDTH$} {}\n", cell(value));
+    }
+
+    let steps = steps::lines(shown);
+    if !steps.is_empty() {
+        text.push('\n');
+        text.extend(steps.iter().map(|line| format!("{}\n", printable(line.trim_end()))));
+    }
+    if let Some(next) = &shown.next {
+        text += &format!("\nnext: {}\n   {}\n", next::headline(next), wrap(&next.advice, 3));
+    }
+    text
+}
+
+fn fields(shown: &AdminRecord<'_>) -> Vec<(&'static str, Value)> {
+    let AdminRecord { named, record, details, .. } = shown;
+    let generation = record.generation.as_ref();
+    let completed = record.completed.as_ref();
+    let response = completed.and_then(|completed| completed.revisions.last());
+    let request = details.method.zip(details.path).map(|(method, path)| format!("{method} {path}"));
+    let resolution = record
+        .history
+        .last()
+        .map(|last| format!("{} by {}: {}", last.verdict, last.by, last.reason));
+
+    vec![
+        ("key", json!(named.key)),
+        ("tenant", json!(named.tenant)),
+        ("sub-account", json!(Some(&named.sub_account).filter(|values| !values.is_empty()))),
+        ("credential", json!(named.credential)),
+        ("operation", json!(named.operation)),
+        ("request", json!(request)),
+        ("references", json!(Some(&details.references).filter(|values| !values.is_empty()))),
+        ("request-id", json!(details.request_id)),
+        ("upstream-key", json!(details.upstream_key)),
+        ("state", json!(record.state)),
+        ("status", json!(response.map(|last| last.response.status).or(details.upstream_status))),
+        ("cause", json!(details.cause)),
+        ("blocked-step", json!(generation.and_then(|current| current.blocked_step.as_ref()))),
+        ("attempts", json!(generation.map(|current| current.attempts))),
+        ("last-attempt", json!(generation.map(|current| &current.granted_at))),
+        ("releasable-at", json!(shown.releasable_at)),
+        ("reconciler", json!(shown.reconciler.as_ref().and_then(list::last_lookup))),
+        ("resolution", json!(resolution)),
+        ("to-approve", json!(shown.pending_approval)),
+        ("record", json!(named.record)),
+        ("fence", json!(generation.map(|current| current.fence))),
+    ]
+}

@@ -1,0 +1,108 @@
+//! Gives [`protocol::internal::next`] what it needs to know about a record's operation.
+
+mod advice;
+pub(crate) mod monitor;
+
+use std::sync::Arc;
+
+use protocol::internal::Record;
+use protocol::internal::next::{Next, Operation, next};
+use protocol::internal::record::{Generation, OnUnknown};
+use protocol::{RecordName, Timestamp};
+
+pub(crate) use self::advice::advice;
+use super::backend::Store;
+use super::journal::ResumingOperation;
+use super::quarantine;
+use super::reconciler::Targets;
+use crate::config::{Policy, RouteMatch};
+
+/// Says who acts next on any record, under one policy.
+pub(crate) struct Forecast {
+    store: Store,
+    policy: Arc<Policy>,
+    lookups: Targets,
+}
+
+impl Forecast {
+    pub(crate) fn new(store: &Store, policy: &Arc<Policy>) -> Self {
+        Self { store: store.clone(), policy: Arc::clone(policy), lookups: Targets::new(policy) }
+    }
+
+    /// `None` if the record's request has ended.
+    pub(crate) fn next(&self, name: &RecordName, record: &Record, now: Timestamp) -> Option<Next> {
+        next(record, &self.operation(name, record)?.1, now)
+    }
+
+    /// The operation that a retry of the record would reach, with its name in the active policy.
+    /// That name is empty for an unlisted route.
+    pub(crate) fn operation(
+        &self,
+        name: &RecordName,
+        record: &Record,
+    ) -> Option<(&str, Operation)> {
+        let Record::Live(generation) = record else { return None };
+        let Self { store, policy, lookups } = self;
+        let stored_name = generation.operation.clone().or_else(|| name.scope()?.operation);
+        let stored_name = stored_name.unwrap_or_default();
+        let route = self.route(&stored_name, generation);
+        let settings = route.settings;
+
+        let forwards_key = matches!(
+            settings.record_policy().on_unknown,
+            OnUnknown::Takeover { by_client_key: true, .. }
+        );
+        let spans_restore = policy.precedents.of(settings).is_some_and(|lost| {
+            if settings.resume.is_some() {
+                lost.keeps_journal
+            } else {
+                lost.keeps_key && forwards_key
+            }
+        });
+        let mut operation = Operation {
+            resumes: settings.resume.is_some(),
+            is_rerouted: self.is_rerouted(&stored_name, generation),
+            stores_requests: settings.resume_for().is_some(),
+            answer_within: settings.answer_within,
+            lease: settings.lease,
+            lookup_max_age: lookups.max_age(name, generation),
+            epoch: store.with_quarantine(|restore, _| restore.epoch).unwrap_or_default(),
+            quarantine: quarantine::rule_under(store, policy, &route, name.tenant()?),
+            spans_restore,
+            ..Operation::default()
+        };
+        if operation.resumes {
+            ResumingOperation::named(&settings.name).with_state(store, |state| {
+                operation.has_journal = state.has_journal;
+                operation.marked_at = state.marked_at;
+            });
+        }
+        Some((&settings.name, operation))
+    }
+
+    fn route(&self, stored_name: &str, generation: &Generation) -> RouteMatch<'_> {
+        let named = self.policy.of_stored(stored_name);
+        if generation.journal.is_none() || named.settings.resume.is_some() {
+            return named;
+        }
+        // Middleware under a root path names a record after the path that it received.
+        let mut mounted = self.policy.framework_routes(&named).into_iter();
+        mounted.find(|route| route.settings.resume.is_some()).unwrap_or(named)
+    }
+
+    fn is_rerouted(&self, stored_name: &str, generation: &Generation) -> bool {
+        let origin = self.policy.origin_of(stored_name, generation.named_at());
+        if std::ptr::eq(origin, &*self.policy) {
+            return false;
+        }
+        let former = origin.of_record(stored_name);
+        self.policy.successor(&former).is_some_and(|active| active.service != former.service)
+    }
+}
+
+/// Whether a listing of all unfinished requests takes `record` from the index of retried ones,
+/// instead of the indeterminate queue. A stored request leaves the queue during each attempt, but
+/// never that index.
+pub(crate) fn is_listed_as_retried(record: &Record) -> bool {
+    record.is_being_retried() || record.awaits_attempt()
+}

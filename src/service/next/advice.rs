@@ -1,0 +1,156 @@
+//! Tells an operator what happens next, and the remedy if nothing does. The CLI and the console
+//! both show this text.
+
+use protocol::cause::Cause;
+use protocol::internal::next::Reason;
+use protocol::internal::record::Generation;
+use protocol::internal::steps::{DecisionStatus, Steps};
+
+pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
+    let steps = generation.journal.as_ref().map(|journal| &journal.steps);
+    let is_undecided = steps.is_some_and(|steps| steps.pending_decision().is_none());
+
+    match reason {
+        Reason::Running => "An attempt is running.",
+        Reason::Resend | Reason::Retry if generation.cause() == Cause::Blocked && is_undecided => {
+            "The next attempt continues the request, but is blocked again unless you have repaired \
+             its journal or its handler."
+        }
+        Reason::Resend | Reason::Retry if generation.cause() == Cause::JournalMissing => {
+            "No replica has served the request through its journal. It can continue once you \
+             deploy code that lists this route, behind proxies that pass the prefix and the marker."
+        }
+        Reason::Resend => "A gateway resends the request until it has an outcome.",
+        Reason::Retry => "The client's next retry continues the request.",
+        Reason::Lookup => "The reconciler asks the API whether the request executed.",
+        Reason::Rejected => {
+            "The handler rejected the request after a step with an effect, so an identical retry \
+             finds the recorded steps. If nothing of them remains, release and abandon the \
+             request, and have the handler call start_over()."
+        }
+        Reason::NotResent(obstacle) => obstacle.advice(),
+        Reason::OutcomeUnknown => {
+            "Retries are blocked. Check upstream whether the request executed, and then complete \
+             or release the record."
+        }
+        Reason::Quarantined => {
+            "The lost cluster may have executed the request after its backup. Check upstream and \
+             resolve the record, or finish the restore."
+        }
+        Reason::Paused => {
+            "No attempt starts until you resume the request, or decide one of its open steps."
+        }
+        Reason::Blocked => steps.map_or(NO_REASON, blocked),
+        Reason::Crashing => "The request keeps crashing its handler. Fix the handler, and resume.",
+        Reason::Unjournaled => {
+            "An attempt may have run without a journal, so another could repeat its effects. Check \
+             upstream whether the request executed, and then complete or release the record."
+        }
+        Reason::Unmarked => {
+            "A response had no marker, so code without the journal may have run the request. Check \
+             upstream and resolve the record. If that code did nothing, resume with force."
+        }
+        Reason::NotBegun => {
+            "The handler answered with a success before it began its journal, whose steps may be \
+             unfinished. Move that early return after begin, and resume."
+        }
+        Reason::WrongDatabase => {
+            "The handler no longer uses the database that holds this journal. Resume once that \
+             database is back, or run `oncegate records accept-database` after a failover."
+        }
+        Reason::JournalMissing => {
+            "The operation has stopped resuming, because a success had no marker. Deploy the \
+             journal on every replica; the next marker lets the request continue."
+        }
+        Reason::ResumeRemoved => {
+            "The operation no longer resumes, so retries are blocked. Set on_unknown = \"resume\" \
+             again, or finish or undo the steps yourself and then complete or abandon the request."
+        }
+    }
+}
+
+const NO_REASON: &str = "The handler gave no reason that this release knows. Read its log, repair \
+                         the journal in the application, and resume.";
+
+/// The remedy for each `reason` of a report in `docs/reference/journal.md`.
+fn blocked(steps: &Steps) -> &'static str {
+    if steps.decision.iter().any(|decision| decision.status == DecisionStatus::LibraryTooOld) {
+        return "The application's library is too old for decisions. Upgrade it, and resume.";
+    }
+    match steps.report.as_ref().and_then(|report| report.reason.as_deref()).unwrap_or_default() {
+        "unrepeatable" => {
+            "The step started, and is not safe to repeat. Ask the provider whether it happened, \
+             and decide the step."
+        }
+        "expired" => {
+            "The step started so long ago that the provider may have forgotten its key. Ask the \
+             provider whether it happened, and decide the step."
+        }
+        "skipped" => {
+            "The handler no longer reaches this recorded step. Restore the code or data that \
+             leads to it and resume, or undo the step yourself and abandon the request."
+        }
+        "new" => {
+            "An earlier attempt ended the request without this step. Finish or undo its steps \
+             yourself, and complete the record."
+        }
+        "unrecordable" => {
+            "The step's result cannot be stored. Fix the handler, and decide any open step."
+        }
+        "decision" => {
+            "The handler could not use the decision. Check the result's form, and decide again."
+        }
+        "migration" => "The journal's tables lack a column. Migrate them, and decide again.",
+        "behind" => {
+            "The journal lacks steps that were reported, so this is another database or one that \
+             has lost commits. Resume once the handler uses the right one. If the commits are lost \
+             for good, run `oncegate records accept-database`."
+        }
+        "closed" => "Its journal is closed. Reopen it and resume, or complete the record.",
+        "reused" => {
+            "Its journal belongs to another, unfinished request with this key. Release this one."
+        }
+        "pruned" => {
+            "Its journal is missing after the retention. Finish or undo its steps yourself, and \
+             complete the record."
+        }
+        "committed" => {
+            "The step's work ended the transaction itself, so some of its writes may be saved. \
+             Remove that commit or rollback from the code. Finish or undo the writes and calls \
+             yourself, and then complete or abandon the request."
+        }
+        "changed" => {
+            "This attempt gave a recorded call another payload, such as a new price or an ID from \
+             a sequence. Restore the data that the first attempt saw and resume, or undo the call \
+             yourself and abandon the request."
+        }
+        "effects" => {
+            "The transaction failed for good after one of its calls had taken effect, and was \
+             rolled back. Remove the cause and resume, or undo the call yourself and abandon the \
+             request."
+        }
+        _ => NO_REASON,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::internal::steps::Report;
+
+    use super::*;
+
+    #[test]
+    fn every_documented_reason_for_blocking_has_a_remedy() {
+        let contract = include_str!("../../../docs/reference/journal.md");
+        let (_, table) = contract.split_once("| `reason` | The attempt was blocked").unwrap();
+        let rows = table.lines().skip(2).map_while(|row| row.split('|').nth(1));
+        let reasons = Vec::from_iter(rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
+        assert!(reasons.contains(&"unrepeatable"));
+
+        for reason in reasons {
+            let report = Report { reason: Some(reason.into()), ..Report::default() };
+            let steps = Steps { report: Some(Box::new(report)), ..Steps::default() };
+            assert_ne!(blocked(&steps), NO_REASON, "{reason}");
+        }
+    }
+}
