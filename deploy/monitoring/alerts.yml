@@ -4,7 +4,9 @@ groups:
   - name: oncegate
     rules:
       - alert: OncegateIndeterminateRecords
-        expr: sum by (namespace, job) (oncegate_indeterminate_records) > 0
+        expr: |
+          sum by (namespace, job) (oncegate_indeterminate_records) > 0
+          unless sum by (namespace, job) (oncegate_unfinished_requests{actor=~"operator|client"}) == 0
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -17,11 +19,52 @@ groups:
         annotations:
           summary: "A record has been indeterminate for over 30 minutes"
 
+      - alert: OncegateOperatorNeeded
+        expr: sum by (namespace, job, operation) (oncegate_unfinished_requests{actor="operator"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value }} requests of {{ or $labels.operation "unlisted routes" }} wait for an operator'
+
+      - alert: OncegateRequestUnfinished
+        expr: max by (namespace, job, operation) (oncegate_unfinished_oldest_age_seconds{actor!="operator"}) > 1800
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A request of {{ or $labels.operation "unlisted routes" }} has not finished in 30 minutes'
+
+      # More than one failure for every ten executions.
+      - alert: OncegateApiFailing
+        expr: |
+          sum by (namespace, job, operation) (
+            rate(oncegate_operation_problems_total{code=~"upstream-unreachable|outcome-unknown"}[2m])
+            or rate(oncegate_journal_responses_total{marker="incomplete"}[2m])
+            or rate(oncegate_stored_server_errors_total[2m])
+          )
+          > 0.1 * sum by (namespace, job, operation) (rate(oncegate_operation_requests_total{outcome="executed"}[2m]))
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The API keeps failing for {{ or $labels.operation "unlisted routes" }}'
+
+      - alert: OncegateKeysRefused
+        expr: sum by (namespace, job, service) (rate(oncegate_gateway_upstream_refused_keys_total[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'New keys are refused because {{ or $labels.service "the API" }} keeps failing'
+
       - alert: OncegateJournalMissing
         expr: sum by (namespace, job, operation) (increase(oncegate_journal_responses_total{marker="missing"}[15m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "The handler of {{ $labels.operation }} keeps no journal, so resuming has stopped"
+          summary: "The handler of {{ $labels.operation }} succeeded without its journal"
+
+      - alert: OncegateJournalRefused
+        expr: sum by (namespace, job, operation) (increase(oncegate_journal_responses_total{marker="refused"}[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica lacks the journal that {{ $labels.operation }} requires"
 
       - alert: OncegateStoredRequestsWaiting
         expr: max by (namespace, job, operation) (max_over_time(oncegate_stored_request_oldest_seconds[5m])) > 600

@@ -492,7 +492,22 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, operation: pay }
-            exp_annotations: { summary: "The handler of pay keeps no journal, so resuming has stopped" }
+            exp_annotations: { summary: "The handler of pay succeeded without its journal" }
+
+  # A wrong database is routine, and a refusal is not.
+  - interval: 1m
+    input_series:
+      - series: oncegate_journal_responses_total{job="j",operation="pay",marker="refused"}
+        values: 0x20 8x20
+      - series: oncegate_journal_responses_total{job="j",operation="pay",marker="wrong-database"}
+        values: 0+5x40
+    alert_rule_test:
+      - { alertname: OncegateJournalRefused, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateJournalRefused
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, operation: pay }
+            exp_annotations: { summary: "A replica lacks the journal that pay requires" }
 
   - interval: 1m
     input_series:
@@ -528,3 +543,73 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
             exp_annotations: { summary: The disk of a is filling up }
+
+  - interval: 15s
+    input_series:
+      - series: oncegate_unfinished_requests{actor="gateway",operation="pay",job="j"}
+        values: 50x160
+      - series: oncegate_unfinished_requests{actor="operator",operation="pay",job="j"}
+        values: 0x40 2x120
+    alert_rule_test:
+      - { alertname: OncegateOperatorNeeded, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateOperatorNeeded
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, operation: pay }
+            exp_annotations: { summary: 2 requests of pay wait for an operator }
+
+  - interval: 15s
+    input_series:
+      - series: oncegate_indeterminate_records{job="j"}
+        values: 50x160
+      - series: oncegate_unfinished_requests{actor="gateway",operation="pay",job="j"}
+        values: 50x40 48x120
+      - series: oncegate_unfinished_requests{actor="client",operation="pay",job="j"}
+        values: 0x40 2x120
+    alert_rule_test:
+      - { alertname: OncegateIndeterminateRecords, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateIndeterminateRecords
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j }
+            exp_annotations: { summary: 50 requests have an unknown outcome }
+
+  - interval: 15s
+    input_series:
+      - series: oncegate_unfinished_oldest_age_seconds{actor="gateway",operation="pay",job="j"}
+        values: 1100+15x160
+    alert_rule_test:
+      - { alertname: OncegateRequestUnfinished, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateRequestUnfinished
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, operation: pay }
+            exp_annotations: { summary: A request of pay has not finished in 30 minutes }
+
+  - interval: 15s
+    input_series:
+      - series: oncegate_operation_requests_total{outcome="executed",operation="pay",job="j"}
+        values: 0+100x40 4000x120
+      - series: oncegate_operation_problems_total{code="outcome-unknown",operation="pay",job="j"}
+        values: 0x160
+      - series: oncegate_journal_responses_total{marker="incomplete",operation="pay",job="j"}
+        values: 0+1x40 50+15x120
+    alert_rule_test:
+      - { alertname: OncegateApiFailing, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateApiFailing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, operation: pay }
+            exp_annotations: { summary: The API keeps failing for pay }
+
+  - interval: 15s
+    input_series:
+      - series: oncegate_gateway_upstream_refused_keys_total{job="j"}
+        values: 0x40 5+5x120
+    alert_rule_test:
+      - { alertname: OncegateKeysRefused, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateKeysRefused
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j }
+            exp_annotations: { summary: New keys are refused because the API keeps failing }
