@@ -214,10 +214,12 @@ impl<'a> Restoration<'a> {
 
     /// Restores the databases that have the journals of the requests which the backup lacks.
     async fn restore_databases(&self) -> Result<(), BackupError> {
-        // One that appeared later may have replaced the database in which such a request ran.
+        // One that appeared later may have replaced the database in which such a request ran. The
+        // very first one has replaced none.
         let known_until = self.backup.coverage().known_until();
         let mut databases = self.backup.manifest.databases.clone();
-        databases.retain(|_, seen_at| Some(*seen_at) <= known_until);
+        let first = databases.values().min().copied();
+        databases.retain(|_, seen_at| Some(*seen_at) <= known_until.max(first));
         if databases.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::Timestamp;
-use protocol::internal::journal::{Database, Replacement};
+use protocol::internal::journal::{Database, Replacement, origin_of};
 use serde::{Deserialize, Serialize};
 
 /// The most identities and acceptances. Replicas must agree on both. The oldest are dropped, after
@@ -85,14 +85,13 @@ impl Databases {
     }
 }
 
-/// Leaves out the databases that a failover has replaced. An identity begins with a random token,
-/// which every copy of its database shares.
+/// Leaves out the databases that a failover has replaced.
 fn latest_copies(seen: &SeenDatabases) -> BTreeSet<String> {
     let mut by_age = Vec::from_iter(seen.keys());
     by_age.sort_by_key(|id| seen[*id]);
     let mut latest = BTreeMap::new();
     for id in by_age {
-        latest.insert(id.split('-').next(), id.clone());
+        latest.insert(origin_of(id), id.clone());
     }
     latest.into_values().collect()
 }

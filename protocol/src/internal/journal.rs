@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::inferred::JournalEvidence;
 pub use self::progress::{Expectation, Miss, Progress};
-pub use self::required::{Database, PREFIX, Pin, Replacement, Sender, is_database_id};
+pub use self::required::{Database, PREFIX, Pin, Replacement, Sender, is_database_id, origin_of};
 use crate::internal::record::{Retention, Watermark};
 use crate::internal::steps::Steps;
 use crate::internal::stored::StoredRequest;

@@ -430,7 +430,9 @@ impl Generation {
 
     /// Gives later requests another journal key, because nobody will finish this one's journal.
     pub(crate) fn with_ended_journal(mut self) -> Self {
-        let Some(journal) = &self.journal else { return self };
+        let Some(journal) = self.journal.as_deref().or(self.released_journal()) else {
+            return self;
+        };
         // Such a journal belongs to a request of the lost cluster, whose retry must still find it.
         let is_foreign = journal.is_restored && journal.is_blocked_because("reused");
         if !is_foreign && !journal.has_run_nothing() {

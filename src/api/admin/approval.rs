@@ -51,6 +51,8 @@ pub(super) enum ApprovalAction {
     Decide = 4,
     /// Likewise.
     Resume = 5,
+    /// Accepts a database. No record shows this request.
+    Accept = 6,
 }
 
 /// The first operator's request.
@@ -158,7 +160,9 @@ impl<'a> Proposal<'a> {
         let Some(slot) = slot.filter(|it| releases(it.action) == releases(self.action)) else {
             return Err(conflict(match self.action {
                 ApprovalAction::Release => "only an indeterminate record can be resolved",
-                ApprovalAction::Decide | ApprovalAction::Resume => "pause the request first",
+                ApprovalAction::Decide | ApprovalAction::Resume | ApprovalAction::Accept => {
+                    "pause the request first"
+                }
                 ApprovalAction::Forget => "only a completed record can be forgotten",
                 ApprovalAction::Correct => "only a completed record can be corrected",
             }));
@@ -167,6 +171,36 @@ impl<'a> Proposal<'a> {
             let detail = "the record has changed: read it again for its current fence";
             return Err(Problem::new(Code::StaleFence, detail));
         }
+        self.review_in(api, call, target, slot).await
+    }
+
+    /// Like [`Self::review`], for an action on `target` and other records. `subject` describes it,
+    /// and the second operator's must be the same.
+    pub(super) async fn review_beside(
+        &self,
+        api: &Api,
+        call: &Call<'_>,
+        target: &Target<'_>,
+        subject: &str,
+    ) -> Result<Review, Problem> {
+        let subject = [target.name.as_bytes(), subject.as_bytes()].concat();
+        self.review_in(
+            api,
+            call,
+            target,
+            Slot::new(&target.scope, &subject, self.action, self.fence),
+        )
+        .await
+    }
+
+    async fn review_in(
+        &self,
+        api: &Api,
+        call: &Call<'_>,
+        target: &Target<'_>,
+        slot: Slot,
+    ) -> Result<Review, Problem> {
+        let backend = &api.backend;
         let StoredRequest { request, user, response } =
             match slot.load(backend, call.deadline).await? {
                 Some((_, stored)) => stored,
@@ -290,17 +324,21 @@ impl Slot {
         let Record::Live(generation) = record else { return None };
         let action = match standing(now, Some(record)) {
             RecordStatus::Indeterminate => ApprovalAction::Release,
+            RecordStatus::Released if generation.keeps_rejection() => ApprovalAction::Release,
             // Forgetting is safe to repeat.
             RecordStatus::Completed | RecordStatus::Forgotten => ApprovalAction::Forget,
             _ => return None,
         };
-        let fence = generation.fence.as_number();
-        let input = [&fence.to_be_bytes(), stored.as_bytes()].concat();
+        Some(Self::new(scope, stored.as_bytes(), action, generation.fence.as_number()))
+    }
+
+    fn new(scope: &Scope, subject: &[u8], action: ApprovalAction, fence: u64) -> Self {
+        let input = [&fence.to_be_bytes(), subject].concat();
         let digest = Sha256::new().chain_update([action as u8]).chain_update(input).finalize();
         let digest = Fingerprint { version: 0, digest: digest.into() };
         // No API can name a record in the shadow mode key space, and no operation is unnamed.
         let name = RecordName::keyless(scope, "", "", &digest).observed();
-        Some(Self { name, action, fence })
+        Self { name, action, fence }
     }
 
     fn describe(&self, entry: Entry, action: ApprovalAction) -> Entry {

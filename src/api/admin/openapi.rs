@@ -34,6 +34,7 @@
     super::safe_to_stop::safe_to_stop,
     super::stats::stats,
     super::steer::decide_step,
+    super::accept_database::accept_database,
     super::steer::pause,
     super::steer::resume,
     super::step_groups::step_groups,

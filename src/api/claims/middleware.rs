@@ -136,10 +136,16 @@ async fn decide(
     let relay = Relay::of(sent);
     let header = |journal: &_| wire::header(journal, embedded::stores_rejections(route, shape));
     let (grant, attempt_no, rest, headers, journal) = match decided.outcome {
-        // Dropping the pending claim gives its grant back.
-        Outcome::Granted { .. }
+        Outcome::Granted { grant, .. }
             if let Some(marker) = relay.mismatch(incoming.journal_database.as_deref()) =>
         {
+            // The gateway's next attempt follows at once, and must find the key free.
+            let release = Command::Release {
+                name: pending.name().clone(),
+                grant,
+                evidence: ReleaseEvidence::NotSent,
+            };
+            grant::submit(api, &store, release, call.deadline).await?;
             let problem = Problem::journal_required("the gateway has pinned another database");
             return respond(
                 api,

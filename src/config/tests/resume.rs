@@ -54,3 +54,33 @@ fn resume_for_needs_resume_and_a_retention_that_covers_it() {
     let terms = serde_json::to_string(&crate::config::terms::PublishedTerms::of(&policy, None));
     assert_eq!(terms.unwrap().matches("\"resume_for_ms\":3600000").count(), 1);
 }
+
+#[test]
+fn required_journal_is_recommended_only_where_it_can_hold() {
+    let required = format!("{RESUME}journal = 'required'\n");
+    let grpc = |lines| operation(lines).replace("/v1/x", "/shop.v1.Orders/Create");
+    for (text, notes) in [(operation(RESUME), 1), (operation(&required), 0), (grpc(RESUME), 0)] {
+        assert_eq!(policy(&text).unwrap().assumed_journals().count(), notes, "{text}");
+    }
+    assert_refused(&grpc(&required), "journal-grpc");
+    assert_refused(&operation("journal = 'required'"), "wrong-value");
+}
+
+#[test]
+fn resume_warns_of_a_route_with_many_actions() {
+    for (profile, warns) in [("graphql", true), ("json-rpc", true), ("stripe", false)] {
+        let text = operation(&format!("{RESUME}profile = '{profile}'"));
+        let (_, warnings) = Policy::parse(Path::new("p"), &text).unwrap();
+        assert_eq!(warnings.iter().any(|warning| warning.rule == "resume-shared-route"), warns);
+    }
+}
+
+#[test]
+fn cut_off_process_does_not_deny_the_execution_of_a_request_that_resumes() {
+    let policy = policy(&operation(RESUME)).unwrap();
+    for (path, executed) in [("/v1/x", "executed=unknown"), ("/other", "executed=no")] {
+        let problem = crate::problem::Problem::from(cluster::SubmitError::NoLeader);
+        let response = policy.matching(&Method::POST, path).settings.render_problem(problem);
+        assert!(response.headers()["idempotency-problem"].to_str().unwrap().contains(executed));
+    }
+}

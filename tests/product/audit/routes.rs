@@ -76,6 +76,8 @@ fn every_route_that_changes_something_is_audited() {
         covered.insert("records/lookup");
         // A decision needs a journal, so `resume::repairs` checks its entry.
         covered.insert("records/decide");
+        // Likewise `resume::required`.
+        covered.insert("records/accept-database");
         for (route, mut body, action, outcome) in calls(&release, &forget) {
             body["reason"] = json!(route);
             let response = ops.post(route, &body).await;

@@ -48,7 +48,7 @@ fn worker_resumes_with_the_same_journal_until_it_is_complete_or_blocked() {
             (fields["fence"], fields["token"]) = (grant["fence"].clone(), grant["token"].clone());
             let ended = call(&cluster, path, named(key), fields).await;
             let result = ended.get("state").unwrap_or(&ended["code"]).clone();
-            (grant["journal"].as_str().unwrap().to_owned(), result)
+            (identity(grant["journal"].as_str().unwrap()), result)
         };
         let error = [("content-type", "application/vnd.oncegate.error+json-seq")];
         let error = json!({ "response": { "status": 200, "headers": error } });
@@ -87,12 +87,12 @@ fn middleware_resumes_and_shows_the_marker_only_to_a_gateway() {
         let gateway = [(JOURNAL, "\"other\""), ("idempotency-grant", "other")];
         for (key, sent, expected) in [("a", &[][..], None), ("b", &gateway, Some("complete"))] {
             let mut grant = claim_http(&cluster, key, sent).await;
-            let journal = grant["journal"].as_str().unwrap().to_owned();
+            let journal = identity(grant["journal"].as_str().unwrap());
             for (fields, status) in [(json!({}), 502), (response(403, None), 504)] {
                 let ended = complete_http(&cluster, &grant, fields).await;
                 assert_eq!(ended["response"]["status"], status);
                 grant = claim_http(&cluster, key, sent).await;
-                assert_eq!(grant["journal"], journal);
+                assert_eq!(identity(grant["journal"].as_str().unwrap()), journal);
             }
             let ended = complete_http(&cluster, &grant, response(201, Some("complete"))).await;
             assert_eq!(marker(&ended), expected);

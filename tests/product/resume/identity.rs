@@ -16,6 +16,8 @@ fn blocked_request_keeps_its_journal_across_release_renaming_and_resharding() {
     run(async {
         let (cluster, upstream) = start("").await;
         let post = async |key| Order::new(key).deliver(cluster.gateway(0)).await;
+        // Its report is `{"steps":[]}`, so a release frees the key.
+        const BLOCKED: &str = "blocked; step=\"receipt\"; report=\"eyJzdGVwcyI6W119\"";
         script(&upstream, &[(500, BLOCKED), (403, ""), (403, ""), (201, "complete")]);
         for _ in 0..2 {
             let response = post("k").await;
@@ -31,7 +33,7 @@ fn blocked_request_keeps_its_journal_across_release_renaming_and_resharding() {
         let listed = cluster.cli(&format!("records list --api {}", cluster.api(0))).await.unwrap();
         assert!(listed.contains("blocked-step receipt"), "{listed}");
 
-        release(&cluster, "k", "--force --abandon").await;
+        release(&cluster, "k", "--force").await;
         let renamed = rules("isolate = 'credential'\nretention = '30d'");
         assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
         assert_eq!(post("k").await.code(), "outcome-unknown");

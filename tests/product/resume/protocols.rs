@@ -34,7 +34,7 @@ fn graphql_mutation_is_resent_until_its_journal_is_complete() {
 fn tool_call_is_resent_until_its_journal_is_complete() {
     let responses = &[
         ("incomplete", r#"{"jsonrpc":"2.0","id":1,"result":{"isError":true}}"#),
-        ("", r#"{"jsonrpc":"2.0","id":1,"error":{"code":-32603}}"#),
+        ("complete", r#"{"jsonrpc":"2.0","id":1,"error":{"code":-32603}}"#),
         ("complete", r#"{"jsonrpc":"2.0","id":1,"result":{}}"#),
     ];
     run(assert_resent("json-rpc", r#"{"id":1,"method":"tools/call"}"#, responses));

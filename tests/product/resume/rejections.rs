@@ -1,5 +1,6 @@
 //! A rejection that frees its key after steps have taken effect.
 
+use super::repairs::records;
 use super::*;
 
 const EFFECTS: &str = "complete; effects";
@@ -38,5 +39,53 @@ fn decline_and_explicit_release_start_a_new_journal() {
     run(async {
         let responses = &[(402, "complete"), (409, EFFECTS), (201, "complete")];
         assert_eq!(continued("store.409 = 'release'", responses, &[1; 3]).await, [false; 3]);
+    });
+}
+
+#[test]
+fn start_over_and_a_store_rule_free_a_revived_journal() {
+    run(async {
+        let responses = &[
+            (404, EFFECTS),
+            (404, "complete; start-over"),
+            (404, EFFECTS),
+            (409, EFFECTS),
+            (201, "complete"),
+        ];
+        assert_eq!(
+            continued("store.409 = 'release'", responses, &[1; 5]).await,
+            [false, true, false, true, false]
+        );
+    });
+}
+
+#[test]
+fn operator_finds_and_frees_a_rejection_that_refuses_a_changed_body() {
+    run(async {
+        let (cluster, upstream) = start("natural_key = ['/order']\njournal = 'required'").await;
+        super::required::library(&upstream, "a", &[(402, EFFECTS)]);
+        let post = async |body| Order::new("k").body(body).deliver(cluster.gateway(0)).await;
+        for _ in 0..2 {
+            assert_eq!(post(r#"{"order": 7}"#).await.status, 402);
+        }
+        assert!(!last_header(&upstream).contains("stores"));
+        let changed = r#"{"order": 7, "at": 2}"#;
+        assert_eq!(post(changed).await.code(), "key-reused");
+        assert!(
+            metrics(&cluster).await.contains("rejection_retries_total{operation=\"orders\"} 1")
+        );
+        assert!(cluster.log(0).contains("start_over()"));
+
+        let listed = crate::support::console::Admin("ops", cluster.api(0))
+            .get("records?keeps_journal=true")
+            .await;
+        let kept = &listed["records"][0];
+        assert_eq!(kept["keeps_journal"], true, "{listed}");
+        let target =
+            format!("--record={} --fence {}", kept["record"].as_str().unwrap(), kept["fence"]);
+        records(&cluster, &format!("resolve {target} --released --abandon --reason refunded"))
+            .await;
+        assert_eq!(post(changed).await.status, 402);
+        assert!(!last_header(&upstream).contains("released"));
     });
 }

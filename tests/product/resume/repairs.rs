@@ -18,7 +18,7 @@ const SHORT: &str = "lease = '3s'\nmax_execution = '3s'\nanswer_within = '3s'\n"
 const CHARGE_KEY: &str = "key-of-the-charge";
 
 /// An encrypting node, with the operators `ops` and `bob`.
-async fn start_at(upstream: std::net::SocketAddr, settings: &str) -> (Cluster, Admin) {
+pub(super) async fn start_at(upstream: std::net::SocketAddr, settings: &str) -> (Cluster, Admin) {
     let admins = [admin("bob", "operator"), admin("vic", "viewer"), admin("eve", "operator")];
     let policy = rules(&format!("{settings}\n{}tenants = ['b']\n", admins.concat()));
     let setup = Setup::single(policy + &super::policy(&["b"], ""), upstream);
@@ -31,19 +31,19 @@ async fn start_at(upstream: std::net::SocketAddr, settings: &str) -> (Cluster, A
     (cluster, ops)
 }
 
-fn with_report(marker: &str, report: &Value) -> String {
+pub(super) fn with_report(marker: &str, report: &Value) -> String {
     format!("{marker}; report=\"{}\"", URL_SAFE_NO_PAD.encode(report.to_string()))
 }
 
 /// The report of a request that has charged, and whose receipt is open.
-fn charged() -> Value {
+pub(super) fn charged() -> Value {
     json!({ "finished": 1, "step": "receipt", "error": "Timeout", "steps": [
         { "name": "charge", "kind": "call", "state": "finished", "key": CHARGE_KEY },
         { "name": "receipt", "kind": "call_once", "state": "open", "start": "5d1c" }] })
 }
 
 /// Makes a worker's attempt that ends with `marker`. Returns its header, or else the error code.
-async fn attempt(cluster: &Cluster, key: &str, marker: &str) -> String {
+pub(super) async fn attempt(cluster: &Cluster, key: &str, marker: &str) -> String {
     let named = json!({ "operation": "orders", "key": key });
     let claim = json!({ "attempt": fresh_key(), "payload": 1 });
     let grant = call(cluster, "", named.clone(), claim).await;
@@ -57,16 +57,16 @@ async fn attempt(cluster: &Cluster, key: &str, marker: &str) -> String {
     grant["journal"].as_str().unwrap().to_owned()
 }
 
-async fn shown(ops: Admin, key: &str) -> Value {
+pub(super) async fn shown(ops: Admin, key: &str) -> Value {
     ops.get(&format!("record?tenant=a&operation=orders&key={key}")).await
 }
 
-async fn records(cluster: &Cluster, command: &str) -> String {
+pub(super) async fn records(cluster: &Cluster, command: &str) -> String {
     cluster.cli(&format!("records {command} --api {}", cluster.api(0))).await.unwrap()
 }
 
 /// Runs a command that changes the record of `key`. `FENCE` stands for its fence.
-async fn change(cluster: &Cluster, key: &str, command: &str) -> String {
+pub(super) async fn change(cluster: &Cluster, key: &str, command: &str) -> String {
     let record = shown(Admin("ops", cluster.api(0)), key).await;
     let command = command.replace("FENCE", &record["fence"].to_string());
     let id = record["record"].as_str().unwrap();
@@ -231,7 +231,8 @@ fn decision_travels_until_a_handler_reports_on_it() {
         let public = record(&cluster, "k").await.to_string();
         assert!(!public.contains("5d1c") && !public.contains(CHARGE_KEY), "{public}");
 
-        let expected = "; provider=0; report; finished=1; decision=happened; step=\"receipt\"; \
+        let expected = "; provider=0; open=\"receipt\"; continued; stores; \
+            report; finished=1; decision=happened; step=\"receipt\"; \
             start=\"5d1c\"; result=\"eyJpZCI6N30\"; remembered=86400";
         for (marker, status) in [
             (BLOCKED.to_owned(), "library_too_old"),
@@ -243,7 +244,11 @@ fn decision_travels_until_a_handler_reports_on_it() {
             assert_eq!(shown(ops, "k").await["progress"]["decision"]["status"], status);
             change(&cluster, "k", "resume").await;
         }
-        assert!(attempt(&cluster, "k", "complete").await.ends_with("=86400; report; finished=1"));
+        assert!(
+            attempt(&cluster, "k", "complete")
+                .await
+                .ends_with("=86400; open=\"receipt\"; continued; stores; report; finished=1")
+        );
     });
 }
 

@@ -138,7 +138,9 @@ impl Order {
             if !(response.status == 503 || is_own_claim) || begin.elapsed() > timeout {
                 return response;
             }
-            let may_have_run = is_own_claim || response.code() == "config-mismatch";
+            let may_have_run = is_own_claim
+                || response.code() == "config-mismatch"
+                || response.text().contains("may still be finished");
             assert!(may_have_run || response.json()["executed"] == "no", "{response:?}");
             is_retry = true;
             tokio::time::sleep(Duration::from_millis(50)).await;

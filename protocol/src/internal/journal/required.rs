@@ -91,6 +91,11 @@ pub fn is_database_id(id: &str) -> bool {
     is_plain && (1..=DATABASE_BYTES_MAX).contains(&id.len())
 }
 
+/// The random token with which an identity begins. Every copy of its database shares it.
+pub fn origin_of(id: &str) -> &str {
+    id.split('-').next().unwrap_or(id)
+}
+
 /// Classifies the response to an attempt that carried `pin`. `value` is its marker, or empty.
 pub(super) fn read(expected: &Expectation, pin: &str, status: u16, value: &str) -> Progress {
     let named = parameter(value, "database");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::internal::decide::{Context, Next};
 use crate::internal::execution::Disposition;
-use crate::internal::journal::JournalClaim;
+use crate::internal::journal::{Expectation, JournalClaim};
 use crate::internal::record::{OnUnknown, Retention};
 use crate::internal::stored::StoredRequest;
 use crate::internal::{CommandOutput, Record, RecordPolicy, decide};
@@ -60,7 +60,8 @@ fn run(has_journal: Option<bool>, clients: &[(u64, u64)], api: impl Fn(u64, u64)
 }
 
 fn response(status: u16, disposition: Disposition, retry_after: u64) -> Input {
-    let progress = Progress::of(status, (status == 201).then_some(Marker::Complete), true);
+    let expected = Expectation { is_continued: true, ..Expectation::default() };
+    let progress = expected.read(status, (status == 201).then_some("complete"));
     let response = Upstream::Answered { status, disposition };
     Input::Response { response, progress, retry_after: Millis::from_secs(retry_after) }
 }
@@ -176,6 +177,16 @@ impl World {
         if let Command::Unknown { cause, .. } = &mut command {
             *cause = resender.cause();
         }
+        if let Command::Unknown { name, grant, .. } = &command
+            && let Some(Progress::Missed(miss)) = resender.progress()
+        {
+            command = Command::Miss {
+                name: name.clone(),
+                grant: *grant,
+                miss: miss.clone(),
+                steps: None,
+            };
+        }
         let context =
             Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
         let decision = decide(&context, self.records.get(key), &command);
@@ -221,7 +232,7 @@ fn only_a_response_with_a_complete_marker_is_early() {
 fn failing_operation_gets_under_five_times_its_load_and_then_drains() {
     // Eight keys a second, whose clients retry twice.
     let tries = |key| [0, 500, 1500].map(|after| (key, key * 125 + after));
-    let api = |_, now| if now < MINUTE { Api::Fails(500, 0) } else { Api::SucceedsAfter(100) };
+    let api = |_, now| if now < MINUTE { Api::Fails(503, 0) } else { Api::SucceedsAfter(100) };
     let world = run(Some(true), &Vec::from_iter((0..480).flat_map(tries)), api);
     assert!(world.sends.iter().filter(|it| it.1 < MINUTE).count() < 5 * 480);
     assert!((80..480).all(|key| world.is_completed(key)));
@@ -308,4 +319,15 @@ fn stored_request_leaves_the_gateway_with_its_client() {
     assert_eq!(world.answers, [(1, 30_000, ClientResponse::OutcomePending)]);
     assert_eq!(world.requests[0].1.stage, Stage::Finished);
     assert!(world.records[&1].awaits_attempt());
+}
+
+#[test]
+fn unmarked_500_is_resent_after_each_marker_until_the_third() {
+    let api = |key, _| if key == 0 { Api::Fails(500, 0) } else { Api::SucceedsAfter(1) };
+    for (markers, sends) in [(0, 1), (1, 2), (9, 3)] {
+        let clients = Vec::from_iter((0..=markers).map(|key| (key, key * 5000)));
+        let world = run(Some(true), &clients, api);
+        assert_eq!(world.sends_of(0).len(), sends);
+        assert!(matches!(world.answers[0], (0, ..3000, ClientResponse::OutcomeUnknown(_))));
+    }
 }

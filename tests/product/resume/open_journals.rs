@@ -1,0 +1,135 @@
+//! Only `complete` or an operator ends an open journal, even if the policy does not require one.
+
+use serde_json::json;
+
+use super::claims::{ANONYMOUS, call, claim_http, complete_http, response};
+use super::repairs::{attempt, change, charged, records, with_report};
+use super::stored::{STORED, failing, found};
+use super::*;
+
+#[test]
+fn early_success_is_not_stored_after_an_error_or_a_crash() {
+    run(async {
+        let (cluster, upstream) = start("").await;
+        for (key, responses) in
+            [("error", &[(500, "incomplete"), (200, "")]), ("crash", &[(502, ""), (200, "")])]
+        {
+            script(&upstream, responses);
+            assert_eq!(
+                Order::new(key).post(cluster.gateway(0)).await.code(),
+                "outcome-indeterminate"
+            );
+            assert_eq!(found(&cluster, key).await["next"]["reason"], "unmarked");
+
+            script(&upstream, &[(201, "complete")]);
+            Order::new(&crate::support::fresh_key()).post(cluster.gateway(0)).await;
+            change(&cluster, key, "resume --force").await;
+            assert_eq!(Order::new(key).post(cluster.gateway(0)).await.status, 201);
+            assert!(last_header(&upstream).contains("; continued"));
+        }
+    });
+}
+
+#[test]
+fn early_success_of_a_worker_or_middleware_is_not_stored() {
+    run(async {
+        let (cluster, _) = start(ANONYMOUS).await;
+        attempt(&cluster, "job", "incomplete").await;
+        let named = json!({ "operation": "orders", "key": "job" });
+        let grant =
+            call(&cluster, "", named.clone(), json!({ "attempt": "2", "payload": 1 })).await;
+        let success = json!({ "fence": grant["fence"], "token": grant["token"], "json": 1 });
+        assert_eq!(
+            call(&cluster, "/complete", named, success).await["code"],
+            "outcome-indeterminate"
+        );
+        assert_eq!(record(&cluster, "job").await["state"], "indeterminate");
+
+        for (answer, status) in
+            [(response(500, Some("incomplete")), 504), (response(200, None), 409)]
+        {
+            let grant = claim_http(&cluster, "request", &[]).await;
+            assert_eq!(complete_http(&cluster, &grant, answer).await["response"]["status"], status);
+        }
+    });
+}
+
+#[test]
+fn journal_that_an_operator_has_ended_is_never_continued() {
+    run(async {
+        let (cluster, _) = start("").await;
+        let abandoned = attempt(&cluster, "k", BLOCKED).await;
+        change(&cluster, "k", "resolve --fence FENCE --released --abandon --force").await;
+        cluster.cli(&format!("cluster reshard --shards 3 --api {}", cluster.api(0))).await.unwrap();
+        let completed = attempt(&cluster, "k", BLOCKED).await;
+
+        std::fs::write(cluster.folder.path().join("done.json"), r#"{"status": 201}"#).unwrap();
+        change(&cluster, "k", "resolve --fence FENCE --completed done.json").await;
+        change(&cluster, "k", "forget --fence FENCE").await;
+        until("the key is free", async || {
+            attempt(&cluster, "k", "incomplete").await.contains("since")
+        })
+        .await;
+        let new = attempt(&cluster, "k", "complete").await;
+
+        let keys = [&abandoned, &completed, &new].map(|header| key_and_since(header).0);
+        assert_eq!(std::collections::BTreeSet::from(keys).len(), 3, "{keys:?}");
+    });
+}
+
+#[test]
+fn journal_that_lacks_an_open_step_stays_behind_until_it_is_accepted() {
+    run(async {
+        let (cluster, _) = start("").await;
+        let mut report = charged();
+        report["began"] = 77.into();
+        attempt(&cluster, "k", &with_report("incomplete", &report)).await;
+        let behind = json!({ "reason": "behind", "finished": 1, "began": 78, "steps": [report["steps"][0]] });
+        for _ in 0..2 {
+            change(&cluster, "k", "resume").await;
+            let header = attempt(&cluster, "k", &with_report("blocked", &behind)).await;
+            assert!(header.contains("; began=77; open=\"receipt\""), "{header}");
+        }
+
+        records(&cluster, "accept-database --operation orders --reason restored").await;
+        let header = attempt(&cluster, "k", "complete").await;
+        assert!(header.ends_with("; began=77; continued; lost; stores; report"), "{header}");
+    });
+}
+
+#[test]
+fn unmarked_error_is_resent_only_after_a_marker_and_at_most_twice() {
+    run(async {
+        let (cluster, upstream) = failing(STORED).await;
+        upstream.on("/orders", |_, attempt| {
+            let response = match (attempt.key.parse::<u16>(), attempt.attempt) {
+                (Ok(_), 1) => Response::builder().status(502),
+                (Ok(status), _) => Response::builder().status(status),
+                (Err(_), _) => Response::builder().status(201).header(JOURNAL, "complete"),
+            };
+            response.body(whole("")).unwrap()
+        });
+        let gateway = cluster.gateway(0);
+        let show_marker =
+            async || Order::new(&format!("k{}", crate::support::fresh_key())).post(gateway).await;
+        show_marker().await;
+        let obstacle = async |key| {
+            found(&cluster, key).await["progress"]["stored_request"]["obstacle"].clone()
+        };
+        for key in ["303", "500"] {
+            assert!(Order::new(key).post(gateway).await.json().get("resume_for_ms").is_none());
+            until("it waits for a marker", async || obstacle(key).await == "no_journal").await;
+            assert_eq!(upstream.executions(key), 2);
+        }
+        for key in ["303", "500"] {
+            until("markers no longer help", async || {
+                show_marker().await;
+                upstream.executions(key) >= 4 && obstacle(key).await == "no_journal"
+            })
+            .await;
+            show_marker().await;
+            assert_eq!(found(&cluster, key).await["next"]["actor"], "operator");
+            assert_eq!(upstream.executions(key), 4);
+        }
+    });
+}
