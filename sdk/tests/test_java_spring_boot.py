@@ -232,10 +232,13 @@ def test_a_basket_that_changes_after_the_charge_blocks(shop, order, change, reas
         ("entity", "the entity shop.Purchase"),
         ("response", "ResponseEntity, which Jackson cannot decode"),
         ("lower-isolation", "stricter isolation"),
+        ("lower-template", "stricter isolation"),
         ("separate-write", "REQUIRES_NEW"),
         ("unsaved", "changed outside a step"),
         ("taken-seat", "duplicate key"),
         ("pooled", "pass the Attempt"),
+        ("older-thread", "pass the Attempt"),
+        ("older-thread-step", "pass the Attempt"),
     ],
 )
 def test_a_mistake_is_refused_before_any_effect(order, trial, advice):
@@ -252,6 +255,9 @@ def test_a_mistake_is_refused_before_any_effect(order, trial, advice):
         ("unavailable", 500, "incomplete", "", 0),
         ("isolation", 200, "complete", "serializable", 0),
         ("annotated-isolation", 200, "complete", "serializable", 0),
+        ("template", 200, "complete", "serializable", 0),
+        ("scheduled", 200, "complete", "serializable", 0),
+        ("still-recorded", 200, "complete", "true", 0),
         ("separate-read", 200, "complete", "", 0),
         ("separate-call", 200, "complete", "", 1),
         ("duplicate", 200, "complete", "refunded", 0),

@@ -28,6 +28,10 @@ class Services {
 
   @Transactional(isolation = Isolation.SERIALIZABLE)
   public String redeem() {
+    return isolation();
+  }
+
+  public String isolation() {
     return jdbc.queryForObject("SHOW transaction_isolation", String.class);
   }
 

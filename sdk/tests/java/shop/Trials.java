@@ -1,15 +1,19 @@
 package shop;
 
+import jakarta.annotation.PreDestroy;
 import java.sql.Connection;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
 import oncegate.Attempt;
 import oncegate.Journal;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.http.ResponseEntity;
 import org.springframework.security.access.prepost.PostAuthorize;
 import org.springframework.security.access.prepost.PreAuthorize;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.ClassUtils;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.PostMapping;
@@ -23,13 +27,23 @@ class Trials {
   private final Journal journal;
   private final Services services;
   private final Baskets baskets;
+  private final TransactionTemplate serializable;
+  private final ScheduledThreadPoolExecutor pool = new ScheduledThreadPoolExecutor(1);
 
   record Page(List<Purchase> purchases) {}
 
-  Trials(Journal journal, Services services, Baskets baskets) {
+  Trials(Journal journal, Services services, Baskets baskets, PlatformTransactionManager manager) {
     this.journal = journal;
     this.services = services;
     this.baskets = baskets;
+    serializable = new TransactionTemplate(manager);
+    serializable.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);
+    pool.prestartAllCoreThreads(); // Its thread inherits nothing from a request.
+  }
+
+  @PreDestroy
+  void stop() {
+    pool.shutdown();
   }
 
   @PostMapping("/trials/{name}")
@@ -46,6 +60,9 @@ class Trials {
       case "isolation" ->
           save(attempt.isolation(Connection.TRANSACTION_SERIALIZABLE), services::redeem);
       case "annotated-isolation" -> services.redeemAsStep();
+      case "lower-template" -> save(attempt, this::redeemInTemplate);
+      case "template" ->
+          save(attempt.isolation(Connection.TRANSACTION_SERIALIZABLE), this::redeemInTemplate);
       case "separate-write" -> save(attempt, () -> services.audit(id));
       case "separate-read" -> save(attempt, services::count);
       case "separate-call" -> save(attempt.withCalls(),
@@ -61,6 +78,10 @@ class Trials {
       case "duplicate" -> book(attempt, id);
       case "taken-seat" -> services.bookAndCharge(id);
       case "pooled" -> CompletableFuture.supplyAsync(() -> charge(Attempt.current())).join();
+      case "older-thread" -> pool.submit(() -> charge(Attempt.current())).get();
+      case "older-thread-step" -> pool.submit(services::redeemAsStep).get();
+      case "scheduled" -> pool.submit(() -> Attempt.unrecorded(services::redeemAsStep)).get();
+      case "still-recorded" -> Attempt.unrecorded(() -> Attempt.current() == attempt);
       case "denied" -> charge(attempt) + services.forbidden();
       case "three-steps" -> charge(attempt) + attempt.callOnce("mail", int.class, () -> 0)
           + save(attempt, () -> 0);
@@ -112,6 +133,10 @@ class Trials {
   @PostMapping("/{tenant}/payments")
   public long ofTenant(@RequestParam String id) {
     return services.audit(id);
+  }
+
+  private String redeemInTemplate() {
+    return serializable.execute(status -> services.isolation());
   }
 
   private Object book(Attempt attempt, String id) throws Exception {

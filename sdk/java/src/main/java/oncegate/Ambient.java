@@ -17,7 +17,15 @@ final class Ambient {
     }
   };
 
+  /** This is never reset, because a task that a request has queued can run after its response. */
+  private static volatile boolean servesJournals;
+
   private Ambient() {}
+
+  /** From now on, a thread that names no request may be working for one that has a journal. */
+  static void noteJournal() {
+    servesJournals = true;
+  }
 
   /** Returns the action that undoes the binding, on the same thread. */
   static Runnable bind(AttemptSlot slot) {
@@ -26,8 +34,23 @@ final class Ambient {
     return () -> CURRENT.set(previous);
   }
 
-  /** Returns nothing outside requests and jobs. It throws if steps would go unrecorded in one. */
+  /** Declares that the thread serves no request, unless it is known to serve one. */
+  static Runnable bindUnrecorded() {
+    return bind(knownSlot().orElseGet(() -> new AttemptSlot(null)));
+  }
+
+  /** Returns nothing outside requests and jobs. It throws if steps could go unrecorded in one. */
   static Optional<AttemptSlot> slot() {
+    Optional<AttemptSlot> known = knownSlot();
+    if (known.isEmpty() && mayServeRequest()) {
+      throw new JournalException("this thread cannot reach its request's attempt; run steps behind"
+          + " a JournalFilter, and pass the Attempt to other threads. If it serves no request, use"
+          + " Attempt.unrecorded");
+    }
+    return known;
+  }
+
+  private static Optional<AttemptSlot> knownSlot() {
     AttemptSlot bound = CURRENT.get();
     if (bound != null && bound != OUT_OF_REACH) {
       return Optional.of(bound);
@@ -35,10 +58,12 @@ final class Ambient {
     if (Spring.requestAttribute(AttemptSlot.ATTRIBUTE) instanceof AttemptSlot ofRequest) {
       return Optional.of(ofRequest);
     }
-    if (bound == OUT_OF_REACH || ForkJoinTask.getPool() == ForkJoinPool.commonPool()) {
-      throw new JournalException("this thread cannot reach its request's attempt; run steps behind"
-          + " a JournalFilter, and pass the Attempt to other threads");
-    }
     return Optional.empty();
+  }
+
+  private static boolean mayServeRequest() {
+    return servesJournals
+        || CURRENT.get() == OUT_OF_REACH
+        || ForkJoinTask.getPool() == ForkJoinPool.commonPool();
   }
 }

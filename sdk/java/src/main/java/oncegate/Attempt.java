@@ -40,11 +40,26 @@ public final class Attempt {
    * Returns the attempt of the request, job or step that this thread is running. Anywhere else, it
    * returns one whose calls run unrecorded. Pass the attempt itself to other threads.
    *
-   * @throws JournalException if the request has a journal, but its attempt has not begun
+   * @throws JournalException if the request has a journal, but its attempt has not begun, or if
+   *     the thread may be working for such a request; see {@link #unrecorded}
    */
   public static Attempt current() {
     return Ambient.slot().flatMap(AttemptSlot::current)
         .orElseGet(() -> new Attempt(Journal.withoutDatabase(), null));
+  }
+
+  /**
+   * Runs code that serves no request, such as a scheduled task, with steps that record nothing.
+   * Once a process has received a journal, {@link #current} needs this declaration outside requests
+   * and jobs. Inside one, it changes nothing.
+   */
+  public static <T, E extends Exception> T unrecorded(Action<T, E> task) throws E {
+    Runnable unbind = Ambient.bindUnrecorded();
+    try {
+      return task.run();
+    } finally {
+      unbind.run();
+    }
   }
 
   /**
@@ -207,7 +222,7 @@ public final class Attempt {
     T run(A argument) throws E;
   }
 
-  /** The work of a keyless call. */
+  /** Work that takes no argument, such as that of a keyless call. */
   @FunctionalInterface
   public interface Action<T, E extends Exception> {
     T run() throws E;

@@ -14,6 +14,9 @@ final class AttemptSlot {
   /** The header is null if the request has no journal. */
   AttemptSlot(String header) {
     this.header = header;
+    if (header != null) {
+      Ambient.noteJournal();
+    }
   }
 
   /** Returns the slot that the work of the attempt's steps sees. */

@@ -115,7 +115,7 @@ public final class Journal {
 
   /**
    * Begins the attempt of the request or job that this thread is running, or returns it if it has
-   * begun. Call it after authentication. Outside requests and jobs, the steps run unrecorded.
+   * begun. Call it after authentication. Elsewhere, it follows {@link Attempt#current}.
    */
   public Attempt begin() {
     return Ambient.slot().map(slot -> slot.obtain(this)).orElseGet(() -> new Attempt(this, null));

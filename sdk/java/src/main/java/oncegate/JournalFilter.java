@@ -56,6 +56,8 @@ public final class JournalFilter implements Filter {
       filter((HttpServletRequest) request, (HttpServletResponse) response, chain);
     } else if (type == DispatcherType.ASYNC && state.marking() != null) {
       state.marking().dispatch(bound(state.slot(), chain), request, response);
+    } else if (type == DispatcherType.ASYNC) {
+      bound(state.slot(), chain).doFilter(request, response);
     } else {
       chain.doFilter(request, response);
     }

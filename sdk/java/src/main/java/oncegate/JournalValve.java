@@ -70,6 +70,7 @@ public final class JournalValve extends ValveBase {
     Runnable unmark =
         () -> response.getCoyoteResponse().getMimeHeaders().removeHeader(JournalHeader.NAME);
     request.setAttribute(JournalFilter.ADMISSION, unmark);
+    Ambient.noteJournal();
     Runnable unbind = Ambient.bind(Ambient.OUT_OF_REACH);
     try {
       getNext().invoke(request, response);

@@ -53,6 +53,7 @@ final class Progress {
     if (header == null) {
       return;
     }
+    Ambient.noteJournal();
     try {
       request = JournalHeader.parse(header);
       report.requested(request);

@@ -48,7 +48,7 @@ class VectorsTest {
     Map<String, String> kept = Map.copyOf(error.details);
     read("redaction").get("dropped").forEach(name -> error.details.put(name.asText(), "value"));
 
-    Attempt attempt = Attempt.current().finalOn(Refused.class);
+    Attempt attempt = Attempt.unrecorded(Attempt::current).finalOn(Refused.class);
     var copy = assertThrows(Refused.class, () -> attempt.callOnce("charge", int.class, () -> {
       throw error;
     }));

@@ -28,6 +28,11 @@ public final class OncegateAutoConfiguration {
   }
 
   @Bean
+  static ManagerSupervisor oncegateManagerSupervisor(ConfigurableListableBeanFactory beans) {
+    return new ManagerSupervisor(beans);
+  }
+
+  @Bean
   SpringTransactions oncegateTransactions(PlatformTransactionManager manager, DataSource source) {
     return new SpringTransactions(manager, source);
   }

@@ -2,6 +2,7 @@ package oncegate.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
@@ -25,6 +26,10 @@ final class SpringTransactions implements TransactionAdapter {
   private final ThreadLocal<Boolean> isReading = ThreadLocal.withInitial(() -> false);
 
   SpringTransactions(PlatformTransactionManager manager, DataSource source) {
+    if (!ManagerSupervisor.covers(manager)) {
+      throw new IllegalStateException("oncegate's starter needs a primary transaction manager of"
+          + " JDBC, JPA or Hibernate, but found " + manager.getClass().getName());
+    }
     this.manager = manager;
     this.source = source;
   }
@@ -41,12 +46,6 @@ final class SpringTransactions implements TransactionAdapter {
           TransactionDefinition.PROPAGATION_NEVER -> false;
       default -> true;
     };
-  }
-
-  /** Returns whether {@link #supervise} has anything to do for a method with these settings. */
-  static boolean needsSupervision(TransactionDefinition settings) {
-    return !joins(settings)
-        || settings.getIsolationLevel() != TransactionDefinition.ISOLATION_DEFAULT;
   }
 
   PlatformTransactionManager manager() {
@@ -82,15 +81,14 @@ final class SpringTransactions implements TransactionAdapter {
     }
   }
 
-  /** Runs a transactional method, unless the step around it would break its settings. */
+  /** Gets a transaction inside a step, unless the step would break its settings. */
   Object supervise(MethodInvocation call, TransactionDefinition settings) throws Throwable {
-    if (!isInStep()) {
-      return call.proceed();
-    }
     if (joins(settings)) {
-      if (settings.getIsolationLevel() > currentIsolation()) {
-        throw new IllegalTransactionStateException(call.getMethod() + " needs a stricter isolation"
-            + " level than its step has; declare it on the @JournalStep or with Attempt.isolation");
+      int level = settings.getIsolationLevel();
+      if (level != TransactionDefinition.ISOLATION_DEFAULT && level > currentIsolation()) {
+        String subject = Objects.requireNonNullElse(settings.getName(), "a transaction");
+        throw new IllegalTransactionStateException(subject + " needs a stricter isolation level"
+            + " than its step has; declare it on the @JournalStep or with Attempt.isolation");
       }
       return call.proceed();
     }

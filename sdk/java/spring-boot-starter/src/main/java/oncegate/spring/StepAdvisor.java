@@ -30,7 +30,7 @@ import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 import org.springframework.util.function.SingletonSupplier;
 
-/** Runs annotated methods as steps, and supervises the transactional methods that steps call. */
+/** Runs annotated methods as steps. */
 @SuppressWarnings("serial")
 final class StepAdvisor extends StaticMethodMatcherPointcutAdvisor
     implements SmartInitializingSingleton {
@@ -52,8 +52,7 @@ final class StepAdvisor extends StaticMethodMatcherPointcutAdvisor
 
   @Override
   public boolean matches(Method method, Class<?> type) {
-    return annotation(method, type) != null
-        || SpringTransactions.needsSupervision(settings(method, type));
+    return annotation(method, type) != null;
   }
 
   @Override
@@ -93,14 +92,14 @@ final class StepAdvisor extends StaticMethodMatcherPointcutAdvisor
   }
 
   private Object invoke(MethodInvocation call) throws Throwable {
+    // Like a transaction, a step joins the one around it.
+    if (SpringTransactions.isInStep()) {
+      return call.proceed();
+    }
+
     Class<?> type = AopUtils.getTargetClass(call.getThis());
     JournalStep step = annotation(call.getMethod(), type);
     TransactionDefinition settings = settings(call.getMethod(), type);
-    // Like a transaction, a step joins the one around it.
-    if (step == null || SpringTransactions.isInStep()) {
-      return transactions.get().supervise(call, settings);
-    }
-
     TypeReference<Object> result = new TypeReference<>() {
       @Override
       public Type getType() {
