@@ -15,7 +15,7 @@ const stripe = new Stripe(setting("STRIPE_API_KEY"), {
   protocol: provider.protocol === "http:" ? "http" : "https",
   host: provider.hostname,
   port: provider.port,
-  timeout: 10_000,
+  timeout: 1000 * Number(process.env.PROVIDER_TIMEOUT ?? 10),
   telemetry: false,
 });
 const { StripeCardError, StripeInvalidRequestError } = Stripe.errors;

@@ -26,7 +26,7 @@ stripe.enable_telemetry = False
 provider = stripe.StripeClient(
     os.environ["STRIPE_API_KEY"],
     base_addresses={"api": os.environ["PROVIDER_URL"]},
-    http_client=stripe.HTTPXClient(timeout=10),
+    http_client=stripe.HTTPXClient(timeout=float(os.environ.get("PROVIDER_TIMEOUT", 10))),
 )
 intents = provider.v1.payment_intents
 refunds = provider.v1.refunds

@@ -1,5 +1,6 @@
 """Stands in for Stripe's payment intents and refunds, with their idempotency keys."""
 
+import argparse
 import json
 import threading
 from collections import Counter
@@ -20,8 +21,8 @@ class Provider(ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.charges, self.refunds = Counter[str](), Counter[str]()
         self.after_charge: dict[str, Callable[[str], object]] = {}
@@ -138,7 +139,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         if self.path.startswith("/v1/payment_intents/"):
             self._send(*self.server.retrieve(self.path.rpartition("/")[2]))
-        else:  # `oncegate verify` counts the charges.
+        elif self.path == "/refunds":  # `oncegate verify` counts the refunds and the charges.
+            self._send(200, self.server.refunds.total())
+        else:
             self._send(200, self.server.charges.total())
 
     def do_POST(self) -> None:
@@ -166,3 +169,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_header("request-id", "req_local")
         self.end_headers()
         self.wfile.write(body)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("port", type=int, help="the loopback port on which to listen")
+    with Provider(parser.parse_args().port), suppress(KeyboardInterrupt):
+        threading.Event().wait()

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import runpy
 import socket
 import subprocess
@@ -14,7 +15,7 @@ from typing import Any
 
 import pytest
 from databases import Servers
-from harness import APP, HERE
+from harness import APP, EXHAUSTIVE, HERE, free_ports
 
 EXAMPLE = HERE.parent.parent / "examples/payments"
 POLICY = """
@@ -128,6 +129,33 @@ def test_the_example_passes(client: str, databases: Servers, tmp_path: Path) -> 
         body = '{"reference":"{id}","cents":1200,"card":"pm_card_visa"}'
         try:
             with serving(command, "/payments?reference=", tmp_path / "log", **env) as url:
-                assert_ran_once(verify(EXAMPLE / "policy.toml", url, "/payments", body, *counts))
+                scenarios = verify(EXAMPLE / "policy.toml", url, "/payments", body, *counts)
         finally:
             provider.shutdown()
+    # The examples leave authentication to the gateway.
+    assert scenarios.pop("request without credentials")["verdict"] == "not checked"
+    assert scenarios.pop("prefix without the library")["verdict"] == "refused"
+    assert_ran_once(scenarios)
+
+
+@pytest.mark.skipif(not EXHAUSTIVE, reason="needs EXHAUSTIVE=1")
+@pytest.mark.parametrize("folder", ["payments", "express"], ids=["python", "typescript"])
+def test_the_readme_command_passes(folder: str, databases: Servers, tmp_path: Path) -> None:
+    section = (EXAMPLE.parent / folder / "README.md").read_text().partition("## Verify it")[2]
+    script = section.split("```")[1].removeprefix("sh")
+    ports = {port: str(next(free_ports())) for port in ("3000", "9000", "12111")}
+    script = re.sub("|".join(ports), lambda port: ports[port[0]], script)
+
+    # This is the checkout as `run.sh` leaves it.
+    (tmp_path / "examples").symlink_to(EXAMPLE.parent)
+    (tmp_path / "oncegate").symlink_to(os.environ["ONCEGATE_BINARY"])
+    (tmp_path / ".oncegate").mkdir()
+    (tmp_path / ".oncegate/payments").symlink_to(sys.prefix)
+    (tmp_path / ".oncegate/express").symlink_to(APP)
+
+    env = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "no_proxy": "127.0.0.1"}
+    env["DATABASE_URL"] = databases.create("postgresql")
+    output = subprocess.check_output(["bash", "-c", script], cwd=tmp_path, env=env, text=True)
+    (tmp_path / "report").write_text(output)
+    assert "\nNo failure" in output
+    assert "ok   kill after POST /v1/payment_intents ran once" in output

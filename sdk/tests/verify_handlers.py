@@ -20,6 +20,7 @@ from wsgiref.simple_server import make_server
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 DATABASE = os.environ["DATABASE_URL"]
+SQLITE_FILE = DATABASE.removeprefix("sqlite:///")
 SECRET = "sk_test_4eC39HqLyjWD"
 Response = tuple[int, dict[str, Any]]
 DECLINE: Response = 402, {"error": "declined"}
@@ -38,16 +39,16 @@ def connect() -> Any:
         import psycopg
 
         return psycopg.connect(DATABASE)
-    db = sqlite3.connect(DATABASE.removeprefix("sqlite:///"), timeout=60)
+    db = sqlite3.connect(SQLITE_FILE, timeout=60)
     db.execute("PRAGMA synchronous = OFF")
     return db
 
 
 @cache
-def journal(source: Callable[[], Any] = connect) -> Any:
+def journal() -> Any:
     from oncegate.journal import Journal
 
-    created = Journal(source)
+    created = Journal(connect)
     created.create_tables()
     return created
 
@@ -268,14 +269,16 @@ def lock_in_finally(order: Order) -> Response:
 
 
 def after_commit(order: Order) -> Response:
-    from sqlalchemy import create_engine, event
-    from sqlalchemy.orm import sessionmaker
+    from django.conf import settings
+    from django.db import connection, transaction
+    from oncegate.journal import Journal
 
-    def save_later(session: Any) -> None:
-        event.listen(session, "after_commit", lambda _: order.save(), once=True)
-
-    attempt = journal(sessionmaker(create_engine(DATABASE))).begin(order.environ)
-    return order.pay(attempt, save=save_later)
+    if not settings.configured:
+        default = {"ENGINE": "django.db.backends.sqlite3", "NAME": SQLITE_FILE}
+        settings.configure(DATABASES={"default": default})
+        Journal(connection).create_tables()
+    attempt = Journal(connection).begin(order.environ)
+    return order.pay(attempt, save=lambda _: transaction.on_commit(order.save))
 
 
 def after_response(order: Order) -> Response:
