@@ -46,6 +46,7 @@ func TestCauseOfACancellationIsNeitherFinalNorUnsent(t *testing.T) {
 }
 
 func TestCurrentAttemptRunsUnrecordedOnlyWithoutAJournal(t *testing.T) {
+	servesJournals.Store(false)
 	kindIn := func(ctx context.Context) Kind {
 		_, err := Call(ctx, CurrentAttempt(ctx), "charge", echoKey)
 		return details(err).Kind
@@ -59,6 +60,29 @@ func TestCurrentAttemptRunsUnrecordedOnlyWithoutAJournal(t *testing.T) {
 	request.Header.Set(journalHeader, "present")
 	handler.ServeHTTP(httptest.NewRecorder(), request)
 	expect(t, kinds, []Kind{"", "", "", ErrJournal, ErrJournal})
+}
+
+func TestGoroutineWithoutItsRequestsContextRunsNoStep(t *testing.T) {
+	servesJournals.Store(false)
+	kindIn := func(ctx context.Context) Kind {
+		ended := make(chan error)
+		go func() {
+			_, err := Call(ctx, CurrentAttempt(ctx), "charge", echoKey)
+			ended <- err
+		}()
+		return details(<-ended).Kind
+	}
+	handler := new(Journal).Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		expect(t, kindIn(background), ErrJournal)
+		expect(t, kindIn(Unrecorded(r.Context())), ErrJournal)
+	}))
+	request := httptest.NewRequest(http.MethodPost, "/", nil)
+	request.Header.Set(journalHeader, "present")
+	handler.ServeHTTP(httptest.NewRecorder(), request)
+
+	expect(t, kindIn(background), ErrJournal) // It may have been queued by that request.
+	scheduled := Unrecorded(background)
+	expect(t, []Kind{kindIn(scheduled), kindIn(scheduled)}, []Kind{"", ""})
 }
 
 func TestCurrentAttemptIsThatOfTheJob(t *testing.T) {

@@ -69,7 +69,7 @@ func (s *attemptSlot) serve(w http.ResponseWriter, original *http.Request, next 
 			}
 		}
 	}()
-	s.run(func() { next.ServeHTTP(marking, r) })
+	next.ServeHTTP(marking, r)
 	hasReturned = true
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 type (
@@ -29,9 +30,23 @@ func valueIn[T any](ctx context.Context, key any) T {
 	return value
 }
 
+// servesJournals is set once any request or job has had a journal. It is never reset, because a
+// goroutine can outlive the request for which it works.
+var servesJournals atomic.Bool
+
+// Unrecorded declares that ctx serves no request, as in a scheduled task, so that the steps of
+// [CurrentAttempt] may run unrecorded. It returns the context of a request or job unchanged.
+func Unrecorded(ctx context.Context) context.Context {
+	if valueIn[*attemptSlot](ctx, ambientKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, ambientKey{}, &attemptSlot{})
+}
+
 // CurrentAttempt returns the attempt of the request or job from whose context ctx derives. Outside
 // of one, it returns an attempt whose steps run unrecorded. If a request has a journal but has not
-// begun, every step of the returned attempt fails.
+// begun, every step of the returned attempt fails. So does every step outside requests and jobs,
+// once the process has received a journal, unless ctx is [Unrecorded].
 func CurrentAttempt(ctx context.Context) *Attempt {
 	known := valueIn[*attemptSlot](ctx, ambientKey{})
 	slot := cmp.Or(known, &attemptSlot{})
@@ -44,8 +59,9 @@ func CurrentAttempt(ctx context.Context) *Attempt {
 	switch {
 	case len(slot.header) > 0:
 		attempt.failure = errorf(ErrJournal, "call Begin or BeginWork before CurrentAttempt")
-	case known == nil && currentStack().has(journaledFrame, workFrame):
-		attempt.failure = errorf(ErrJournal, "give CurrentAttempt the request's or step's context")
+	case known == nil && (servesJournals.Load() || currentStack().has(workFrame)):
+		attempt.failure = errorf(ErrJournal, "give CurrentAttempt the request's or step's "+
+			"context, or oncegate.Unrecorded(ctx) in code that serves no request")
 	}
 	return attempt
 }
@@ -80,6 +96,7 @@ func newSlot(j *Journal, header []string) *attemptSlot {
 
 func (s *attemptSlot) setHeader(lines []string) {
 	if len(lines) > 0 {
+		servesJournals.Store(true)
 		s.header = lines
 		s.request, s.malformed = parseJournalRequest(strings.Join(lines, ", "))
 	}
@@ -90,15 +107,6 @@ func (s *attemptSlot) isRequired() bool { return s.request != nil && s.request.i
 // serves reports whether the slot, which may be nil, belongs to the request with this header.
 func (s *attemptSlot) serves(header []string) bool {
 	return s != nil && len(header) > 0 && slices.Equal(s.header, header)
-}
-
-// run calls the slot's handler or job.
-func (s *attemptSlot) run(handle func()) {
-	if len(s.header) > 0 {
-		asJournaled(handle)
-	} else {
-		handle()
-	}
 }
 
 func (s *attemptSlot) begin(ctx context.Context, j *Journal) (*Attempt, error) {

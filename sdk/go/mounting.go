@@ -34,8 +34,14 @@ type ginWriter interface {
 // layer is one of our handlers, which may call next.
 type layer func(w http.ResponseWriter, r *http.Request, next http.Handler)
 
-// mount returns the layer as a handler. A generic adapter calls it anew inside each request, which
-// is how it is recognized.
+// ginAdapter is the handler of oncegin, which needs no correction.
+type ginAdapter interface{ AbortsGinChain() }
+
+const ginAdvice = "in a gin chain, use oncegin in place of an adapter that calls c.Next, " +
+	"or gin.WrapH for a net/http handler"
+
+// mount returns the layer as a handler. Most generic adapters call it anew inside each request,
+// which is how they are recognized.
 func mount(log *slog.Logger, serve layer, next http.Handler) http.Handler {
 	stack := currentStack()
 	isInEcho := stack.has("github.com/labstack/echo/v4.(*Echo).ServeHTTP",
@@ -43,19 +49,46 @@ func mount(log *slog.Logger, serve layer, next http.Handler) http.Handler {
 	// Inlining changes the package in a closure's name, but keeps this part.
 	isWrapped := func(name string) bool { return strings.Contains(name, ".WrapMiddleware.") }
 
+	_, isAdapted := next.(ginAdapter)
+
 	switch {
+	case isAdapted:
 	case stack.has(ginChainFrame):
-		warnOnce(log, "in a gin chain, use oncegin in place of an adapter that calls c.Next")
-		serve = inGinChain(serve)
+		warnOnce(log, ginAdvice)
+		serve = inGinChain(serve, true)
 	case isInEcho && slices.ContainsFunc(stack, isWrapped):
 		warnOnce(log, "use onceecho, or wrap the whole server, in place of echo.WrapMiddleware")
 		serve = inEchoChain(serve)
+	default:
+		serve = perhapsInGinChain(log, serve)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serve(w, r, next) })
 }
 
+// perhapsInGinChain corrects an adapter that has built its handler once, before any request.
+func perhapsInGinChain(log *slog.Logger, serve layer) layer {
+	// The next handler may also be one of net/http, which means 200 if it writes nothing.
+	corrected := inGinChain(serve, false)
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if _, isOfGin := w.(ginWriter); !isOfGin || endsGinChain(currentStack()) {
+			serve(w, r, next)
+			return
+		}
+		warnOnce(log, ginAdvice)
+		corrected(w, r, next)
+	}
+}
+
+// endsGinChain reports whether the running gin handler is a wrapped one, which cannot call c.Next.
+func endsGinChain(stack callStack) bool {
+	chain := slices.Index(stack, ginChainFrame)
+	return chain < 0 || slices.ContainsFunc(stack[:chain], func(name string) bool {
+		return strings.Contains(name, ".WrapH.") || strings.Contains(name, ".WrapF.")
+	})
+}
+
 // inGinChain corrects an adapter that ignores our writer, and that does not call c.Abort.
-func inGinChain(serve layer) layer {
+func inGinChain(serve layer, mustRespond bool) layer {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		own, isOfGin := w.(ginWriter)
 		if !isOfGin {
@@ -74,7 +107,8 @@ func inGinChain(serve layer) layer {
 				inner.WriteHeader(own.Status()) // gin holds back the status of c.Status.
 			}
 			// The handler may have left an error in c.Errors, for an outer middleware.
-			if running := executionFrom(r.Context()); running != nil && running.status == 0 {
+			running := executionFrom(r.Context())
+			if mustRespond && running != nil && running.status == 0 {
 				running.handler.observe(errors.New("the handler has not responded"))
 			}
 		}))

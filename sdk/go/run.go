@@ -95,8 +95,7 @@ func Execute[K Key, T any](
 			held.reportUnknown()
 		}
 	}()
-	var value T
-	slot.run(func() { value, err = work(ctx, held.grant) })
+	value, err := work(ctx, held.grant)
 	if err != nil {
 		held.grant.slot.blame(err)
 		err = classify(err, j.policy)

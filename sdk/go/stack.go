@@ -51,7 +51,6 @@ func (s callStack) workDepth() (depth int) {
 var (
 	workFrame         = frameOf(asWork)
 	borrowedWorkFrame = frameOf(asBorrowedWork)
-	journaledFrame    = frameOf(asJournaled)
 )
 
 func frameOf(marker func(func())) string {
@@ -67,11 +66,6 @@ func asWork(work func()) { work() }
 //
 //go:noinline
 func asBorrowedWork(work func()) { work() }
-
-// asJournaled marks a handler or job whose steps must be recorded.
-//
-//go:noinline
-func asJournaled(handle func()) { handle() }
 
 // goroutineName returns the number in the heading of the goroutine's stack trace. It is slow.
 func goroutineName() string {

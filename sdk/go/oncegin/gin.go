@@ -55,7 +55,7 @@ func Context(r *http.Request) *gin.Context {
 // Protect runs the rest of the chain once for each idempotency key. Put it after authentication and
 // gin.Recovery, and before any middleware that turns c.Errors into responses.
 func Protect(middleware Middleware) gin.HandlerFunc {
-	protected := middleware.Handler(http.HandlerFunc(continueChain))
+	protected := middleware.Handler(restOfChain{})
 	return func(c *gin.Context) {
 		request := c.Request
 		defer func() { c.Request = request }()
@@ -65,7 +65,12 @@ func Protect(middleware Middleware) gin.HandlerFunc {
 	}
 }
 
-func continueChain(w http.ResponseWriter, r *http.Request) {
+type restOfChain struct{}
+
+// AbortsGinChain tells the middleware that it need not stop the chain after a replay.
+func (restOfChain) AbortsGinChain() {}
+
+func (restOfChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := Context(r)
 	c.Request = r
 	outer := c.Writer

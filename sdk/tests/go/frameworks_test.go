@@ -218,6 +218,20 @@ func usualGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
 	}
 }
 
+// prebuiltGinAdapter is like usualGinAdapter, but builds its handler before any request.
+func prebuiltGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
+	type contextKey struct{}
+	handler := wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		c := r.Context().Value(contextKey{}).(*gin.Context)
+		c.Request = r
+		c.Next()
+	}))
+	return func(c *gin.Context) {
+		ctx := context.WithValue(c.Request.Context(), contextKey{}, c)
+		handler.ServeHTTP(c.Writer, c.Request.WithContext(ctx))
+	}
+}
+
 func newMiddleware(t *testing.T) oncegate.Middleware {
 	needsCluster(t)
 	config := oncegate.Config{Endpoints: []string{os.Getenv("ONCEGATE_URL")}, APIKey: "dev"}
@@ -253,6 +267,38 @@ func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 				expect(t, first.body == retry.body, want[0] == want[1])
 				expect(t, effects.Load(), int64(1))
 			})
+		}
+	}
+}
+
+func TestFrameworksRunAKeyOnceUnderAPrebuiltGinAdapter(t *testing.T) {
+	build := ginApplication(prebuiltGinAdapter(newMiddleware(t).Handler), mapErrors)
+	for end, want := range map[string][2]int{
+		"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402}, "panicked": {502, 409},
+	} {
+		var effects atomic.Int64
+		post := serveTest(t, build(func(context.Context) { effects.Add(1) }))
+		first := post("/"+end, "Idempotency-Key", t.Name()+end)
+		retry := post("/"+end, "Idempotency-Key", t.Name()+end)
+		expect(t, [2]int{first.status, retry.status}, want)
+		expect(t, effects.Load(), int64(1))
+	}
+}
+
+func TestFrameworksReplayANetHTTPHandlerInsideGin(t *testing.T) {
+	protect := newMiddleware(t)
+	for _, body := range []string{"", "paid"} {
+		handler := protect.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if body != "" {
+				fmt.Fprint(w, body)
+			}
+		}))
+		router := gin.New() // Without gin.Recovery, a replay must still arrive whole.
+		router.POST("/wrapped", gin.WrapH(handler))
+		router.POST("/called", func(c *gin.Context) { handler.ServeHTTP(c.Writer, c.Request) })
+		post := serveTest(t, router)
+		for _, path := range []string{"/wrapped", "/wrapped", "/called", "/called"} {
+			expect(t, post(path, "Idempotency-Key", t.Name()+path[1:]+body), reply{200, "", body})
 		}
 	}
 }

@@ -14,13 +14,16 @@ from harness import HERE, free_ports, wait_for
 from journal_harness import Control, Run, create_database, fetch
 from test_journal_crashes import ENTRIES, HTTP_ENTRIES, Client, Site
 
-VARIANT = "asyncio-asyncpg-postgresql"
 
-
-@pytest.fixture
+@pytest.fixture(params=["asyncio-asyncpg-postgresql", "go"])
 def site(
-    tmp_path: Path, databases: Servers, control: Control, monkeypatch: pytest.MonkeyPatch
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    databases: Servers,
+    control: Control,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Site]:
+    variant = request.param
     monkeypatch.setenv("DECLARE_JOURNAL", "1")
     policy = (HERE / "journal-policy.toml").read_text()
     (tmp_path / "policy.toml").write_text(
@@ -31,7 +34,7 @@ def site(
     command = [os.environ["ONCEGATE_BINARY"], "dev", "--nodes=1", "--listen", gateway, "--api", api]
 
     with closing(Relay()) as balancer:
-        site = Site(VARIANT, create_database(databases, VARIANT), control, cluster, balancer)
+        site = Site(variant, create_database(databases, variant), control, cluster, balancer)
         command += ["--upstream", f"http://127.0.0.1:{balancer.port}", "--policy=policy.toml"]
         with closing(site.survivor), subprocess.Popen(command, cwd=tmp_path) as node:
             try:
