@@ -63,6 +63,10 @@ def test_servers_and_frameworks(databases: Servers, cluster: Cluster) -> None:
     node("server-checks.js", databases.create("postgresql"), cluster.endpoints[0])
 
 
+def test_typeorm_brings_a_pool_for_calls(databases: Servers) -> None:
+    node("typeorm-checks.js", databases.create("postgresql"))
+
+
 def test_temporary_failures_and_stored_errors(databases: Servers) -> None:
     node("failure-checks.js", databases.create("postgresql"))
 

@@ -17,13 +17,15 @@ export function beginAttempt<C>(journal: Journal<C>): NestInterceptor {
 /** Runs the idempotency middleware once the caller is known. It sends replays by itself. */
 export function afterGuards(middleware: RequestHandler): NestInterceptor {
   return {
-    async intercept(context, next) {
+    intercept(context, next) {
       const http = context.switchToHttp();
-      const error = await new Promise((resolve) => {
-        middleware(http.getRequest(), http.getResponse(), resolve);
+      return new Promise((resolve, reject) => {
+        // Only code that starts inside this callback has the request's asynchronous context.
+        middleware(http.getRequest(), http.getResponse(), (error: unknown) => {
+          if (error) reject(error);
+          else resolve(next.handle());
+        });
       });
-      if (error) throw error;
-      return next.handle();
     },
   };
 }

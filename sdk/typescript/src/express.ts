@@ -79,7 +79,7 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
     if (["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers) {
       res.setHeader("idempotency-status", "ignored");
     }
-    next();
+    proceed(req, res, next);
   };
 }
 
@@ -132,7 +132,7 @@ async function protect(
 
 /** Calls the handlers with the journal header that the cluster has sent. */
 function proceed(req: Request, res: Response, next: NextFunction, header?: string): void {
-  if (!header) return next();
+  if (!header) return ambient.enter(scopeOf(res), next);
   req.headers[JOURNAL] = header;
   ambient.enter(Object.assign(scopeOf(res), { header }), next);
 }

@@ -3,11 +3,11 @@
 import type { ServerResponse } from "node:http";
 
 import type { ErrorClass } from "./failures.js";
-import type { Adapter } from "./journal/adapter.js";
+import { type Adapter, callPools } from "./journal/adapter.js";
 import { type Connection, pgAdapter, type Pool } from "./journal/adapters/pg.js";
-import { findAttempt, noteIfUntracked } from "./journal/ambient.js";
+import { findAttempt } from "./journal/ambient.js";
 import { Attempt, type Settings } from "./journal/attempt.js";
-import { currentScope, marksNotBegun } from "./journal/context.js";
+import { currentScope, marksNotBegun, noteHeader } from "./journal/context.js";
 import { Database, type Loaded, type StepKind } from "./journal/database.js";
 import { JournalError, warn } from "./journal/errors.js";
 import { identify, providerKey } from "./journal/header.js";
@@ -27,6 +27,8 @@ export { mysql2Adapter } from "./journal/adapters/mysql2.js";
 export { postgresAdapter } from "./journal/adapters/postgres.js";
 export { prismaAdapter } from "./journal/adapters/prisma.js";
 export { typeormAdapter } from "./journal/adapters/typeorm.js";
+export { vendureAdapter } from "./journal/adapters/vendure.js";
+export { unrecorded } from "./journal/ambient.js";
 export { type Dialect, schema } from "./journal/dialect.js";
 export { BlockedError, JournalError, SupersededError } from "./journal/errors.js";
 export { type ServerOptions, withJournal } from "./journal/server.js";
@@ -43,6 +45,7 @@ export interface JournalOptions {
   /**
    * A second pool or adapter for the same database, which transactions `withCalls` need. It records
    * their calls while they hold the first pool's connections. A few connections are enough.
+   * On PostgreSQL, the adapters for TypeORM and Vendure bring their own.
    */
   callPool?: Pool<unknown> | Adapter<unknown>;
   /**
@@ -79,6 +82,7 @@ export interface JournalRecord {
  * Returns the attempt of the request or job in which the caller runs. It throws if that has a
  * journal but has not begun. Anywhere else, it returns an attempt that records nothing, and whose
  * transactions use `journal`. An HTTP server needs `withJournal` or the idempotency middleware.
+ * Once the process has received a journal, code outside requests and jobs needs `unrecorded`.
  */
 export function currentAttempt<C = unknown>(journal?: Journal<C>): Attempt<C> {
   return findAttempt<C>() ?? journal?.unrecorded() ?? new Attempt({});
@@ -104,7 +108,7 @@ export class Journal<C = Connection> {
     checkRules({ errorClasses });
     this.#database = new Database(adapterOf(source), idleTimeoutMs, poolTimeoutMs);
 
-    const { callPool, reportDetails } = options;
+    const { callPool = callPools.get(source), reportDetails } = options;
     const callDatabase =
       callPool && new Database(adapterOf(callPool), idleTimeoutMs, poolTimeoutMs);
     if (callDatabase && (callPool === source || callDatabase.dialect !== this.#database.dialect)) {
@@ -224,6 +228,7 @@ export class Journal<C = Connection> {
     if (scope.isSealed) throw new JournalError("the request already has a response");
     const attempt = new Attempt(this.#settings, header);
     scope.attempt = attempt;
+    noteHeader(header);
     return attempt;
   }
 
@@ -239,8 +244,7 @@ export class Journal<C = Connection> {
     if (header === undefined) {
       res.once?.("finish", () => attempt.review(res.statusCode));
     } else {
-      const marked = mark(res, attempt).catch((error: Error) => res.destroy(error));
-      noteIfUntracked(scope, marked);
+      mark(res, attempt).catch((error: Error) => res.destroy(error));
     }
     return attempt.begin();
   }

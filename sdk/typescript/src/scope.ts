@@ -22,6 +22,7 @@ export interface Scope {
   attempt?: { end(status: number, isRejection?: boolean, thrown?: unknown): Promise<Ending> };
   /** The outcome says that no attempt has begun, so none may begin later. */
   isSealed?: boolean;
+  hasResponded?: boolean;
 }
 
 /** The scopes of running work. */
@@ -31,8 +32,12 @@ const responseScopes = new WeakMap<object, Scope>();
 /** Once the journal is loaded, `enter` makes the scope available to `currentAttempt`. */
 export const ambient = { enter: <T>(_: Scope, action: () => T): T => action() };
 
-export function scopeOf(response: object): Scope {
-  const scope = responseScopes.get(response) ?? {};
+export function scopeOf(response: { once?(event: "finish", listener: () => void): void }): Scope {
+  const known = responseScopes.get(response);
+  if (known) return known;
+
+  const scope: Scope = {};
+  response.once?.("finish", () => (scope.hasResponded = true));
   responseScopes.set(response, scope);
   return scope;
 }

@@ -1,6 +1,7 @@
 /** The required journal and `currentAttempt` on the real servers of each framework. */
 
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import * as http from "node:http";
@@ -12,7 +13,7 @@ import { NestFactory } from "@nestjs/core";
 import express from "express";
 import { Client, type Grant } from "oncegate";
 import { idempotency } from "oncegate/express";
-import { currentAttempt, Journal, withJournal } from "oncegate/journal";
+import { currentAttempt, Journal, unrecorded, withJournal } from "oncegate/journal";
 import { InMemoryClient } from "oncegate/testing";
 import pg from "pg";
 
@@ -33,11 +34,16 @@ const pin = `database="${await journal.databaseId()}"`;
 after(() => Promise.all([pool.end(), callPool.end()]));
 
 let charges = 0;
-beforeEach(() => void (charges = 0));
+let hasSteps = true;
+beforeEach(() => {
+  charges = 0;
+  hasSteps = true;
+});
 
 /** Stands for a plugin deep inside the application. */
 function charge(): Promise<string> {
-  return currentAttempt().callOnce("charge", () => `charge ${++charges}`);
+  const work = async (): Promise<string> => `charge ${++charges}`;
+  return hasSteps ? currentAttempt().callOnce("charge", work) : work();
 }
 
 function required(): Record<string, string> {
@@ -121,6 +127,7 @@ for (const create of [plainServer, expressServer, nestServer]) {
   });
 
   test(`${create.name}: code without withJournal runs nothing`, async (context) => {
+    hasSteps = false;
     const origin = await listen(context, await create());
     const old = await send(origin, `${PREFIX}/payments`, { ...required(), ...ALICE });
     assert.deepEqual([old.status, old.marker, charges], [404, undefined, 0]);
@@ -247,12 +254,35 @@ test("a request that has a journal runs no unrecorded step", async (context) => 
   assert.equal(charges, 0);
 });
 
+test("a queue that has lost its request's context runs no step", async (context) => {
+  let queue = new AsyncResource("started with the process");
+  const app = express()
+    .post("/start", (_, res) => {
+      queue = new AsyncResource("started by a request without a journal");
+      res.end();
+    })
+    .post("/payments", async (_, res) => {
+      const attempt = await journal.begin(res);
+      assert.equal(unrecorded(currentAttempt), attempt);
+      res.send(await queue.runInAsyncScope(charge));
+    });
+  const origin = await listen(context, withJournal(http.createServer(app), { routes }));
+
+  assert.match((await send(origin, `${PREFIX}/payments`, required())).body, /cannot tell/);
+  await send(origin, "/start", {});
+  assert.match((await send(origin, `${PREFIX}/payments`, required())).body, /cannot tell/);
+  assert.throws(charge, /cannot tell/);
+  assert.equal(charges, 0);
+});
+
 test("a job has its own attempt, and other code records nothing", async () => {
   const isOwn = new InMemoryClient().run("jobs", 1, 1, async (grant) => {
     return (await journal.begin(grant)) === currentAttempt();
   }, { journal });
-  assert.deepEqual([await isOwn, await charge(), await charge()], [true, "charge 1", "charge 2"]);
+  assert.equal(await isOwn, true);
+  assert.deepEqual([await unrecorded(charge), await unrecorded(charge)], ["charge 1", "charge 2"]);
 
-  const read = currentAttempt(journal).transaction("read", (db) => db.query("SELECT 1"));
+  const attempt = unrecorded(() => currentAttempt(journal));
+  const read = attempt.transaction("read", (db) => db.query("SELECT 1"));
   assert.equal((await read).rowCount, 1);
 });

@@ -56,3 +56,6 @@ export interface Batching<T> {
 
 /** As a member of an adapter, this would bypass the changes in an application's copy of that. */
 export const batchings = new WeakMap<object, Batching<unknown>>();
+
+/** The default `callPool` of an adapter. An application's changed copy of that gets none. */
+export const callPools = new WeakMap<object, Adapter<unknown>>();

@@ -7,9 +7,12 @@ import type { Work } from "./work.js";
 
 const storage = new AsyncLocalStorage<{ scope?: Scope; work?: Work }>();
 let hasRequiredScopes = false;
+// This is never reset, because a task that a request has queued can run after its response.
+let hasSeenJournal = false;
 
 ambient.enter = <T>(scope: Scope, action: () => T): T => {
   hasRequiredScopes ||= isRequired(scope.header);
+  noteHeader(scope.header);
   return storage.run({ scope, work: originatingWork() }, action);
 };
 
@@ -23,6 +26,15 @@ Reflect.set(globalThis, REQUEST_KEY, requestKey);
 
 export function currentScope(): Scope | undefined {
   return storage.getStore()?.scope;
+}
+
+export function noteHeader(header: string | undefined): void {
+  hasSeenJournal ||= header !== undefined;
+}
+
+/** Whether code without a scope may be working for a request that has a journal. */
+export function servesJournals(): boolean {
+  return hasSeenJournal;
 }
 
 /** Whether this process marks the responses of requests that began no attempt. */

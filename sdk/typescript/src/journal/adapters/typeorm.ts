@@ -1,4 +1,4 @@
-import type { Adapter } from "../adapter.js";
+import { type Adapter, callPools } from "../adapter.js";
 import { checkStatement, checkStrayWrite } from "../context.js";
 import { EARLY_COMMIT } from "../dialect.js";
 import { transactionEnded } from "../work.js";
@@ -9,7 +9,7 @@ interface Reply {
   affected?: number;
 }
 
-interface Runner {
+export interface Runner {
   query(text: string, values: unknown[], isStructured: true): Promise<Reply>;
   startTransaction(): Promise<void>;
   commitTransaction(): Promise<void>;
@@ -18,7 +18,7 @@ interface Runner {
   isTransactionActive: boolean;
 }
 
-interface DataSource<T> {
+export interface DataSource<T> {
   options: { type: string };
   subscribers: object[];
   createQueryRunner(mode: "master"): Runner & { manager: T };
@@ -26,12 +26,59 @@ interface DataSource<T> {
 
 const COMMIT_HOOKS = ["beforeTransactionCommit", "afterTransactionCommit"];
 const steps = new WeakMap<Runner, "running" | "failed">();
+const secondPools = new WeakMap<object, Adapter<unknown>>();
 
 /** Takes a `DataSource`. A transaction step gets an `EntityManager`. */
 export function typeormAdapter<T extends { queryRunner?: Runner }>(
   source: DataSource<T>,
 ): Adapter<T> {
   checkRoot(typeof source?.createQueryRunner === "function", "a TypeORM DataSource");
+  const adapter = adapt(source);
+  if (source.options.type === "postgres") {
+    const second = secondPools.get(source) ?? secondPool(source);
+    secondPools.set(source, second);
+    callPools.set(adapter, second);
+  }
+  return adapter;
+}
+
+/** Connects at its first statement. Nothing needs to close it, because idle connections end. */
+function secondPool<T extends { queryRunner?: Runner }>(source: DataSource<T>): Adapter<T> {
+  let opening: Promise<Adapter<T>> | undefined;
+  let statements = 0;
+  const open = (): Promise<Adapter<T>> =>
+    (opening ??= connectLike(source).then(adapt, (error: unknown) => {
+      opening = undefined;
+      throw error;
+    }));
+  return {
+    dialect: "postgresql",
+    query: async (...statement) => (await open()).query(...statement).finally(() => statements++),
+    transaction: async (work) => (await open()).transaction(work),
+    progress: () => statements,
+  };
+}
+
+/** Takes the source's connection settings, but none that change the schema or run its code. */
+function connectLike<T>(source: DataSource<T>): Promise<DataSource<T>> {
+  type Constructor = new (options: object) => { initialize(): Promise<DataSource<T>> };
+  const { extra } = source.options as { extra?: object };
+  const copy = new (source.constructor as Constructor)({
+    ...source.options,
+    entities: [],
+    subscribers: [],
+    migrations: [],
+    synchronize: false,
+    dropSchema: false,
+    migrationsRun: false,
+    installExtensions: false,
+    cache: false,
+    extra: { ...extra, min: 0, max: 4, idleTimeoutMillis: 10_000, allowExitOnIdle: true },
+  });
+  return copy.initialize();
+}
+
+function adapt<T extends { queryRunner?: Runner }>(source: DataSource<T>): Adapter<T> {
   // `initialize` replaces the array, and may be called after this function.
   const subscribe = (): (() => number) =>
     observe(source.subscribers, (afterQuery) => {
