@@ -8,11 +8,12 @@ from urllib.parse import urlsplit
 
 import pytest
 import stripe
-from django.db import connection, connections, transaction
+from django.db import IntegrityError, connection, connections, transaction
 from django.http import Http404
 from django.test import Client, override_settings
 from django.utils import timezone
 from journal_harness import HEADER, decoded, marker
+from oncegate.journal import current_attempt
 from test_python_django import configure_django
 
 VIEWS = ["plain", "class", "function"]
@@ -88,6 +89,26 @@ def test_no_rejection_hides_a_charge(shop: Any, view: str) -> None:
     shop.Basket.objects.update(is_paid=True)
     assert reason(view) == "skipped"
     assert (shop.charge.call_count, shop.Order.objects.count()) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("status", "refunds", "expected"),
+    [(409, False, "effects"), (409, True, None), (201, False, None)],
+)
+def test_a_caught_duplicate_hides_no_charge(
+    shop: Any, status: int, refunds: bool, expected: str | None
+) -> None:
+    def save_duplicate() -> int:
+        with pytest.raises(IntegrityError), transaction.atomic():
+            shop.Basket.objects.create(id=1, cents=0)
+        if refunds:
+            current_attempt().call("refund", str, payload=1)
+        return status
+
+    shop.after_order.side_effect = save_duplicate
+    assert reason("plain") == expected
+    assert post("plain").status_code == (500 if expected else status)
+    assert shop.charge.call_count == 1
 
 
 def test_rejections_without_a_charge_are_final(shop: Any) -> None:

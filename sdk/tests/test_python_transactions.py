@@ -16,6 +16,7 @@ from oncegate.journal import AsyncJournal, Journal, JournalError, current_attemp
 from psycopg_pool import ConnectionPool
 from sqlalchemy import create_engine, orm
 from sqlalchemy.exc import IntegrityError
+from sqlalchemy.ext.asyncio import create_async_engine
 from test_python_errors import raising
 from werkzeug.test import Client
 
@@ -42,7 +43,7 @@ def test_calls_outside_a_request_run_unrecorded() -> None:
         with pytest.raises(FinalError, match="declined"):
             current_attempt().call_once("charge", raising(FinalError("declined")))
 
-    background(main).result()
+    contextvars.Context().run(main)
 
 
 def test_no_call_of_a_journaled_request_runs_unrecorded(journal: Journal) -> None:
@@ -58,6 +59,15 @@ def test_no_call_of_a_journaled_request_runs_unrecorded(journal: Journal) -> Non
 
     response = Client(wsgi.JournalMiddleware(app)).post(headers={"idempotency-journal": HEADER})
     assert response.text == journal.inspect(HEADER).steps["charge"].provider_key
+
+    with pytest.raises(JournalError, match="copy_context"):
+        background(pay).result()  # The request may have queued it.
+
+    def scheduled() -> str:
+        journal.begin(None)
+        return pay()
+
+    assert background(contextvars.Context().run, scheduled).result() != response.text
 
 
 def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) -> None:
@@ -213,3 +223,23 @@ def test_a_payment_takes_ten_round_trips_with_psycopg(url: str, payment: Any) ->
             assert attempt.finish(201) == f"complete; {pin}"
             counts.append(relay.round_trips - before)
     assert min(counts) == 10, counts
+
+
+def test_sqlalchemy_names_no_statement_of_asyncpg_behind_a_pooler(
+    url: str, databases: Servers
+) -> None:
+    """There, a name could run the statement that another process has prepared under it."""
+    named = "SELECT count(*) FROM pg_prepared_statements WHERE statement ~ 'oncegate_|payments'"
+
+    async def save(db: Any) -> int:
+        await db.exec_driver_sql("INSERT INTO payments VALUES (1)")
+        return (await db.exec_driver_sql(named)).scalar()
+
+    async def main() -> None:
+        engine = create_async_engine(databases.pooler(url).replace(":", "+asyncpg:", 1))
+        attempt = await AsyncJournal(engine).begin(HEADER)
+        assert await attempt.transaction("save", save) == 0
+        await engine.dispose()
+
+    asyncio.run(main())
+    assert query(url, "SELECT id FROM payments") == [(1,)]

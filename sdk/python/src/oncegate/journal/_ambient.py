@@ -12,7 +12,7 @@ from ._core import Core
 from ._errors import JournalError
 from ._pools import Pool
 from ._scope import ambient
-from ._slot import Slot, in_flight
+from ._slot import Slot, has_served_journal
 
 
 def current_attempt() -> Any:
@@ -31,7 +31,8 @@ def current_attempt() -> Any:
             "this request has a journal, but no attempt; call journal.begin(request) first, "
             "or decorate the view with oncegate.django.journaled"
         )
-    if not current and in_flight and threading.current_thread() is not threading.main_thread():
+    is_main = threading.current_thread() is threading.main_thread()
+    if not current and not is_main and has_served_journal.is_set():
         raise JournalError(
             "this thread may be working for a request whose journal it cannot see; start it with "
             "contextvars.copy_context().run, or call journal.begin(None) in it if it is unrelated"

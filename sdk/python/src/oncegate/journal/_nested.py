@@ -45,6 +45,10 @@ class Enclosure:
         self.unsettled: list[str] = []
         """The calls that are running, or have failed without a final error."""
 
+    @property
+    def call_count(self) -> int:
+        return len(self._reached)
+
     @asynccontextmanager
     async def calling(self, name: str) -> AsyncIterator[None]:
         self.unsettled.append(name)

@@ -17,8 +17,8 @@ from ._scope import ambient
 SLOT = "oncegate.journal"
 HEADER = "idempotency-journal"
 ENVIRON_HEADER = "HTTP_IDEMPOTENCY_JOURNAL"
-# The requests and jobs with a journal that this process is running.
-in_flight: set[object] = set()
+# This is never cleared, because a task that a request has queued can run after its response.
+has_served_journal = threading.Event()
 
 
 class Slot:
@@ -63,13 +63,11 @@ class Slot:
     def active(self) -> Iterator[None]:
         """In the block, `current_attempt` returns this slot's attempt."""
         token = ambient.set(self)
-        visit = object()
-        if self.header is not None:
-            in_flight.add(visit)
+        if self.header is not None and not has_served_journal.is_set():
+            has_served_journal.set()
         try:
             yield
         finally:
-            in_flight.discard(visit)
             ambient.reset(token)
 
     def fill(self, core: Core) -> None:

@@ -11,6 +11,8 @@ from typing import Any
 from .._errors import FinalError, JsonObject
 from ._api import Journal
 from ._core import is_final
+from ._nested import Enclosure
+from ._scope import Scope, ambient
 from ._slot import ENVIRON_HEADER, effective_status
 
 View = Callable[..., Any]
@@ -81,7 +83,9 @@ class ViewStep:
 
         def work(_: object) -> JsonObject:
             nonlocal response
-            response = _call(functools.partial(view, request, *args, **kwargs), request)
+            failures = _DatabaseFailures()
+            with self._db.connections[self._alias].execute_wrapper(failures):
+                response = _call(functools.partial(view, request, *args, **kwargs), request)
             if not is_final(effective_status(response.status_code, response.items())):
                 raise _Unfinished(f"the view responded with {response.status_code}")
             stored = _store(response)
@@ -89,6 +93,8 @@ class ViewStep:
                 if len(stored["body"]) > _MAX_REJECTION:
                     stored["body"] = ""
                 raise _Rejected(f"the view responded with {response.status_code}", stored)
+            if response.status_code >= 400:
+                failures.require_harmless()
             return stored
 
         attempt = self._journal.begin(request)
@@ -99,6 +105,28 @@ class ViewStep:
         except _Rejected as rejection:
             stored = rejection.data
         return _restore(stored) if response is None else response
+
+
+class _DatabaseFailures:
+    """Notices a statement that fails after the last call, even if the view catches its error."""
+
+    def __init__(self) -> None:
+        scope = ambient.get()
+        self._enclosure: Enclosure | None = scope.enclosure if isinstance(scope, Scope) else None
+        self._calls_before_failure: int | None = None
+
+    def __call__(self, execute: Callable[..., object], *statement: object) -> object:
+        try:
+            return execute(*statement)
+        except Exception:
+            if self._enclosure:
+                self._calls_before_failure = self._enclosure.call_count
+            raise
+
+    def require_harmless(self) -> None:
+        """A rejection must not hide a charge without an order. A later call may be its refund."""
+        if self._enclosure and self._calls_before_failure == self._enclosure.call_count:
+            self._enclosure.require_harmless()
 
 
 class _Handler(functools.partial[Any]):
