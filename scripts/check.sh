@@ -4,6 +4,7 @@
 # usage: scripts/check.sh [static | tests]     (default: both)
 #   static  formatting, linters, the manual, clippy, rustdoc and cargo-deny
 #   tests   the README's test command, then the tests that need the programs of .ci/install
+# Environment: EXHAUSTIVE=1 adds repeated combinations, and builds the benchmark tools even if they are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -26,7 +27,10 @@ shape() {
 
 benchmark_tools() {
     cargo fmt --manifest-path bench/Cargo.toml --check
-    cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
+    # Their dependencies take minutes to build, and the latest release has passed this check.
+    if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet f5ff9293 -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
+        cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
+    fi
     python3 -B -m unittest discover --quiet --start-directory bench/report
 }
 

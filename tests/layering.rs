@@ -302,6 +302,7 @@ fn packages_outside_the_workspace_have_its_version() {
         ("aliases/cluster/Cargo.toml", format!("\nversion = \"{version}\"")),
         ("aliases/protocol/Cargo.toml", format!("\nversion = \"{version}\"")),
         ("sdk/java/pom.xml", format!("\n  <version>{version}</version>")),
+        ("sdk/java/spring-boot-starter/pom.xml", format!("\n  <version>{version}</version>")),
         ("sdk/java/README.md", format!("oncegate-client:{version}`")),
         ("sdk/python/pyproject.toml", format!("\nversion = \"{version}\"")),
         ("sdk/typescript/package.json", format!("\"version\": \"{version}\"")),
@@ -347,7 +348,7 @@ fn every_dependency_has_its_reason_in_the_architecture() {
 #[test]
 fn the_readmes_commands_exist() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    for command in ["cargo install --locked --path .", "cargo test --workspace"] {
+    for command in ["cargo run --profile quick -- dev", "cargo test --workspace"] {
         assert!(readme.contains(command), "the README does not name `{command}`");
     }
     for word in readme.split(|c: char| c.is_whitespace() || matches!(c, '`' | '(' | ')' | ',')) {
