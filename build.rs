@@ -1,4 +1,5 @@
-//! Sets `ONCEGATE_COMMIT` when the sources belong to one fixed commit.
+//! Sets `ONCEGATE_COMMIT` when the sources belong to one fixed commit, and `cfg(unoptimized)` in a
+//! build that is too slow for production.
 //!
 //! This script must not watch a working copy's `HEAD`: Cargo recompiles the library whenever the
 //! script runs. It sets `cfg(working_copy)` instead, and `src/main.rs` then asks Git itself.
@@ -8,6 +9,11 @@ use std::process::Command;
 use std::{env, fs};
 
 fn main() {
+    println!("cargo::rustc-check-cfg=cfg(unoptimized)");
+    if env::var_os("OPT_LEVEL").is_some_and(|level| level == "0" || level == "1") {
+        println!("cargo::rustc-cfg=unoptimized");
+    }
+
     println!("cargo::rerun-if-env-changed=ONCEGATE_COMMIT");
     println!("cargo::rustc-check-cfg=cfg(working_copy)");
     if let Some(commit) = from_environment().or_else(from_package).or_else(from_cargo_checkout) {

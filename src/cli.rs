@@ -64,58 +64,63 @@ const FIRST_AUTHOR: &str = "first start";
 /// The policy of a production cluster that was given none.
 const DEFAULT_POLICY: &str = include_str!("cli/passthrough.toml");
 
-/// Makes a POST happen once: an idempotency gateway and claims API over a replicated log.
+/// Makes POST requests safe to retry: runs each at most once, and replays its response.
 #[derive(Debug, Parser)]
 #[command(
     name = "oncegate",
     version = build::version(),
     arg_required_else_help = true,
-    after_help = "Example:\n  oncegate dev"
+    after_help = "Examples:\n  \
+        oncegate dev                                     # try it with a sample API\n  \
+        oncegate dev --upstream http://127.0.0.1:3000    # protect your own API\n  \
+        oncegate verify --help                           # each command has its own examples"
 )]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
 }
 
+// `--help` keeps this order, which begins with the commands that a new user needs.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a durable cluster in one process for local development
+    /// Start here: run a local cluster in front of a sample API, or of your own
     Dev(dev::DevArgs),
+    /// Test that an endpoint pays once: inject faults into a test instance, and count effects
+    Verify(Box<verify::VerifyArgs>),
     /// Run a production node, alone or in a cluster
     Serve(Box<serve::ServeArgs>),
-    /// Run a gateway without a node
-    Gateway(gateway::GatewayArgs),
+    /// Generate, explain, validate and apply policies
+    #[command(after_help = "Example:\n  oncegate policy check policy.toml")]
+    Policy(policy::PolicyArgs),
+    /// Inspect, resolve and import records
+    #[command(after_help = "Example:\n  oncegate records list")]
+    Records(Box<records::RecordsArgs>),
+    /// Manage nodes, shards and backups
+    #[command(after_help = "Example:\n  oncegate cluster status")]
+    Cluster(cluster::ClusterArgs),
     /// Validate configuration files, or print their JSON Schemas
     #[command(after_help = "Example:\n  oncegate config check oncegate.toml policy.toml")]
     Config(config_check::ConfigArgs),
-    /// Print each operation's idempotency guarantees
-    Terms(terms::TermsArgs),
+    /// Run a gateway without a node
+    Gateway(gateway::GatewayArgs),
+    /// List or export the audit log: who changed what, when and why
+    Audit(audit::AuditArgs),
     /// Compute an API key's digest for use in a policy
     HashKey(hash_key::HashKeyArgs),
     /// Print the IDs of the keys in an encryption key file
     KeyIds(key_ids::KeyIdsArgs),
-    /// Generate, explain, validate and apply policies
-    #[command(after_help = "Example:\n  oncegate policy check policy.toml")]
-    Policy(policy::PolicyArgs),
-    /// Manage nodes, shards and backups
-    #[command(after_help = "Example:\n  oncegate cluster status")]
-    Cluster(cluster::ClusterArgs),
-    /// Inspect, resolve and import records
-    #[command(after_help = "Example:\n  oncegate records list")]
-    Records(Box<records::RecordsArgs>),
-    /// List or export the audit log: who changed what, when and why
-    Audit(audit::AuditArgs),
-    /// Inject faults into requests to a test instance of your API, and count their effects
-    Verify(Box<verify::VerifyArgs>),
+    /// Print each operation's idempotency guarantees
+    Terms(terms::TermsArgs),
     /// Test how an API handles idempotency keys by sending real requests
     Probe(probe::ProbeArgs),
     /// Benchmark a running cluster
     #[command(after_help = "Example:\n  oncegate bench claims --api 127.0.0.1:7201 --seconds 10")]
     Bench(bench::BenchArgs),
-    /// Prepare or complete a change of a Helm release; the chart's Jobs run this
-    ChartHook(chart_hook::ChartHookArgs),
     /// Print a shell completion script
     Completions(completions::CompletionsArgs),
+    /// Prepare or complete a change of a Helm release; the chart's Jobs run this
+    #[command(hide = true)]
+    ChartHook(chart_hook::ChartHookArgs),
 }
 
 /// Whether a process may form a new cluster: it is an initial member that has never run.
@@ -270,6 +275,17 @@ mod tests {
     #[test]
     fn the_arguments_are_sound() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn help_leads_with_the_first_commands_and_hides_the_chart_hook() {
+        let help = Arguments::command().render_help().to_string();
+        let (_, list) = help.split_once("Commands:\n").unwrap();
+        let commands: Vec<_> =
+            list.lines().filter_map(|line| line.split_whitespace().next()).collect();
+
+        assert_eq!(commands[..3], ["dev", "verify", "serve"]);
+        assert!(!commands.contains(&"chart-hook"), "{help}");
     }
 
     #[test]

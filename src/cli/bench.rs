@@ -177,6 +177,10 @@ struct LinkArgs {
 ///
 /// Returns a description of the failure.
 pub(super) fn run(args: &BenchArgs) -> Result<(), String> {
+    if let Some(warning) = crate::telemetry::build::speed_warning() {
+        eprintln!("warning: {warning}");
+    }
+
     // The benchmark shares cores with the cluster. One thread keeps its overhead low and stable.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("async runtime: {error}"))?;

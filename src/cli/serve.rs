@@ -229,6 +229,9 @@ async fn serve(
         }
         None => None,
     };
+    if let Some(warning) = telemetry::build::speed_warning() {
+        tracing::warn!("{warning}");
+    }
     tracing::info!(node = %id, region, api = api_addr, gateway = gateway_addr, "serving");
     Ok(run_until_stopped(nodes, front, edge, signals).await?)
 }

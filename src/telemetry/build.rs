@@ -1,4 +1,4 @@
-//! The commit that `--version` and the `oncegate_build_info` metric show.
+//! Facts about this build: its commit, for `--version` and `oncegate_build_info`, and its speed.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -18,4 +18,12 @@ pub(crate) fn version() -> &'static str {
     static VERSION: LazyLock<String> =
         LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), commit()));
     &VERSION
+}
+
+/// The warning of the commands whose speed matters, unless this build is optimized.
+pub(crate) fn speed_warning() -> Option<&'static str> {
+    cfg!(unoptimized).then_some(
+        "this build is not optimized; for production and benchmarks, use a release package or \
+         `cargo build --release`",
+    )
 }
