@@ -11,7 +11,7 @@ from itertools import islice
 import httpx
 import pytest
 from callers import BODY, Api, Front, Json, guide, node, with_asyncio, with_httpx, with_urllib3
-from harness import HERE, free_ports, http, wait_for
+from harness import HERE, Server, free_ports, http, wait_for
 from oncegate.httpx import OutcomeUnknownError
 
 Pay = Callable[..., Json]
@@ -179,6 +179,36 @@ def test_sign_in_page_is_no_outcome(pay: Pay, front: Front) -> None:
 
     front.faults = [*sign_in]
     assert "unknown" in pay()
+
+
+@pytest.mark.parametrize("client", [name for name in LIBRARIES if "chromium" not in name])
+def test_only_a_stored_redirect_is_an_outcome(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = [(303, [("location", "/anmelden")], "")]
+    assert (pay(), api.executions) == ({"unknown": front.keys[0], "status": 200}, 0)
+
+    # A handler that registers a user sends them to the sign-in page after its work.
+    for faults in ([], ["lose"], [(307, [("location", "/pay")], "")]):
+        front.faults = faults
+        api.replies = [(303, [("location", "/login")], "")]
+        assert pay() == {"status": 200, "text": "page"}
+    assert api.executions == 3
+
+
+@fetches
+def test_declared_sign_in_page_decides(pay: Pay, front: Front, api: Api) -> None:
+    api.replies = [(303, [("location", path)], "") for path in ("/anmelden", "/login")]
+    assert pay(signIn="/anmelden") == {"unknown": front.keys[0], "status": 200}
+    assert pay(signIn="/anmelden") == {"status": 200, "text": "page"}
+
+
+@pytest.mark.parametrize("client", ["typescript-fetch"])
+def test_redirect_to_another_origin_gets_no_credential(pay: Pay, api: Api) -> None:
+    with closing(Server()) as other:
+        other.respond = lambda request, _: (200, [], f"{request.command} {request.headers}")
+        api.replies = [(303, [("location", other.url)], "")]
+        received = pay(headers=ALICE | {"cookie": "user=alice", "x-locale": "de"})["text"]
+    assert received.startswith("GET") and "x-locale" in received
+    assert "alice" not in received and "content-type" not in received
 
 
 @wrappers

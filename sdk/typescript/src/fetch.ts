@@ -17,6 +17,11 @@ export interface FetchOptions {
    * is then sent again under its key. This is called at most once, and only if that is safe.
    */
   refresh?: () => Promise<RequestInit["headers"] | void>;
+  /**
+   * Whether the page at the end of a redirect asks the user to sign in. Pass it in a browser, which
+   * hides whether oncegate has stored the redirect.
+   */
+  isSignIn?: (page: Response) => boolean;
   /** Sends each attempt. The default is the global `fetch`. */
   fetch?: typeof fetch;
 }
@@ -38,6 +43,7 @@ export class OutcomeUnknownError extends Error {
 
 type Input = Parameters<typeof fetch>[0];
 type Send = (signal: AbortSignal) => Promise<Response>;
+type FrozenInit = RequestInit & { headers: Headers };
 type Renew = () => Promise<void>;
 
 /** What one attempt shows. A refusal says nothing about the other attempts. */
@@ -49,6 +55,10 @@ interface Verdict {
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 const SIGN_IN = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)\b|[?&](redirect_uri|SAMLRequest)=/i;
+const REDIRECTS = [301, 302, 303, 307, 308];
+const REDIRECTS_MAX = 20;
+const BODY_HEADERS = /^content-(encoding|language|length|location|type)$/;
+const ORIGIN_HEADERS = /^((proxy-)?authorization|cookie|host)$/;
 const TIMER_MAX_MS = 2 ** 31 - 1;
 const UNRESOLVED_MAX = 10_000;
 const IS_BROWSER = "document" in globalThis || "importScripts" in globalThis;
@@ -57,6 +67,8 @@ const IS_BROWSER = "document" in globalThis || "importScripts" in globalThis;
 const unresolved = new Set<string>();
 /** Some versions of Node.js cancel a response's body when they collect its clone. */
 const clones = new WeakMap<Response, Response>();
+/** For a page, the headers of the redirect that answered the request itself. */
+const redirects = new WeakMap<Response, Headers>();
 
 /**
  * Returns a `fetch` that gives each `POST` and `PATCH` a key, unless it has one, and retries it
@@ -64,7 +76,7 @@ const clones = new WeakMap<Response, Response>();
  */
 export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
   const { deadlineMs = 120_000, attemptTimeoutMs = 40_000, header = "Idempotency-Key" } = options;
-  const { fetch: send = fetch, newKey = randomKey, refresh } = options;
+  const { fetch: send = fetch, newKey = randomKey, refresh, isSignIn } = options;
   if (!(deadlineMs > 0 && attemptTimeoutMs > 0)) {
     throw new RangeError("deadlineMs and attemptTimeoutMs must be positive");
   }
@@ -79,11 +91,15 @@ export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
       keyInStep(method, input instanceof Request ? input.url : String(input), newKey);
 
     const signal = init?.signal === undefined ? given?.signal : init.signal;
-    const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal);
+    const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal, isSignIn);
     const { url, headers, ...rest } = await call.within(deadlineMs, () => freeze(input, init));
     const key = ownKey ?? newKey();
     headers.set(header, key);
-    const resend: Send = (signal) => send(given ?? url, { ...rest, headers, signal });
+    const mayFollow = !IS_BROWSER && (init?.redirect ?? given?.redirect ?? "follow") === "follow";
+    const resend: Send = (signal) =>
+      mayFollow
+        ? follow(send, given ?? url, { ...rest, headers, signal })
+        : send(given ?? url, { ...rest, headers, signal });
     const renew = async (): Promise<void> => {
       const renewed = new Headers((await refresh?.()) ?? {});
       renewed.forEach((value, name) => headers.set(name, value));
@@ -106,10 +122,7 @@ function keyInStep(method: string, url: string, newKey: () => string): string | 
 }
 
 /** Encodes the body once, because a stream can be read only once and a form's boundary varies. */
-async function freeze(
-  input: Input,
-  init?: RequestInit,
-): Promise<RequestInit & { url: string; headers: Headers }> {
+async function freeze(input: Input, init?: RequestInit): Promise<FrozenInit & { url: string }> {
   // Not every browser accepts a stream in a request.
   if (init?.body instanceof ReadableStream) {
     init = { ...init, body: await new Response(init.body).blob() };
@@ -122,11 +135,43 @@ async function freeze(
   return { ...init, url, method, headers, body, referrer, referrerPolicy };
 }
 
+/** Follows redirects as `fetch` does, which would hide the headers that prove an outcome. */
+async function follow(
+  send: typeof fetch,
+  input: Request | string,
+  init: FrozenInit,
+  hops = 0,
+): Promise<Response> {
+  const response = await send(input, { ...init, redirect: "manual" });
+  const location = response.headers.get("location");
+  if (location === null || !REDIRECTS.includes(response.status)) return response;
+  await response.arrayBuffer();
+
+  const source = new URL(typeof input === "string" ? input : input.url);
+  const target = new URL(location, source);
+  if (hops === REDIRECTS_MAX) throw new TypeError("the request was redirected too often");
+  if (!/^https?:$/.test(target.protocol)) throw new TypeError("a redirect has left HTTP");
+
+  const becomesGet = response.status === 303 || (response.status < 303 && init.method === "POST");
+  const headers = new Headers(init.headers);
+  init.headers.forEach((_, name) => {
+    if (target.origin !== source.origin && ORIGIN_HEADERS.test(name)) headers.delete(name);
+    if (becomesGet && BODY_HEADERS.test(name)) headers.delete(name);
+  });
+
+  const page = becomesGet
+    ? await send(target.href, { ...init, headers, method: "GET", body: null })
+    : await follow(send, target.href, { ...init, headers }, hops + 1);
+  if (becomesGet || isStored(response.headers)) redirects.set(page, response.headers);
+  return Object.defineProperty(page, "redirected", { value: true });
+}
+
 class Call {
   constructor(
     private readonly deadline: number,
     private readonly attemptTimeoutMs: number,
     private readonly signal?: AbortSignal | null,
+    private readonly isSignIn?: FetchOptions["isSignIn"],
   ) {}
 
   async run(send: Send, key: string, isOwnKey: boolean, renew?: Renew): Promise<Response> {
@@ -138,7 +183,7 @@ class Call {
       let pauseMs = Math.min(200 * 2 ** retries, 5000) * (1 - Math.random() / 2);
       try {
         response = await this.attempt(send);
-        [verdict, cause] = [classify(response), undefined];
+        [verdict, cause] = [classify(response, this.isSignIn), undefined];
         pauseMs = Math.max(pauseMs, retryAfterMs(response));
       } catch (error) {
         // Even a refused connection proves nothing, because it may have followed a redirect.
@@ -218,30 +263,48 @@ class Call {
   }
 }
 
-function classify({ status, headers, redirected, url }: Response): Verdict {
+function classify(response: Response, isSignIn: FetchOptions["isSignIn"]): Verdict {
+  const { status, headers, redirected } = response;
   const problem = headers.get("idempotency-problem")?.split(/; */);
-  const isStored = headers.has("idempotent-replayed") || headers.has("idempotency-expires");
 
-  if (!problem && !isStored && status < 400) {
+  if (!problem && !isStored(headers) && status < 400) {
     // A redirect that oncegate has not stored says nothing about the other attempts.
     if (status >= 300) return { kind: "refusal", isRetryable: false };
-
-    // A followed one hides its headers, so only the address tells a sign-in page from a receipt.
-    const isPage = redirected && /^text\/html/i.test(headers.get("content-type") ?? "");
-    if (isPage && SIGN_IN.test(url)) return { kind: "unknown", isRetryable: false };
+    if (redirected && (isSignIn?.(response) ?? isDiverted(response))) {
+      return { kind: "unknown", isRetryable: false };
+    }
   }
 
-  if (problem ? problem.includes("executed=yes") : isStored || status < 400) {
+  if (problem ? problem.includes("executed=yes") : isStored(headers) || status < 400) {
     return { kind: "outcome", isRetryable: false };
   }
   const isTransient = status > 501 || [408, 425, 429].includes(status);
-  const isRetryable = problem?.includes("retryable=?1") ??
-    (isTransient && headers.get("idempotency-status") !== "ignored");
+  const isRetryable = problem?.includes("retryable=?1") ?? (isTransient && !isIgnored(headers));
   const isRefused = problem?.includes("executed=no") ?? (status < 500 && status !== 408);
   // A handler may redirect after its work, and a browser silently resends after a reset.
   const mayHideAnAttempt =
     redirected || (IS_BROWSER && (isRetryable || (problem && [401, 403].includes(status))));
   return { kind: isRefused && !mayHideAnAttempt ? "refusal" : "unknown", isRetryable };
+}
+
+function isStored(headers: Headers): boolean {
+  return headers.has("idempotent-replayed") || headers.has("idempotency-expires");
+}
+
+/** Whether a redirect has led to this page without an outcome of the request. */
+function isDiverted(page: Response): boolean {
+  const redirect = redirects.get(page);
+  if (redirect && isStored(redirect)) return false;
+
+  // With a natural key, oncegate ignores the header, and may not mark a handler's redirect.
+  if (redirect && !isIgnored(redirect)) return true;
+
+  // Nothing is proved or declared, so at least the usual sign-in pages fail closed.
+  return /^text\/html/i.test(page.headers.get("content-type") ?? "") && SIGN_IN.test(page.url);
+}
+
+function isIgnored(headers: Headers): boolean {
+  return headers.get("idempotency-status") === "ignored";
 }
 
 /** Whether oncegate itself has checked the credential. */

@@ -18,6 +18,8 @@ interface Command {
   abort?: string;
   /** The credential that the option `refresh` returns. */
   refreshed?: string;
+  /** The path that the option `isSignIn` accepts. */
+  signIn?: string;
 }
 
 /** Chromium gets only this function's text, and has its own `wrapper`. */
@@ -26,7 +28,9 @@ async function call(command: Command, library?: typeof fetch): Promise<object> {
   const options = { header, deadlineMs: deadline * 1000, attemptTimeoutMs: timeout * 1000 };
   const authorization = command.refreshed;
   const refresh = authorization ? async () => ({ authorization }) : undefined;
-  const send = library ?? wrapper.idempotentFetch({ ...options, refresh });
+  const { signIn } = command;
+  const isSignIn = signIn ? (page: Response) => page.url.endsWith(signIn) : undefined;
+  const send = library ?? wrapper.idempotentFetch({ ...options, refresh, isSignIn });
   const [form, file] = [new FormData(), new Blob(["order é"])];
   form.set("invoice", file);
   const bodies = { form, stream: file.stream(), request: form, text: "order é" };

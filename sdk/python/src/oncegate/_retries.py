@@ -50,6 +50,8 @@ class Call:
         self._deadline = time.monotonic() + seconds
         self._backoff = 0.1
         self._may_have_run = False
+        self._is_diverted = False
+        """Whether the request got a redirect that is not its outcome, as to a sign-in page."""
         self._response: httpx.Response | None = None
         self._advice = f"the request may have executed; send it again only with the key {key}"
 
@@ -64,6 +66,10 @@ class Call:
             self.verdict = _classify_error(result)
         else:
             self.verdict, self._response = _classify(result), result
+            if result.request.method in ("POST", "PATCH"):
+                self._is_diverted = _is_diversion(result)
+            elif self._is_diverted and self.verdict.kind == "outcome":
+                self.verdict = Verdict("unknown")
             pause = max(pause, _retry_after(result))
             # A handler sends these after its work, so the next request's refusal proves nothing.
             self._may_have_run |= result.status_code in (301, 302, 303)
@@ -108,6 +114,16 @@ def _problem(response: httpx.Response) -> list[str]:
     return [it.strip() for it in response.headers.get("idempotency-problem", "").split(";")]
 
 
+def _is_stored(response: httpx.Response) -> bool:
+    return "idempotent-replayed" in response.headers or "idempotency-expires" in response.headers
+
+
+def _is_diversion(response: httpx.Response) -> bool:
+    # With a natural key, oncegate ignores the header, and may not mark a handler's redirect.
+    is_ignored = response.headers.get("idempotency-status") == "ignored"
+    return response.has_redirect_location and not (_is_stored(response) or is_ignored)
+
+
 def _classify(response: httpx.Response) -> Verdict:
     status, headers, problem = response.status_code, response.headers, _problem(response)
     if "executed=yes" in problem:
@@ -116,7 +132,7 @@ def _classify(response: httpx.Response) -> Verdict:
         is_refused, is_retryable = "executed=no" in problem, "retryable=?1" in problem
     elif response.has_redirect_location:
         return Verdict("redirect")
-    elif status < 400 or "idempotent-replayed" in headers or "idempotency-expires" in headers:
+    elif status < 400 or _is_stored(response):
         return Verdict("outcome")
     else:
         is_refused = status < 500 and status != 408
