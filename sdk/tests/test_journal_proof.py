@@ -160,8 +160,6 @@ def test_no_write_commits_alone_after_a_deadlock(app, it, swallow):
 @pytest.mark.sampled
 def test_every_success_behind_pgbouncer_has_its_row(app, databases, control):
     needs_database(app, "postgresql")
-    if app.variant == "asyncio-sqlalchemy-postgresql":
-        pytest.skip("with asyncpg's defaults, SQLAlchemy's own statements fail behind a pooler")
     with closing(
         Application(app.variant, databases.pooler(app.database), control, idle=60)
     ) as pooled:

@@ -4,6 +4,7 @@ import importlib
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
+    AbstractContextManager,
     AsyncExitStack,
     asynccontextmanager,
     contextmanager,
@@ -227,6 +228,17 @@ class Django(_DbApi):
         native.validate_no_broken_transaction()
 
 
+async def _is_behind_pooler(session: Any) -> bool:
+    """A pooler, which can mix named statements up, gives its clients made-up process IDs."""
+    pid = session.get_server_pid()
+    if (is_pooled := _pooled.get(pid)) is None:
+        tag = await session.execute(f"SELECT WHERE pg_backend_pid() = {pid:d}")
+        if len(_pooled) >= _MAX_POOLED:
+            _pooled.clear()
+        is_pooled = _pooled[pid] = bool(tag == "SELECT 0")
+    return is_pooled
+
+
 class Asyncpg(Connection):
     dialect, placeholder = "postgresql", "${}"
     is_exclusive = True  # It refuses a statement while another one runs, and has no queue.
@@ -237,7 +249,7 @@ class Asyncpg(Connection):
             raise JournalError(_IN_TRANSACTION)
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
-        if await self._is_behind_pooler():
+        if await _is_behind_pooler(self._native):
             statement = await self._native.prepare(text, name="")
             rows = await statement.fetch(*values)
             tag = statement.get_statusmsg()
@@ -250,16 +262,6 @@ class Asyncpg(Connection):
         count = tag.split()[-1]
         return Result(int(count) if count.isdigit() else 0, [tuple(row) for row in rows])
 
-    async def _is_behind_pooler(self) -> bool:
-        """A pooler, which can mix named statements up, gives its clients made-up process IDs."""
-        pid = self._native.get_server_pid()
-        if (is_pooled := _pooled.get(pid)) is None:
-            tag = await self._native.execute(f"SELECT WHERE pg_backend_pid() = {pid:d}")
-            if len(_pooled) >= _MAX_POOLED:
-                _pooled.clear()
-            is_pooled = _pooled[pid] = bool(tag == "SELECT 0")
-        return is_pooled
-
     @asynccontextmanager
     async def autocommit(self) -> AsyncIterator[None]:
         yield
@@ -270,6 +272,23 @@ class Asyncpg(Connection):
             yield self._native
 
 
+@contextmanager
+def _unnamed(adapter: Any) -> Iterator[None]:
+    """Keep SQLAlchemy from naming asyncpg's statements, because all processes use the same names.
+
+    Its public settings for this apply only to a new connection.
+    """
+    cache = adapter._prepared_statement_cache
+    make_name = adapter._prepared_statement_name_func
+    adapter._prepared_statement_cache = None
+    adapter._prepared_statement_name_func = lambda: ""
+    try:
+        yield
+    finally:
+        adapter._prepared_statement_cache = cache
+        adapter._prepared_statement_name_func = make_name
+
+
 class SqlAlchemy(Connection):
     def __init__(self, native: Any, sessions: Any) -> None:
         self._native, self._sessions = native, sessions
@@ -278,12 +297,21 @@ class SqlAlchemy(Connection):
         self.placeholder = styles.get(native.dialect.paramstyle, "%s")
         lent = getattr(native, "sync_connection", native).connection
         self.session = lent.driver_connection
+        self._adapter = lent.dbapi_connection
         self._is_autocommit = native.dialect.detect_autocommit_setting(lent.dbapi_connection)
+        self._is_asyncpg: bool = native.dialect.driver == "asyncpg"
         # With asyncio, psycopg lets a statement that another task has queued go first.
-        self.is_exclusive = not native.dialect.is_async or native.dialect.driver == "asyncpg"
+        self.is_exclusive = not native.dialect.is_async or self._is_asyncpg
 
     async def send(self, text: str, values: tuple[object, ...]) -> Result:
         return self._read(await resolved(self._native.exec_driver_sql(text, values)))
+
+    async def is_pooled(self) -> bool:
+        """Whether this is a connection of asyncpg to a pooler."""
+        return self._is_asyncpg and await _is_behind_pooler(self.session)
+
+    def unprepared(self, is_pooled: bool) -> AbstractContextManager[None]:
+        return _unnamed(self._adapter) if is_pooled else unprepared(self.session)
 
     @classmethod
     def run_alone(cls, engine: Any, statement: str, values: Mapping[str, object]) -> Result:
@@ -292,7 +320,8 @@ class SqlAlchemy(Connection):
             self = cls(native, None)
             if not self._is_autocommit:
                 native.execution_options(isolation_level="AUTOCOMMIT")
-            with unprepared(self.session):
+            is_pooled = self._is_asyncpg and self._adapter.run_async(_is_behind_pooler)
+            with self.unprepared(is_pooled):
                 return cls._read(native.exec_driver_sql(*self.bind(statement, values)))
 
     @staticmethod

@@ -89,7 +89,7 @@ async def _beside_django(alias: str) -> AsyncIterator[Connection]:
 async def _from_engine(engine: Any, sessions: Any) -> AsyncIterator[Connection]:
     async with entered(engine.connect()) as native:
         connection = SqlAlchemy(native, sessions)
-        with unprepared(connection.session):
+        with connection.unprepared(await connection.is_pooled()):
             yield connection
 
 
