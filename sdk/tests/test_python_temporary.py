@@ -4,6 +4,7 @@ import asyncio
 import json
 import sqlite3
 from contextlib import suppress
+from decimal import Decimal
 from pathlib import Path
 
 import httpx
@@ -11,6 +12,7 @@ import oncegate
 import pydantic
 import pytest
 import requests
+import sqlalchemy
 import stripe
 from harness import HERE
 from journal_harness import HEADER, decoded
@@ -164,6 +166,8 @@ def invalid_amount() -> Exception:
     [
         (ResponseError(), ResponseError),
         (Refused("funds", ["x" * 70_000]), Refused),
+        (Refused("funds", Decimal(0)), Refused),
+        (Refused("funds", Refused("nested", Decimal(0))), Refused),
         (invalid_amount(), ValueError),
     ],
 )
@@ -174,3 +178,37 @@ def test_an_unfaithful_copy_is_reported(
     with pytest.raises(caught_as):
         attempt.call("charge", raising(error), final_on=type(error))
     assert decoded(attempt.finish(402))["warnings"] == ["unfaithful-error"]
+
+
+def test_a_stripe_decline_is_copied_faithfully(journal: Journal) -> None:
+    error = stripe.CardError("no", "card", "declined", json_body={"error": {"code": "declined"}})
+    attempt = journal.begin(f"{HEADER}; verify")
+    with pytest.raises(stripe.CardError):
+        attempt.call("charge", raising(error), final_on=stripe.CardError)
+    assert not decoded(attempt.finish(402)).get("warnings")
+
+
+def test_psycopg2_keeps_its_code_and_reports_its_diagnostics(
+    journal: Journal, url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    engine = sqlalchemy.create_engine(url.replace(":", "+psycopg2:", 1))
+    with engine.connect() as db:
+        errors = copies(journal, lambda _: db.exec_driver_sql("ROLLBACK; SELECT 1 / 0"))
+    engine.dispose()
+    assert [error.orig.pgcode for error in errors] == ["22012"] * 3
+    assert "orig.diag" in caplog.text
+
+
+def test_a_required_journal_records_no_error_that_loses_its_class(journal: Journal) -> None:
+    refusal = journal.begin(f'{HEADER}; required; database=""').finish(500)
+    header = f"{HEADER}; {refusal.replace('wrong-database', 'required')}"
+
+    attempt = journal.begin(header)
+    with pytest.raises(JournalError, match="comes back as a ValueError"):
+        attempt.call("charge", raising(invalid_amount()), final_on=pydantic.ValidationError)
+    assert attempt.finish(200).startswith("incomplete")
+
+    corrected = journal.begin(header)
+    with pytest.raises(FinalError):
+        corrected.call("charge", raising(FinalError("invalid")))
+    assert corrected.finish(422).startswith("complete")

@@ -12,8 +12,9 @@ from .._errors import FinalError, JsonObject, NothingSent
 from .._failures import ExceptionTypes, classes_of, family, qualified, type_name
 from .._json import json_form, simplify
 from .._recovery import log
-from .._redaction import Redaction, is_private
+from .._redaction import Redaction
 from ._errors import JournalError
+from ._fidelity import differences
 from ._values import TAG, flatten, from_text, packages, revive, to_text
 
 FinalOn = ExceptionTypes | Callable[[Exception], object]
@@ -54,13 +55,12 @@ class Rule:
     def decode(self, text: str) -> Exception:
         return self._rebuild(from_text(text, self._revive))
 
-    def flaw(self, error: Exception, text: str) -> str | None:
-        """Say how the copy that is decoded from `text` differs from the error, if it does."""
-        copy = self.decode(text)
+    def flaw(self, error: Exception, copy: Exception) -> str | None:
+        """Say how a handler could tell the copy from the error, if it could."""
         if type(copy) is not type(error):
             return f"comes back as a {type(copy).__name__}"
-        if lost := [name for name in dir(error) if _is_lost(name, error, copy)]:
-            return f"loses {', '.join(lost)}"
+        if names := list(differences(error, copy)):
+            return f"loses or changes {', '.join(names)}"
         return None if self.covers(copy) else "final_on no longer accepts"
 
     def _revive(self, tag: object, fields: JsonObject) -> object:
@@ -89,21 +89,6 @@ class Rule:
         if len(namesakes) == 1:
             yield from namesakes
         yield from _loaded(lineage[1:])
-
-
-def _is_lost(name: str, error: Exception, copy: Exception) -> bool:
-    if name.startswith("_") or is_private(name):
-        return False
-    value = _attribute(error, name)
-    is_data = name in vars(error) or isinstance(value, str | int | float | list | dict)
-    return is_data and value is not None and _attribute(copy, name) is None
-
-
-def _attribute(error: Exception, name: str) -> object:
-    try:
-        return getattr(error, name)
-    except Exception:
-        return None
 
 
 @functools.cache
@@ -135,6 +120,8 @@ def _instantiate(kind: type[Exception], stored: JsonObject) -> Exception:
             object.__setattr__(error, name, value)
         else:
             vars(error)[name] = value
+    if state := stored.get("state"):
+        error.__setstate__(state)
     if diagnostics := stored.get("diagnostics"):
         vars(error)["_info"] = {code: text.encode("latin-1") for code, text in diagnostics}
     if cause := stored.get("cause"):
@@ -148,7 +135,7 @@ def encode(error: Exception) -> str:
     stored = _describe(error, ())
     attributes = stored["attributes" if isinstance(error, FinalError) else "data"]
     places = [(attributes, name) for name in attributes]
-    optional = ["args", "cause", "diagnostics", *["data"] * isinstance(error, FinalError)]
+    optional = ["args", "cause", "diagnostics", "state", *["data"] * isinstance(error, FinalError)]
     places += [(stored, name) for name in optional if name in stored]
     places.sort(key=lambda place: len(to_text(place[0][place[1]])))
     while len(text := to_text(stored)) > _MAX_TEXT:
@@ -165,9 +152,10 @@ def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
     chain = (*outer, error)
     redaction = Redaction(error, lambda value: _form(value, chain), TAG)
     attributes = redaction.attributes(given)
+    state = redaction.attributes(_native_state(error))
     args = redaction.arguments()
     message = redaction.text(message)
-    if libraries & {"httpx", "requests"}:  # They quote the URL, which can have credentials.
+    if libraries & {"aiohttp", "httpx", "requests"}:  # They quote a URL with its credentials.
         args = [message := _URL.sub(r"\1\2", message)]
     stored: JsonObject = {
         "type": kind.__name__,
@@ -176,6 +164,8 @@ def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
         "args": args,
         "lineage": [qualified(it) for it in kind.__mro__ if it not in Exception.__mro__],
     }
+    if state:
+        stored["state"] = state
     if isinstance(error, FinalError):
         own = {name: it for name, it in attributes.items() if not hasattr(FinalError, name)}
         data = _form(error.data, chain)
@@ -187,6 +177,14 @@ def _describe(error: Any, outer: tuple[Exception, ...]) -> JsonObject:
             fields = error.__reduce__()[2]["_info"].items()
             stored["diagnostics"] = [(code, it.decode("latin-1")) for code, it in fields if it]
     return stored
+
+
+def _native_state(error: Exception) -> JsonObject:
+    """The text fields that a class written in C restores itself, such as psycopg2's `pgcode`."""
+    owner = getattr(type(error).__setstate__, "__objclass__", BaseException)
+    members = inspect.getmembers(owner, inspect.ismemberdescriptor)
+    fields = {name: getattr(error, name, None) for name, _ in members}
+    return {name: value for name, value in fields.items() if isinstance(value, str)}
 
 
 def _form(value: object, chain: tuple[Exception, ...]) -> object:

@@ -145,11 +145,20 @@ class Work:
             remedy = "return the fields that you need, or pass a serializer"
             raise UnrecordableError(f"{problem}; {remedy}", self.name) from error
 
+    def _check_copy(self, error: Exception, copy: Exception) -> None:
+        if not (flaw := self.rule.flaw(error, copy)):
+            return
+        remedy = "raise oncegate.FinalError with the data that the handler needs"
+        mistake = f"raised a {type(error).__name__} that {flaw}; {remedy}"
+        warn("unfaithful-error", mistake)
+
+        # Every attempt would miss its `except`. An open step can still finish after a fix.
+        if self._store and self._store.header.required and not isinstance(copy, type(error)):
+            raise JournalError(f"step {self.name!r} {mistake}") from error
+
     async def _fail(self, error: Exception, key: str | None) -> Step:
         text = _final.encode(error)
-        if flaw := self.rule.flaw(error, text):
-            remedy = "raise oncegate.FinalError with the data that the handler needs"
-            warn("unfaithful-error", f"recorded a {type(error).__name__} that {flaw}; {remedy}")
+        self._check_copy(error, self.rule.decode(text))
         if not self._store:
             return Step("failed", None, 0, key, text)
         try:
