@@ -72,7 +72,7 @@ final class JournalApplication extends HttpServlet {
       register(context, new JournalFilter(journal), "/*");
       var servlet = context.addServlet("application", new JournalApplication());
       servlet.setAsyncSupported(true);
-      servlet.addMapping("/");
+      servlet.addMapping("/admin", "/worker/pay", "/plain/*", "/guarded/*");
     }, new JournalValve(ROUTES));
     Driver.emit(tomcat.getConnector().getLocalPort());
     tomcat.getServer().await();

@@ -56,8 +56,7 @@ impl<'a> Application<'a> {
         if self.group.as_mut().is_some_and(|group| group.failure().is_none()) {
             return Ok(());
         }
-        self.kill();
-        self.wait_until_dead().await?;
+        self.stop().await?;
 
         let group = ProcessGroup::spawn(command);
         let mut group = group.map_err(|error| failed(format!("cannot start --run: {error}")))?;
@@ -75,10 +74,11 @@ impl<'a> Application<'a> {
         Ok(())
     }
 
-    /// A closed port is the proof that a kill has reached the server.
-    async fn wait_until_dead(&self) -> Result<(), CliError> {
+    /// Waits until the port is closed, which proves that the kill has reached the server.
+    pub(super) async fn stop(&mut self) -> Result<(), CliError> {
+        self.kill();
         let deadline = Instant::now() + DEATH_WAIT.min(self.args.timeout);
-        while self.server.is_listening().await {
+        while self.args.run.is_some() && self.server.is_listening().await {
             if Instant::now() > deadline {
                 return Err(failed(
                     "the server at --upstream has survived the kill, and is still running. --run \

@@ -66,7 +66,9 @@ pub(super) fn reports_failure(body: &Value) -> bool {
         ("status" | "state" | "result", Value::String(state)) => {
             mentions(state, &["declin", "error", "fail", "refus", "reject"])
         }
-        _ => reports_failure(value),
+        ("data" | "result", _) => reports_failure(value),
+        // Any other member may describe a part, such as a receipt, of a request that succeeded.
+        _ => false,
     })
 }
 
@@ -79,6 +81,12 @@ pub(super) fn mentions(text: &str, words: &[&str]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_part_is_no_failed_request() {
+        assert!(reports_failure(&parse(br#"{"data":{"status":"Declined"}}"#)));
+        assert!(!reports_failure(&parse(br#"{"errors":[],"receipt":{"status":"failed"}}"#)));
+    }
 
     #[test]
     fn bodies_are_compared_by_meaning() {

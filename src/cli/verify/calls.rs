@@ -14,6 +14,10 @@ use super::pattern::PathPattern;
 /// Parts of the names of the headers and fields in which providers take a key.
 const KEY_NAMES: [&str; 3] = ["idempoten", "paypal-request-id", "repeatability-request-id"];
 
+/// Parts of the paths at which providers move money.
+const MONEY_PATHS: [&str; 7] =
+    ["capture", "charge", "payment_intents", "payments", "payout", "refund", "transfer"];
+
 /// A request to a provider. It has credentials, so nothing may print it.
 #[derive(Clone)]
 pub(super) struct Call {
@@ -235,7 +239,9 @@ impl CleanCalls {
             BTreeSet::from_iter(effects.filter_map(|call| call.key.as_deref())).len()
         };
         if keys(calls) > keys(&self.sample) + refunds {
-            repetition("with another key", advice::OTHER_KEY, has_acted_again)
+            // Libraries also invent keys for harmless calls, so the counts decide about those.
+            let moves_money = mentions(&endpoint.path.to_string(), &MONEY_PATHS);
+            repetition("with another key", advice::OTHER_KEY, has_acted_again && moves_money)
         } else if has_acted_again {
             // It may only have fetched a token or a quote, so the counts decide.
             repetition("without a key", advice::NO_KEY, false)
@@ -276,16 +282,18 @@ mod tests {
     }
 
     #[test]
-    fn repeated_call_is_a_mistake_if_a_provider_would_refuse_it_or_has_acted_again() {
-        let charge = "/pay k a=1 1";
-        let clean = CleanCalls::common(calls(&[charge]), calls(&[charge]));
+    fn repeated_call_is_a_mistake_if_a_provider_would_refuse_it_or_has_charged_again() {
+        let charge = "/charges k a=1 1";
+        let quote = "/quotes q a=1 q";
+        let clean = CleanCalls::common(calls(&[quote, charge]), calls(&[quote, charge]));
         for (lines, expected) in [
             (&[charge, charge][..], None),
-            (&[charge, "/refunds r a=1 r", "/pay new a=1 2"], None),
-            (&[charge, "/pay k a=2 1"], Some((advice::OTHER_BODY, true))),
-            (&[charge, "/pay new a=1 2"], Some((advice::OTHER_KEY, true))),
-            (&[charge, "/pay new a=1 1"], Some((advice::OTHER_KEY, false))),
-            (&["/pay - a=1 1", "/pay - a=1 2"], Some((advice::NO_KEY, false))),
+            (&[quote, "/quotes new a=1 2"], Some((advice::OTHER_KEY, false))),
+            (&[charge, "/refunds r a=1 r", "/charges new a=1 2"], None),
+            (&[charge, "/charges k a=2 1"], Some((advice::OTHER_BODY, true))),
+            (&[charge, "/charges new a=1 2"], Some((advice::OTHER_KEY, true))),
+            (&[charge, "/charges new a=1 1"], Some((advice::OTHER_KEY, false))),
+            (&["/charges - a=1 1", "/charges - a=1 2"], Some((advice::NO_KEY, false))),
         ] {
             let found = clean.repetition(&calls(lines));
             assert_eq!(found.map(|found| (found.advice, found.is_mistake)), expected, "{lines:?}");

@@ -42,7 +42,9 @@ impl Baseline {
         match scenario {
             Scenario::Respelled => advice::RESPELLED,
             Scenario::Retry | Scenario::Concurrent | Scenario::LostResponse => advice::RELEASED,
-            Scenario::Call(..) if self.calls.repetition(&trace.calls).is_some() => advice::NO_KEY,
+            _ if scenario.is_real_fault() && self.calls.repetition(&trace.calls).is_some() => {
+                advice::NO_KEY
+            }
             Scenario::Call(..) if !has_journal && trace.first().status == 503 => advice::RELEASED,
             _ if trace.attempts.len() == 1 => advice::NO_KEY,
             _ if !has_journal && trace.is_released && trace.is_faulted => {
@@ -135,7 +137,7 @@ pub(super) fn blocked(scenario: &Scenario, attempt: &Attempt) -> Option<String> 
         ("unrepeatable", "transaction") => advice::OTHER_TRANSACTION,
         ("unrepeatable", _) => return None,
         // A library that sends no reports may have been stopped inside a `call_once`.
-        ("", _) if matches!(scenario, Scenario::Call(..) | Scenario::Kill(_)) => return None,
+        ("", _) if scenario.is_real_fault() => return None,
         ("unrecordable", _) => advice::UNRECORDABLE,
         ("changed", _) => advice::CHANGED_PAYLOAD,
         ("committed", _) => advice::COMMITTED,

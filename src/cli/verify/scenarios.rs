@@ -23,7 +23,9 @@ pub(super) struct Session<'a> {
 
 pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), CliError> {
     rig.counts.expect_still(Duration::ZERO).await?;
-    let Some([earlier, latest]) = measure_clean(&mut rig, report).await? else { return Ok(()) };
+    let Some([earlier, latest]) = measure_clean(&mut rig, report).await? else {
+        return rig.application.stop().await;
+    };
     let requires_journal = latest.requires_journal;
     let warnings = BTreeSet::from_iter(earlier.last().report.warnings);
     let clean = Baseline::new(rig.template.settings.clone(), earlier, latest);
@@ -53,7 +55,9 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
         session.report.add(&format!("warning {code}"), line.failing_if_strict());
     }
     session.report.leave_untested(gaps::other_branches());
-    session.rig.counts.expect_still(WATCH).await
+    session.rig.counts.expect_still(WATCH).await?;
+    // The next command in a script may need the port at once.
+    session.rig.application.stop().await
 }
 
 /// Sends clean requests until two agree, because the first may also create a customer, for

@@ -129,6 +129,11 @@ impl Scenario {
         }
     }
 
+    /// Whether it stops the handler from outside, so that no step can be named as the place.
+    pub(super) fn is_real_fault(&self) -> bool {
+        matches!(self, Self::Call(..) | Self::Kill(_))
+    }
+
     pub(super) fn kills(&self) -> bool {
         match self {
             Self::Call(fault, _) => fault.kills(),

@@ -73,7 +73,7 @@ impl Baseline {
         let Some(repetition) = self.calls.repetition(&trace.calls) else { return line };
         // Steps locate a cause better than calls do.
         let is_better_advice = match line.failed {
-            true => repetition.is_mistake && matches!(scenario, Scenario::Call(..)),
+            true => repetition.is_mistake && scenario.is_real_fault(),
             false => repetition.is_mistake || line.advice.is_none(),
         };
         if is_better_advice {
