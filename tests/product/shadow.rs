@@ -168,9 +168,9 @@ fn routers_answer_counts_as_a_replay_only_for_its_own_spelling() {
         let cluster = Setup::single(policy(&["a"], &rules), upstream.address).start().await;
         let (mut new, mut replays) = (0, 0);
         for (first, body, second, runs) in [
-            ("/orders/", "Not Found", "/orders", 1),
+            ("/orders/", "<pre>Cannot POST /orders/</pre>", "/orders", 1),
             ("/Orders", "No such seat", "/orders", 0),
-            ("/orders", "Not Found", "/orders/", 0),
+            ("/orders", "<pre>Cannot POST /orders</pre>", "/orders/", 0),
         ] {
             upstream
                 .on(first, move |_, _| Response::builder().status(404).body(whole(body)).unwrap());

@@ -147,7 +147,7 @@ fn conditional_write_that_applied_and_failed_counts_once() {
         let cluster = after_loss(&s3).await;
         s3.bucket().counts = Counts::default();
         assert_restores(&cluster, &s3).await;
-        assert_eq!(s3.bucket().counts.commits, 1);
+        assert_eq!(s3.bucket().counts.commits, 2, "the check for a writer, and the epoch");
     });
 }
 
