@@ -57,7 +57,9 @@ fn is_routers_rejection(
     // Even a strict router may decode a path before it compares it.
     let is_misspelled = operation.route.is_some()
         && !operation.routes().any(|route| route.is_of(route.method(), path));
-    rejection.is_routers(router::path_hash(path), is_misspelled)
+    // An application may serve both spellings, and its handlers send the stock 404 too.
+    let trusts_stock_page = is_misspelled && rejection.status == 405;
+    rejection.is_routers(router::path_hash(path), trusts_stock_page)
 }
 
 fn digest(path: &str) -> Vec<u8> {

@@ -1,23 +1,52 @@
-//! Notices a request that the API may route to an operation whose key fields were not read.
+//! Notices a request that the API may route to another operation than the policy does.
 
 use std::cell::LazyCell;
 
 use super::{Coverage, EntryPoint, Reason, Routed};
-use crate::config::OperationSettings;
+use crate::config::{OperationSettings, Route};
+use crate::problem::Problem;
 use crate::service::field_key::UnreadKey;
+use crate::service::naming::key::brings_key;
 
 impl Routed<'_> {
+    /// Rejects `/pay;v=1` if it would lack the protection of `/pay`, whose handler a servlet
+    /// container calls for both. They cannot share records, because other APIs tell them apart.
+    pub(super) fn refuse_escaping_parameter(&self, coverage: Coverage) -> Result<(), Problem> {
+        let Self { entry, policy, route, head, path } = *self;
+        if !path.contains(';') || entry == EntryPoint::Middleware {
+            return Ok(());
+        }
+        let is_declared = route.settings.routes().any(|listed| listed.path().contains(';'));
+        let bare_path = format!("/{}", bare_segments(path).join("/"));
+        let bare = policy.matching_request(&head.method, &bare_path, &head.headers);
+        if is_declared || !bare.listed || bare.name == route.name {
+            return Ok(());
+        }
+
+        let settings = bare.settings;
+        let has_key = brings_key(&head.headers, &settings.headers);
+        let loses_protection =
+            coverage != Coverage::Protected || settings.money || settings.separates_callers();
+        if has_key && loses_protection && !settings.is_exempt && self.enforces(settings) {
+            return Err(Problem::invalid("this operation's path must have no \";\" parameter"));
+        }
+        Ok(())
+    }
+
     /// A servlet container serves `/orders;v=1` as `/orders`, but another API may have two routes
     /// there. Case and slashes matter only until the cluster has merged spellings.
     pub(super) fn misspelled_route(&self, coverage: Coverage) -> Option<UnreadKey> {
         let Self { entry, policy, route, head, path } = *self;
         let passes = matches!(coverage, Coverage::Unprotected(it) if it != Reason::Observed);
-        if !passes || route.listed || entry == EntryPoint::Middleware {
+        let has_escaped =
+            !route.listed || (path.contains(';') && route.settings.routes().any(Route::has_rest));
+        if !passes || !has_escaped || entry == EntryPoint::Middleware {
             return None;
         }
         let reads_fields = |it: &&OperationSettings| {
             let has_fields = !(it.keys.client.is_empty() && it.keys.natural.is_empty());
             has_fields
+                && it.route != route.settings.route
                 && !it.is_exempt
                 && self.enforces(it)
                 && it.service.as_deref().is_none_or(|own| Some(own) == route.service)

@@ -67,13 +67,13 @@ impl Rejection<'_> {
     /// Whether this is evidently a router's page for the path with this [`path_hash`]. Anything
     /// else may come from a handler that has had effects.
     ///
-    /// `is_misspelled` says that the policy lists the route with other slashes or case, so that a
-    /// strict router cannot have called the handler.
-    pub(crate) fn is_routers(&self, path: u32, is_misspelled: bool) -> bool {
+    /// `trusts_stock_page` also accepts a [`STOCK`] page. For a `404`, that is safe only if the
+    /// handler may run again, as in a takeover.
+    pub(crate) fn is_routers(&self, path: u32, trusts_stock_page: bool) -> bool {
         let page = decompress::decode(self.encoding, self.body, PAGE_BYTES_MAX);
         let page = page.filter(|page| page.len() <= PAGE_BYTES_MAX);
         let Some(Ok(page)) = page.as_deref().map(str::from_utf8) else { return false };
-        (is_misspelled && STOCK.contains(&(self.status, page.trim_end())))
+        (trusts_stock_page && STOCK.contains(&(self.status, page.trim_end())))
             || quoted_path(page) == Some(path)
     }
 }
@@ -123,14 +123,14 @@ pub(super) fn effect(response: &ResponseParts<'_>, respelled: u32, usual: Effect
 mod tests {
     use super::*;
 
-    /// Whether a `404` for `/pay/` is a router's, without and with a route `/pay`.
+    /// Whether a `404` for `/pay/` is a router's, without and with trust in stock pages.
     fn verdicts(page: &str) -> [bool; 2] {
         let compressed = zstd::encode_all(page.as_bytes(), 1).unwrap();
         let zstd = HeaderValue::from_static("zstd");
         let forms = [(None, page.as_bytes()), (Some(&zstd), &compressed[..])];
         let [plain, compressed] = forms.map(|(encoding, body)| {
             let rejection = Rejection { status: 404, encoding, body };
-            [false, true].map(|is_listed| rejection.is_routers(path_hash("/pay/"), is_listed))
+            [false, true].map(|trusts| rejection.is_routers(path_hash("/pay/"), trusts))
         });
         assert_eq!(plain, compressed, "{page}");
         plain
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn stock_page_is_a_routers_only_beside_the_listed_spelling() {
+    fn stock_page_is_a_routers_only_where_it_is_trusted() {
         for page in ["404 page not found\n", r#"{"detail":"Not Found"}"#] {
             assert_eq!(verdicts(page), [false, true], "{page}");
         }

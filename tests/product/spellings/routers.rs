@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use http::Response;
 
-use super::{claim, complete, listing, post};
+use super::{claim, complete, deliver, listing, post};
 use crate::namings::start;
 use crate::support::app::App;
 use crate::support::cluster::Setup;
@@ -66,6 +66,8 @@ fn handlers_404_is_replayed_to_every_spelling() {
         for (first, encoding, page, second) in [
             ("/pay/", "identity", br#"{"error":"Shipping route not found"}"#.to_vec(), "/pay"),
             ("/Pay", "zstd", compressed, "/pay"),
+            ("/pay//", "identity", br#"{"detail":"Not Found"}"#.to_vec(), "/pay"),
+            ("//pay", "identity", b"404 page not found".to_vec(), "/pay"),
             ("/PAY", "identity", Vec::new(), "/pay"),
             ("/pay", "identity", express_page("/pay").into_bytes(), "/v1/pay"),
             ("/unlisted", "identity", br#"{"detail":"Not Found"}"#.to_vec(), "/unlisted/"),
@@ -77,6 +79,34 @@ fn handlers_404_is_replayed_to_every_spelling() {
             assert_eq!(post(cluster, first, first).await.status, 404);
             let retry = post(cluster, first, second).await;
             assert!(retry.status == 404 && retry.is_replay(), "{first}: {retry:?}");
+        }
+    });
+}
+
+#[test]
+fn path_parameter_does_not_escape_an_operation() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = listing(&[
+            "match = 'POST /open/{*rest}'; protect = false",
+            "match = 'POST /open/orders'",
+            "match = 'POST /open/events'; money = true; natural_key = ['/id']",
+            "match = 'POST /isolated'; isolate = 'credential'",
+            "match = 'POST /pay/{id}'; money = true",
+            "match = 'POST /carts'",
+        ]);
+        let cluster = &start(1, &policy, &upstream).await;
+
+        for path in ["/open/orders;jsessionid=1", "/isolated;v=1", "/pay;v=1/7"] {
+            let refusal = post(cluster, "k", path).await;
+            assert_eq!(refusal.json()["code"], "invalid-request", "{path}");
+        }
+        let keyless = deliver(cluster, "/open/events;v=1", ("accept", "*/*")).await;
+        assert_eq!(keyless.json()["code"], "key-missing");
+        assert_eq!(upstream.ledger().len(), 0);
+
+        for path in ["/pay/7;v=1", "/carts;v=1", "/open/other;v=1", "/unlisted;v=1"] {
+            assert_eq!(post(cluster, "k", path).await.status, 201, "{path}");
         }
     });
 }
