@@ -13,6 +13,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory};
 use http::{HeaderName, HeaderValue, Method, Uri};
 
+use super::request_args::Unquoted;
 use super::tls_args::TlsArgs;
 use super::{Arguments, CliError};
 use crate::config::Field;
@@ -36,7 +37,8 @@ pub(super) struct ProbeArgs {
     #[arg(long, default_value = "POST")]
     method: Method,
     /// Additional request header, such as a credential; repeatable
-    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = parse_header)]
+    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE")]
+    #[arg(value_parser = Unquoted(parse_header))]
     headers: Vec<(HeaderName, String)>,
     /// A valid request body; @FILE reads it from a file
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -148,12 +150,12 @@ fn parse_url(text: &str) -> Result<Uri, String> {
     }
 }
 
-fn parse_header(text: &str) -> Result<(HeaderName, String), String> {
+fn parse_header(text: &str) -> Result<(HeaderName, String), &'static str> {
     let (name, value) = text.split_once(':').ok_or("must be NAME: VALUE")?;
-    let name = name.trim().parse().map_err(|_| format!("invalid header name {name:?}"))?;
+    let name = name.trim().parse().map_err(|_| "invalid header name")?;
     let value = value.trim();
     match HeaderValue::from_str(value) {
         Ok(_) => Ok((name, value.to_owned())),
-        Err(_) => Err("the header value contains invalid characters".to_owned()),
+        Err(_) => Err("the header value contains invalid characters"),
     }
 }

@@ -1,11 +1,14 @@
 //! A policy and one request, as `policy explain` and `verify` take them.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
+use clap::builder::TypedValueParser;
+use clap::error::{ContextKind, ContextValue};
+use clap::{Arg, Args, Command, ValueEnum};
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
@@ -27,7 +30,8 @@ pub(super) struct RequestArgs {
     #[arg(value_parser = parse_target)]
     path: Uri,
     /// A request header; repeat the option for each one
-    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = parse_header)]
+    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE")]
+    #[arg(value_parser = Unquoted(parse_header))]
     headers: Vec<(HeaderName, HeaderValue)>,
     /// The request body, or @FILE. Without a Content-Type header, it is taken for JSON or a form
     #[arg(short = 'd', long, value_name = "TEXT")]
@@ -107,4 +111,24 @@ pub(super) fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), &'st
     let parts = text.split_once(':');
     let header = parts.and_then(|(name, value)| name.parse().ok().zip(value.trim().parse().ok()));
     header.ok_or("must be a name, a colon and a value, as in 'Idempotency-Key: 1'")
+}
+
+/// A parser whose errors leave out the argument, because it may hold a credential.
+#[derive(Clone)]
+pub(super) struct Unquoted<P>(pub(super) P);
+
+impl<P: TypedValueParser> TypedValueParser for Unquoted<P> {
+    type Value = P::Value;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Self::Value, clap::Error> {
+        self.0.parse_ref(command, argument, value).map_err(|mut error| {
+            error.insert(ContextKind::InvalidValue, ContextValue::String("…".to_owned()));
+            error
+        })
+    }
 }

@@ -54,7 +54,7 @@ use super::CliError;
 use super::dev::parse_upstream_arg;
 use super::dev::temporary::TemporaryCluster;
 use super::probe::misused;
-use super::request_args::{RequestArgs, parse_header};
+use super::request_args::{RequestArgs, Unquoted, parse_header};
 use super::tls_args::TlsArgs;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::net::shutdown::Signals;
@@ -98,10 +98,10 @@ pub(super) struct VerifyArgs {
     #[arg(long)]
     accept_effects: bool,
     /// The same caller's credential after a refresh; repeatable
-    #[arg(long, value_name = "NAME: VALUE", value_parser = parse_header)]
+    #[arg(long, value_name = "NAME: VALUE", value_parser = Unquoted(parse_header))]
     refreshed: Vec<Header>,
     /// Another caller's credential; repeatable
-    #[arg(long, value_name = "NAME: VALUE", value_parser = parse_header)]
+    #[arg(long, value_name = "NAME: VALUE", value_parser = Unquoted(parse_header))]
     second_caller: Vec<Header>,
     /// A shell command to run before each scenario, for example to create order {id}. It gets the
     /// body as input, and can print headers to add, such as a signature

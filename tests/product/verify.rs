@@ -401,3 +401,19 @@ fn gateway_passes_on_no_interruption() {
         assert!(!effects.contains("interrupt"), "{effects}");
     });
 }
+
+#[test]
+fn malformed_header_is_not_printed() {
+    for arguments in [
+        ["verify", "--header"],
+        ["verify", "--refreshed"],
+        ["verify", "--second-caller"],
+        ["probe", "--header"],
+    ] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        let output = command.args(arguments).arg("Authorization user:hunter2").output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("invalid value") && error.contains(arguments[1]), "{error}");
+        assert!(!error.contains("user") && !error.contains("hunter2"), "{error}");
+    }
+}

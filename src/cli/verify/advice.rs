@@ -157,8 +157,9 @@ pub(super) const REPEATED_AFTER_FAULT: &str = "The resend repeated an effect. Gi
 
 pub(super) const REFUSED_AFTER_EFFECT: &str = "The client was refused, but an effect stands. A \
     provider's 5xx or a timeout is no decline, because the charge may exist: let the error \
-    propagate, or refund before you refuse. If what remains is harmless, such as an order that is \
-    marked as failed, leave it out of --count.";
+    propagate, or refund before you refuse. Without a journal, answer that error with 502. If \
+    what remains is harmless, such as an order that is marked as failed, leave it out of \
+    --count.";
 
 pub(super) const STORED_ERROR: &str = "An effect stands, but the error was stored, so every retry \
     gets it and no operator sees the request. Answer an unknown outcome with 502, or set store = \
