@@ -36,6 +36,18 @@ for (const id of names) {
   });
 }
 
+// A burst of requests mixes the two kinds while a required journal identifies its database.
+test("version 3 pipelines nothing behind a statement without parameters", async (context) => {
+  const single = postgres(url, { max: 1 });
+  context.after(() => single.end({ timeout: 0 }));
+  const adapter = postgresAdapter(single);
+  for (let round = 0; round < PAYMENTS; round++) {
+    const first = adapter.query("SELECT 1", []);
+    const second = adapter.query("SELECT $1::integer AS round", [String(round)]);
+    assert.deepEqual((await Promise.all([first, second]))[1].rows, [{ round }]);
+  }
+});
+
 test("a rollback that the library takes for its commit fails the step", async () => {
   const honest = postgresAdapter(sql) as Adapter<unknown>;
   const careless: Adapter<unknown> = {

@@ -3,7 +3,7 @@ import { checkStrayWrite } from "../context.js";
 import { checkRoot, intercept, lend, observe } from "./shared.js";
 
 interface Statements {
-  unsafe(text: string, values: never): PromiseLike<unknown>;
+  unsafe(text: string, values: never, options?: never): PromiseLike<unknown>;
 }
 
 export interface Postgres<T = Statements> extends Statements {
@@ -15,6 +15,12 @@ interface Options {
   max_pipeline?: number;
 }
 
+/**
+ * Version 3 reads `max_pipeline` only once. This option of a statement makes it treat the
+ * connection as full, so that it sends no other statement behind one without parameters.
+ */
+const UNPIPELINED = { onexecute: () => false };
+
 const poolers = new WeakMap<object, Pooler>();
 
 /** Takes the `sql` function of postgres.js. A transaction step gets a `TransactionSql`. */
@@ -25,7 +31,9 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
   return {
     dialect: "postgresql",
     async query(text, values, db) {
-      const send = async (): Promise<unknown> => await (db ?? sql).unsafe(text, values as never);
+      const options = db ? undefined : UNPIPELINED;
+      const send = async (): Promise<unknown> =>
+        await (db ?? sql).unsafe(text, values as never, options as never);
       const rows = (await (db ? send() : pooler.during(send))) as [] & { count: number };
       return { rows: [...rows], rowCount: rows.count };
     },
