@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::internal::RecordClient;
 use cluster::{Client, SubmitError};
 use metrics::gauge;
+use protocol::cause::Cause;
 use protocol::internal::Record;
 use protocol::internal::next::{Actor, next};
 use protocol::internal::record::Generation;
@@ -145,8 +146,13 @@ impl Tally {
             waiting.oldest = waiting.oldest.max(now.since(generation.began_at()));
         }
 
+        // A healthy gateway learns its database's identity from one attempt that runs nothing.
+        let has_run_nothing = generation.journal.iter().any(|journal| journal.has_run_nothing());
+        let is_finding_database = generation.cause() == Cause::WrongDatabase
+            && (has_run_nothing || next.actor() == Actor::Attempt);
+
         let is_recent = now.since(generation.granted_at) < LOG_INTERVAL;
-        if is_recent && !generation.is_held() {
+        if is_recent && !generation.is_held() && !is_finding_database {
             self.add_failure(label, name, generation);
         }
     }
