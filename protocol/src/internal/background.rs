@@ -10,7 +10,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -41,7 +41,7 @@ const GROUP_RUNNING_MAX: u64 = 32;
 const RUNNING_MAX: u64 = 3 * GROUP_RUNNING_MAX;
 
 /// How a request has failed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
     /// The name of the operation whose budget pays.
     pub operation: String,
@@ -151,13 +151,10 @@ impl Scheduler {
             xxh3_64_with_seed(candidate.name.as_bytes(), self.seed)
         });
 
-        let mut positions = HashMap::new();
-        for (position, group) in self.groups.iter_mut().enumerate() {
-            group.due.clear();
-            positions.insert(group.kind.clone(), position);
-        }
+        self.groups.iter_mut().for_each(|group| group.due.clear());
         for candidate in found {
-            let position = *positions.entry(candidate.kind.clone()).or_insert_with(|| {
+            let known = self.groups.iter().position(|group| group.kind == candidate.kind);
+            let position = known.unwrap_or_else(|| {
                 self.groups.push_back(Group::new(candidate.kind.clone()));
                 self.groups.len() - 1
             });
