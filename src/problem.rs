@@ -118,7 +118,7 @@ impl Problem {
                  operator resolves the key",
             ),
             Outcome::JournalRequired => Self::journal_required(
-                "the claim declares no journal; give the worker or the middleware its journal option",
+                "the claim declares none; set the journal option of the worker or middleware",
             ),
             Outcome::OtherNaming { .. } => SubmitError::ConfigMismatch.into(),
             Outcome::Restoring => SubmitError::Restoring.into(),
@@ -157,8 +157,8 @@ impl Problem {
         Self::new(Code::ShardUnavailable, detail).retry_after(UNAVAILABLE_RETRY)
     }
 
-    /// A request cannot run, because the journal that it requires is missing. [`Code`] is frozen, so
-    /// the member `cause` tells this problem from others.
+    /// A request cannot run, because the journal that it requires is missing. [`Code`] is frozen,
+    /// so the member `cause` tells this problem from others.
     pub(crate) fn journal_required(why: &str) -> Self {
         Self::new(Code::OutcomeUnknown, format!("this request requires a journal, but {why}"))
             .with_status(StatusCode::SERVICE_UNAVAILABLE)

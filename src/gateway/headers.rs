@@ -13,7 +13,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, response};
 use protocol::Fence;
 use protocol::derived::{derived_key, scoped_key};
-use protocol::internal::journal::{Journal, is_marker};
+use protocol::internal::journal::is_marker;
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
@@ -21,7 +21,6 @@ use crate::config::{AuthSettings, Policy};
 use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
-use crate::service::journal::wire;
 pub(crate) use crate::service::naming::ForwardedKey;
 use crate::service::replay::{EXPIRES, REPLAYED, STALE};
 
@@ -178,9 +177,9 @@ fn replace_key(headers: &mut HeaderMap, brought_in: &[HeaderName], key: &str) {
     headers.insert(KEY, key);
 }
 
-/// Tells the handler which journal the attempt belongs to. See [`wire::header`] for `stores`.
-pub(super) fn set_journal(headers: &mut HeaderMap, journal: &Journal, stores: bool) {
-    let value = HeaderValue::try_from(wire::header(journal, stores)).expect("the value is ASCII");
+/// Tells the handler which journal the attempt belongs to.
+pub(super) fn set_journal(headers: &mut HeaderMap, value: String) {
+    let value = HeaderValue::try_from(value).expect("the value is ASCII");
     headers.insert(JOURNAL, value);
 }
 

@@ -50,6 +50,7 @@ envelope! { struct Journal {
     17 @ 10 => expects_marker,
     18 @ 10 => unmarked_errors,
     19 @ 10 => unmarked_at,
+    20 @ 10 => allows_rejection,
 }}
 
 envelope! { struct JournalClaim {

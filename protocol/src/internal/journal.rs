@@ -41,6 +41,9 @@ pub(crate) fn crash_pause(crashes: u32) -> Option<Millis> {
 /// The retention that stands for "forever" in the header: 100 years.
 const FOREVER: Millis = Millis::from_secs(3_153_600_000);
 
+/// The reason that the shard gives for a [`Miss::LostRejection`].
+pub(crate) const LOST: &str = "lost";
+
 /// The maximum length of a step's name.
 const STEP_BYTES_MAX: usize = 128;
 
@@ -65,7 +68,7 @@ pub struct JournalClaim {
     pub request: Option<StoredRequest>,
     /// Whether this resend comes from the stored request, which must still be scheduled.
     pub is_background: bool,
-    /// Who would make the attempt. A shard applies the rules of feature version 10 only if it is set.
+    /// Who would make the attempt. It is unset before feature version 10.
     pub sender: Option<Sender>,
     /// Whether a new request gets a required journal.
     pub is_required: bool,
@@ -135,6 +138,8 @@ pub struct Journal {
     pub began: Option<Timestamp>,
     /// Whether an operator has accepted a database that may lack steps.
     pub is_lost: bool,
+    /// Whether an operator has found that no lost step stands against a rejection.
+    pub(crate) allows_rejection: bool,
     /// Whether the handler was known to keep a journal when an attempt was granted.
     pub(crate) expects_marker: bool,
     /// How many attempts have ended in an [unmarked error](Miss::UnmarkedError).
@@ -173,6 +178,11 @@ impl Journal {
     /// Whether the request is blocked because its database lacks steps that were reported.
     pub fn is_behind(&self) -> bool {
         self.is_blocked_because("behind")
+    }
+
+    /// Whether the request is blocked because of a [lost journal's rejection](Miss::LostRejection).
+    pub fn has_lost_rejection(&self) -> bool {
+        self.is_blocked_because(LOST)
     }
 
     pub(crate) fn is_blocked_because(&self, reason: &str) -> bool {

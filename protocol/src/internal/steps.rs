@@ -23,6 +23,8 @@ pub struct Steps {
     pub decision: Option<Box<StepDecision>>,
     /// The operator who has stopped further attempts.
     pub paused_by: Option<String>,
+    /// The last report before an operator accepted a database that may lack its steps.
+    pub lost: Option<Box<Report>>,
 }
 
 /// A handler's account of an attempt that left its journal unfinished.
@@ -153,7 +155,13 @@ pub enum Obstacle {
     NothingToAccept,
 }
 
-envelope! { struct Steps { report; 1 @ 9 => listed_by, 2 @ 9 => decision, 3 @ 9 => paused_by } }
+envelope! { struct Steps {
+    report;
+    1 @ 9 => listed_by,
+    2 @ 9 => decision,
+    3 @ 9 => paused_by,
+    4 @ 10 => lost,
+}}
 
 envelope! { struct Report {
     steps, finished;
@@ -214,12 +222,14 @@ impl Steps {
 
     /// The values that the edge may have encrypted.
     pub fn opaque_values_mut(&mut self) -> impl Iterator<Item = &mut Vec<u8>> {
-        let reported = self.report.iter_mut().flat_map(|it| it.opaque_values_mut());
+        let reported =
+            self.report.iter_mut().chain(&mut self.lost).flat_map(|it| it.opaque_values_mut());
         reported.chain(self.decision.iter_mut().map(|it| &mut it.result))
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.report.as_deref().map_or(0, Report::bytes)
+            + self.lost.as_deref().map_or(0, Report::bytes)
             + self.decision.as_ref().map_or(0, |it| it.result.len())
     }
 

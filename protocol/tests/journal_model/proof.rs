@@ -27,6 +27,7 @@ enum Rule {
     NeedsComplete,
     LostAdoptsCalls,
     LostKeepsBegan,
+    LostRejectionWaits,
     BackupKnowsDatabase,
     ModeForLife,
     OperationShowsMarker,
@@ -81,6 +82,8 @@ const CATCH_ALL: Run = Run { codes: &[Code::CatchAll], events: &[Event::Complete
 const EARLY_RETURN: Run = Run { codes: &[Code::Journaled, Code::EarlyReturn], ..BASE };
 const INFERRED: Run = Run { is_required: false, events: &[Event::Lookup], ..EARLY_RETURN };
 const FAILOVER: Run = Run { events: &[Event::Failover, Event::Accept], attempts: 4, ..BASE };
+const SOLD_OUT: Run =
+    Run { endings: &[Ending::Success, Ending::Crash(2), Ending::SoldOut], ..FAILOVER };
 const RESTORE: Run = Run { events: &[Event::Backup, Event::Restore, Event::Failover], ..BASE };
 const ROLLBACK: Run = Run {
     codes: &[Code::Journaled, Code::Old],
@@ -149,6 +152,7 @@ fn invariants_hold() {
         EARLY_RETURN,
         INFERRED,
         FAILOVER,
+        SOLD_OUT,
         RESTORE,
         ROLLBACK,
         ABANDON,
@@ -177,6 +181,7 @@ fn violation_is_found_without_each_rule() {
         (Rule::OperationShowsMarker, INFERRED, SUCCESS),
         (Rule::ReconcilerSkips, INFERRED, SUCCESS),
         (Rule::LostAdoptsCalls, FAILOVER, AT_MOST_ONCE),
+        (Rule::LostRejectionWaits, SOLD_OUT, REJECTION),
         (Rule::LostKeepsBegan, BEHIND, AT_MOST_ONCE),
         (Rule::BackupKnowsDatabase, RESTORE, AT_MOST_ONCE),
         (Rule::ModeForLife, ROLLBACK, AT_MOST_ONCE),

@@ -170,8 +170,25 @@ impl AcceptDatabaseBody {
         Ok(())
     }
 
-    /// The matching requests of the indeterminate queue, oldest first.
+    /// The matching requests: those of the queue, and then younger ones that are still resent.
     async fn find_waiting(&self, api: &Api) -> Result<Vec<Waiting>, Problem> {
+        let mut waiting = self.find_queued(api).await?;
+        let mut after = None;
+        while waiting.len() < REQUESTS_MAX {
+            let page = api.backend.retried(after, Instant::now() + SUBMIT_TIMEOUT).await?;
+            let young =
+                page.records.iter().filter(|(_, record)| record.indeterminate_since().is_none());
+            waiting.extend(young.filter_map(|(name, record)| self.waiting(api, name, record)));
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        Ok(waiting)
+    }
+
+    /// The matching requests of the indeterminate queue, oldest first.
+    async fn find_queued(&self, api: &Api) -> Result<Vec<Waiting>, Problem> {
         let mut waiting = Vec::new();
         let mut after = None;
         loop {
@@ -188,9 +205,13 @@ impl AcceptDatabaseBody {
 
     fn waiting(&self, api: &Api, name: &RecordName, record: &Record) -> Option<Waiting> {
         let generation = record.generation()?;
-        let journal = generation.journal.as_deref().filter(|journal| !journal.has_run_nothing())?;
+        let journal = generation.journal.as_deref()?;
         let pin = journal.pin.as_ref().map(|pin| pin.database.as_str());
-        let other = journal.other_database().filter(|_| generation.cause() == Cause::WrongDatabase);
+        // A request that has run nothing changes its database by itself.
+        let is_bound = journal.may_have_begun() || journal.is_revived;
+        let other = journal
+            .other_database()
+            .filter(|_| is_bound && generation.cause() == Cause::WrongDatabase);
         if other.is_none() && !journal.is_behind() {
             return None;
         }

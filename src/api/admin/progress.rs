@@ -16,6 +16,9 @@ use crate::service::journal::wire;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct ProgressView {
     pub(crate) steps: Vec<StepView>,
+    /// The steps that were reported before an operator accepted a database that may lack them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_steps: Vec<StepView>,
     /// The number of the attempt that listed the steps. A later one may have come further.
     pub(crate) as_of_attempt: Option<u32>,
     /// How many steps have a result.
@@ -129,6 +132,13 @@ pub(super) fn progress(
         as_of_attempt: attempts.find(|it| Some(it.fence) == steps.listed_by).map(|it| it.number),
         finished: report.finished,
         omitted: report.omitted,
+        lost_steps: steps
+            .lost
+            .iter()
+            .flat_map(|lost| &lost.steps)
+            .flatten()
+            .map(step_view)
+            .collect(),
         database: journal.pin.as_ref().map(|pin| pin.database.clone()),
         other_database: journal.other_database().map(str::to_owned),
         step: step.map(str::to_owned),

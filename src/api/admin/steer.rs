@@ -7,7 +7,7 @@ use axum::response::Response;
 use cluster::features::RELEASE_0_5;
 use protocol::Fence;
 use protocol::internal::decide::steerable;
-use protocol::internal::journal::Stop;
+use protocol::internal::journal::{Journal, Stop};
 use protocol::internal::steps::{DecisionStatus, Obstacle, Steering, StepDecision, StepVerdict};
 use protocol::internal::{Command, Outcome, Record};
 use serde::de::IgnoredAny;
@@ -26,9 +26,6 @@ use crate::problem::{Code, Problem};
 
 /// The longest result that fits into an attempt's header.
 const RESULT_BYTES_MAX: usize = 2048;
-
-const UNMARKED: &str = "Code that sent no marker has answered this request. Make sure that it had \
-    no effect outside the journal.";
 
 /// The body of `resume` and `pause`.
 #[derive(Deserialize, Serialize, ToSchema)]
@@ -101,9 +98,8 @@ pub(in crate::api) async fn resume(
     let obstacle = found.record.generation().and_then(|it| it.stored_obstacle(found.at.time));
     // Otherwise the journal decides what runs, so no second operator is needed.
     let risk = obstacle.filter(|obstacle| needs_force(*obstacle)).map(|obstacle| obstacle.advice());
-    let stop =
-        found.record.generation().and_then(|generation| generation.journal.as_ref()?.stop.as_ref());
-    if let Some(risk) = risk.or((stop == Some(&Stop::Unmarked)).then_some(UNMARKED)) {
+    let journal = found.record.generation().and_then(|generation| generation.journal.as_deref());
+    if let Some(risk) = journal.and_then(risk_of_resuming).or(risk) {
         if !force {
             let detail = format!("{risk} Then set \"force\" (--force)");
             return Err(Problem::new(Code::StateConflict, detail));
@@ -265,6 +261,20 @@ impl<'a> Found<'a> {
             next,
         }))
     }
+}
+
+/// What an operator must check before resuming, because the journal cannot show it.
+fn risk_of_resuming(journal: &Journal) -> Option<&'static str> {
+    if journal.stop == Some(Stop::Unmarked) {
+        return Some(
+            "Code that sent no marker has answered this request. Make sure that it had no effect \
+             outside the journal.",
+        );
+    }
+    journal.has_lost_rejection().then_some(
+        "Resuming lets the handler's rejection stand. Make sure that nothing remains of the calls \
+         that its database has lost.",
+    )
 }
 
 fn stale() -> Problem {

@@ -9,7 +9,7 @@ use http::header::CONTENT_LOCATION;
 use protocol::RecordName;
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::journal::Progress;
+use protocol::internal::journal::{Miss, Progress};
 use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::naming::Qualifier;
@@ -156,6 +156,11 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
         Some(_) => target.progress(&call, grant, 400, marker).await?,
         None => None,
     };
+    if let Some(Progress::Missed(Miss::LostRejection(_))) = progress {
+        return Ok(outcome::rendered(
+            &leave_unknown(&api, &call, target, grant, progress, None).await?,
+        ));
+    }
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
     let command = reported(&target.store, command, progress.as_ref(), None);
     let decided = submit(&api, &target.store, command, call.deadline).await?;
@@ -276,7 +281,9 @@ impl<'a> Target<'a> {
         if operation.resume.is_none() {
             return Ok(None);
         }
-        let expected = match marker
+        // Whether a rejection is an outcome depends on the record.
+        let conclusive = marker.filter(|_| !(300..500).contains(&status));
+        let expected = match conclusive
             .and_then(|marker| journal::implied_by(marker, operation.requires_journal()))
         {
             None => journal::expectation(&self.store, &self.name, grant, call.deadline).await?,

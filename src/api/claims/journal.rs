@@ -6,7 +6,7 @@ use http::HeaderMap;
 use protocol::command::Grant;
 use protocol::internal::Record;
 use protocol::internal::journal::{
-    Expectation, Marker, has_flag, is_database_id, is_marker, parameter, word,
+    Expectation, Journal, Marker, has_flag, is_database_id, is_marker, parameter, word,
 };
 use protocol::{RecordName, StoredResponse};
 use serde::{Deserialize, Serialize};
@@ -75,6 +75,14 @@ impl Relay {
     }
 }
 
+/// Whether `journal` is that of a request which an operator has ended in the record of the gateway
+/// in front. The gateway's current request then began after it.
+pub(super) fn is_ended_in_front(request: &HeaderMap, journal: &Journal) -> bool {
+    let header = request.get(JOURNAL).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let since = header.split("; ").find_map(|part| part.strip_prefix("since=")?.parse().ok());
+    journal.is_continued && has_flag(header, "anew") && Some(journal.since.as_millis()) < since
+}
+
 pub(super) fn with_marker(mut headers: HeaderMap, marker: &str) -> HeaderMap {
     headers.extend(marker.parse().ok().map(|value| (JOURNAL, value)));
     headers
@@ -112,6 +120,7 @@ pub(super) fn implied_by(marker: &str, requires_journal: bool) -> Option<Expecta
     (has_begun && (database.is_some() || !requires_journal)).then_some(Expectation {
         is_continued: true,
         needs_complete: true,
+        doubts_rejection: false,
         database,
     })
 }

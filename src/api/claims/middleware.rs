@@ -10,9 +10,11 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
-use protocol::Millis;
+use protocol::command::Grant;
 use protocol::internal::journal::{Marker, Miss, Progress};
+use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
+use protocol::{Millis, RecordName};
 
 use super::claim::{check_attempt, lease, remaining_lease};
 use super::journal::Relay;
@@ -154,6 +156,18 @@ async fn decide(
             )
             .await;
         }
+        Outcome::Granted { grant, journal: Some(journal), .. }
+            if journal::is_ended_in_front(sent, &journal) =>
+        {
+            grant::submit(
+                api,
+                &store,
+                block_as_ended(pending.name().clone(), grant),
+                call.deadline,
+            )
+            .await?;
+            return Err(blocked(operation.indeterminate_status));
+        }
         Outcome::Granted { grant, generation, attempt_no, lease_until, journal } => {
             host::yield_to(rival.filter(|_| attempt_no == 1), call).await?;
             api.lease_stats.granted(grant.token, &operation.name, lease);
@@ -191,6 +205,20 @@ async fn decide(
     let handle =
         Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal, relay };
     Ok(json(StatusCode::CREATED, outcome::serialize(&HttpGrant::new(granted, &handle, &headers))))
+}
+
+/// Leaves a request to the operator who has ended it at the gateway. A header proves too little to
+/// end this record's journal as well.
+fn block_as_ended(name: RecordName, grant: Grant) -> Command {
+    let steps = Some(Box::new(Report { reason: Some("ended".to_owned()), ..Report::default() }));
+    Command::Report {
+        name,
+        grant,
+        marker: Marker::Blocked(None),
+        keeps_journal: false,
+        steps,
+        starts_over: false,
+    }
 }
 
 /// The client's error for a claim that the shard rejected.

@@ -290,6 +290,7 @@ type ProgressView = {
   decision?: StepDecisionView | null;
   error?: string | null;
   finished: number;
+  lost_steps?: Array<StepView>;
   message?: string | null;
   omitted: number;
   other_database?: string | null;

@@ -133,11 +133,12 @@ impl Driver {
             journal::note_grant(&job.backend, operation, &job.claim.name, journal);
         }
         job.store_policy.journal = Some(journal.expectation());
-        headers::set_journal(
-            &mut job.outgoing.headers,
-            journal,
-            job.store_policy.stores_rejections(),
-        );
+        let mut header = journal::wire::header(journal, job.store_policy.stores_rejections());
+        // An operator has ended the key's first journal, and middleware may have one of its own.
+        if job.claim.journal.as_ref().is_some_and(|claimed| claimed.key != journal.key) {
+            header += "; anew";
+        }
+        headers::set_journal(&mut job.outgoing.headers, header);
     }
 
     /// The error for a request that has found no replica with its required journal.

@@ -30,7 +30,7 @@ impl EffectRules {
             }
             _ => self,
         };
-        let effect = rules.effect(response);
+        let mut effect = rules.effect(response);
         let status = match self.json_rpc_status(response).unwrap_or_else(|| self.status(response)) {
             // GraphQL also rejects requests with 200.
             200..300 if effect != Effect::Store => 400,
@@ -38,7 +38,17 @@ impl EffectRules {
         };
         let is_required = expected.database.is_some();
         let is_from_proxy = self.source == ResponseSource::Proxy;
-        let progress = match expected.read(status, marker) {
+        let progress = expected.read(status, marker);
+        // Where only successes are stored, the status of a form's redirect does not show whether it
+        // is one. A required journal does.
+        let is_unclear_redirect = (301..=303).contains(&status)
+            && effect == Effect::Unknown
+            && exact_rule(&rules.statuses, status).is_none();
+        if is_unclear_redirect && is_required && progress.marker() == Some(&Marker::Complete) {
+            let has_effects = lines(headers).any(|line| has_flag(line, "effects"));
+            effect = if has_effects { Effect::Store } else { Effect::Release };
+        }
+        let progress = match progress {
             Progress::Marked(Marker::Complete) if effect == Effect::Release => {
                 // A journal takes a 2xx for a success, and then says nothing about effects.
                 let has_effects =

@@ -163,6 +163,7 @@ fn label(progress: &Progress) -> Option<&'static str> {
         Progress::Missed(Miss::Refused | Miss::UnmarkedRejection(_)) => Some(REFUSED),
         Progress::Missed(Miss::Answered | Miss::NotBegun(_)) => Some("not-begun"),
         Progress::Missed(Miss::WrongDatabase { .. }) => Some("wrong-database"),
+        Progress::Missed(Miss::LostRejection(_)) => Some(Marker::Complete.name()),
         Progress::Missed(Miss::Unstarted) => Some(Marker::Incomplete.name()),
         _ => progress.marker().map(Marker::name),
     }

@@ -101,6 +101,15 @@ fn blocked(steps: &Steps) -> &'static str {
             "The handler could not use the decision. Check the result's form, and decide again."
         }
         "migration" => "The journal's tables lack a column. Migrate them, and decide again.",
+        "lost" => {
+            "The handler has rejected it in a database that may lack its earlier calls, so it may \
+             have charged. Check its lost_steps and your providers, and undo what happened. Then \
+             let the rejection stand with `oncegate records resume --force`."
+        }
+        "ended" => {
+            "An operator has ended this request in the record of the gateway in front. Abandon \
+             this record too, and then resume the gateway's."
+        }
         "behind" => {
             "The journal lacks steps that were reported, so this is another database or one that \
              has lost commits. Resume once the handler uses the right one. If the commits are lost \

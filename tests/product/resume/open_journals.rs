@@ -84,7 +84,8 @@ fn journal_that_lacks_an_open_step_stays_behind_until_it_is_accepted() {
         let mut report = charged();
         report["began"] = 77.into();
         attempt(&cluster, "k", &with_report("incomplete", &report)).await;
-        let behind = json!({ "reason": "behind", "finished": 1, "began": 78, "steps": [report["steps"][0]] });
+        let charge = &report["steps"][0];
+        let behind = json!({ "reason": "behind", "finished": 1, "began": 78, "steps": [charge] });
         for _ in 0..2 {
             change(&cluster, "k", "resume").await;
             let header = attempt(&cluster, "k", &with_report("blocked", &behind)).await;
@@ -131,5 +132,59 @@ fn unmarked_error_is_resent_only_after_a_marker_and_at_most_twice() {
             assert_eq!(found(&cluster, key).await["next"]["actor"], "operator");
             assert_eq!(upstream.executions(key), 4);
         }
+    });
+}
+
+#[test]
+fn rejection_of_a_lost_journal_stands_only_after_an_operator_has_checked_it() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (cluster, ops) = super::repairs::start_at(upstream.address, "").await;
+        let reported = with_report("incomplete", &charged()).leak();
+        let behind = with_report("blocked", &json!({ "reason": "behind" })).leak();
+        script(
+            &upstream,
+            vec![(500, &*reported), (500, behind), (410, "complete; start-over")].leak(),
+        );
+        let post = async || Order::new("k").post(cluster.gateway(0)).await;
+        post().await;
+        records(&cluster, "accept-database --operation orders --reason restored").await;
+
+        assert_eq!(post().await.code(), "outcome-indeterminate");
+        let record = found(&cluster, "k").await;
+        assert_eq!(
+            record["progress"]["lost_steps"][0]["provider_key"],
+            charged()["steps"][0]["key"]
+        );
+        assert!(record["next"]["advice"].as_str().unwrap().contains("lost_steps"), "{record}");
+        let unforced = json!({ "record": record["record"], "reason": "checked" });
+        assert_eq!(ops.post("records/resume", &unforced).await.status, 409);
+
+        change(&cluster, "k", "resume --force").await;
+        assert_eq!(post().await.status, 410);
+    });
+}
+
+#[test]
+fn middleware_does_not_continue_a_request_that_was_abandoned_at_its_gateway() {
+    run(async {
+        let (cluster, upstream) = start("").await;
+        script(&upstream, &[(500, BLOCKED)]);
+        let claim_behind_gateway = async || {
+            Order::new("k").post(cluster.gateway(0)).await;
+            let journal = last_header(&upstream);
+            let headers =
+                [("idempotency-key", "k"), ("idempotency-grant", "x"), (JOURNAL, &journal)];
+            let request = json!({ "method": "POST", "target": "/orders", "body_base64": "" });
+            let attempt = crate::support::fresh_key();
+            let sender = json!({ "attempt": attempt, "headers": headers, "caller": "ann" });
+            call(&cluster, "/http", request, sender).await
+        };
+        complete_http(&cluster, &claim_behind_gateway().await, response(500, Some("incomplete")))
+            .await;
+        change(&cluster, "k", "resolve --fence FENCE --released --abandon --force").await;
+
+        assert_eq!(claim_behind_gateway().await["response"]["status"], 409);
+        assert!(records(&cluster, "list --json").await.contains("Abandon this record too"));
     });
 }

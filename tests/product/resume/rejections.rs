@@ -89,3 +89,15 @@ fn operator_finds_and_frees_a_rejection_that_refuses_a_changed_body() {
         assert!(!last_header(&upstream).contains("released"));
     });
 }
+
+#[test]
+fn required_journal_shows_whether_a_redirect_uses_up_its_natural_key() {
+    run(async {
+        let (cluster, upstream) = start("natural_key = ['/order']\njournal = 'required'").await;
+        super::required::library(&upstream, "a", &[(303, "complete"), (303, EFFECTS)]);
+        for is_replay in [false, false, true] {
+            let response = Order::new("k").body(r#"{"order": 7}"#).post(cluster.gateway(0)).await;
+            assert_eq!((response.status.as_u16(), response.is_replay()), (303, is_replay));
+        }
+    });
+}

@@ -295,7 +295,8 @@ fn worker_runs_only_in_the_database_that_it_declares_first() {
             }
             let grant = claim(Some(declared)).await;
             assert_eq!(parameter(grant["journal"].as_str().unwrap(), "database"), Some(pin));
-            let end = json!({ "fence": grant["fence"], "token": grant["token"], "journal": marker, "json": 1 });
+            let mut end = json!({ "fence": grant["fence"], "token": grant["token"], "json": 1 });
+            end["journal"] = marker.into();
             assert_eq!(call(&cluster, "/complete", named.clone(), end).await["state"], state);
         }
         assert_eq!(claim(None).await["replayed"], true);

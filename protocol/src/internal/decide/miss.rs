@@ -1,7 +1,7 @@
 //! Ends an attempt whose response did not come from its journal.
 
 use crate::internal::command::{Grant, Outcome};
-use crate::internal::journal::{Journal, Miss, Stop, UNMARKED_ERRORS_MAX};
+use crate::internal::journal::{Journal, LOST, Miss, Stop, UNMARKED_ERRORS_MAX};
 use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::{Generation, State};
 use crate::internal::steps::Report;
@@ -57,12 +57,16 @@ impl Journal {
                 let may_run_there = self.meet(database);
                 (!may_run_there && *is_conclusive).then_some(Stop::WrongDatabase)
             }
+            Miss::LostRejection(_) => {
+                self.steps.report.get_or_insert_default().reason = Some(LOST.to_owned());
+                Some(Stop::Blocked(None))
+            }
             Miss::UnmarkedSuccess(_) => Some(Stop::Unmarked),
             Miss::UnmarkedError(_) => {
                 self.unmarked_errors = self.unmarked_errors.saturating_add(1);
                 self.unmarked_at = Some(now);
-                // Without the requirement, a handler's error before its journal looks the same, so its
-                // client may still retry.
+                // Without the requirement, a handler's error before its journal looks the same,
+                // so its client may still retry.
                 (self.is_required() && self.unmarked_errors >= UNMARKED_ERRORS_MAX)
                     .then_some(Stop::Unmarked)
             }

@@ -43,6 +43,7 @@ pub(super) fn new_journal(
         pin: claimed.is_required.then(Pin::default),
         began: None,
         is_lost: false,
+        allows_rejection: false,
         expects_marker: false,
         unmarked_errors: 0,
         unmarked_at: None,
@@ -91,6 +92,7 @@ impl Journal {
         self.pin = rejected.pin.as_ref().map(Pin::revived);
         self.began = rejected.began;
         self.is_lost = rejected.is_lost;
+        self.allows_rejection = rejected.allows_rejection;
         self.steps = rejected.steps.clone();
     }
 

@@ -122,6 +122,7 @@ impl Generation {
     /// Lets a retry resume the request. Its journal blocks it again unless it has been repaired.
     pub(super) fn unblocked(self) -> Self {
         self.with_journal(|it| {
+            it.allows_rejection |= it.has_lost_rejection();
             (it.stop, it.steps.paused_by, it.watermark, it.crashes) = (None, None, None, 0);
             it.unmarked_errors = 0;
             it.unmarked_at = None;

@@ -14,6 +14,9 @@ pub struct Expectation {
     /// Whether a success without `complete` would hide the steps of an earlier attempt.
     #[serde(default)]
     pub needs_complete: bool,
+    /// Whether a rejection may hide a call that the database has lost.
+    #[serde(default)]
+    pub doubts_rejection: bool,
     /// The pin of a required journal.
     pub database: Option<String>,
 }
@@ -66,6 +69,9 @@ pub enum Miss {
     UnmarkedError(u16),
     /// A rejection of a prefixed path, as by code without the library.
     UnmarkedRejection(u16),
+    /// The handler rejected the request in a database that may lack its steps, so it may not have
+    /// reached a call that an earlier attempt made.
+    LostRejection(u16),
 }
 
 impl Journal {
@@ -78,6 +84,7 @@ impl Journal {
         Expectation {
             is_continued: self.may_have_begun(),
             needs_complete,
+            doubts_rejection: self.is_lost && !self.allows_rejection,
             database: self.pin.as_ref().map(|pin| pin.database.clone()),
         }
     }
@@ -92,6 +99,9 @@ impl Expectation {
         };
         let starts_over = marker.is_some_and(|value| super::has_flag(value, "start-over"));
         match progress {
+            Progress::Marked(Marker::Complete) if self.doubts_rejection && !is_success(status) => {
+                Progress::Missed(Miss::LostRejection(status))
+            }
             Progress::Marked(Marker::Complete) if starts_over => Progress::StartsOver,
             progress => progress,
         }
@@ -160,9 +170,13 @@ impl Miss {
     /// Whether the attempt provably ran no step. A missing marker proves nothing, because a proxy
     /// may have dropped it.
     pub const fn ran_nothing(&self) -> bool {
-        !matches!(
+        matches!(
             self,
-            Self::UnmarkedSuccess(_) | Self::UnmarkedError(_) | Self::UnmarkedRejection(_)
+            Self::Answered
+                | Self::NotBegun(_)
+                | Self::Unstarted
+                | Self::Refused
+                | Self::WrongDatabase { .. }
         )
     }
 
@@ -173,6 +187,7 @@ impl Miss {
             Self::WrongDatabase { .. } => Cause::WrongDatabase,
             Self::NotBegun(status)
             | Self::UnmarkedSuccess(status)
+            | Self::LostRejection(status)
             | Self::UnmarkedError(status) => Cause::UpstreamStatus(status),
             Self::Refused | Self::UnmarkedRejection(_) => Cause::JournalMissing,
         }

@@ -11,6 +11,7 @@
 //! - The pin moves only while no attempt can have run, or to a database that an operator has
 //!   accepted. *Prevents:* a second database repeats the steps.
 //! - Such a move marks the journal as lost. *Prevents:* a call without a key is made again.
+//! - A lost journal's rejection waits for an operator. *Prevents:* "sold out" hides a charge.
 //! - A key that a backup lacks runs only in a database that the backup knows, or in an accepted
 //!   one. *Prevents:* a restore and a failover together repeat a request.
 //! - The first claim fixes the mode. *Prevents:* after a policy change, old code runs a request
@@ -190,7 +191,8 @@ impl Journal {
 
     /// Whether `claim` proves that its holder has a database in which the request may run.
     pub(crate) fn is_reached_by(&self, claim: &JournalClaim) -> bool {
-        matches!(&claim.sender, Some(Sender::Declared(database)) if !database.id.is_empty() && self.may_move_to(database))
+        let Some(Sender::Declared(database)) = &claim.sender else { return false };
+        !database.id.is_empty() && self.may_move_to(database)
     }
 
     /// Pins the database of a claim that is being granted, if that is safe and better informed.
@@ -227,7 +229,8 @@ impl Journal {
     /// Makes the handler treat every call that its database lacks as open.
     pub(crate) fn lose_steps(&mut self) {
         self.is_lost = true;
-        self.steps.report = None;
+        self.allows_rejection = false;
+        self.steps.lost = self.steps.report.take().or(self.steps.lost.take());
         self.steps.listed_by = None;
         // An attempt may have used the permission to call again, in commits that are lost.
         self.steps.decision.take_if(|decision| decision.verdict != StepVerdict::Happened);

@@ -40,6 +40,8 @@ pub(super) enum Ending {
     Rejection,
     /// The same, after a refund and `start_over()`.
     Refund,
+    /// Rejects the request before its first step.
+    SoldOut,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -137,6 +139,7 @@ impl Application {
 
         let last = match ending {
             Ending::Success => SHIPPED,
+            Ending::SoldOut => 0,
             Ending::Crash(last) | Ending::Error(last) => last,
             Ending::Rejection | Ending::Refund => CHARGED,
         };
@@ -145,6 +148,7 @@ impl Application {
             _ if is_blocked => (500, "blocked; step=\"ship\""),
             Ending::Crash(_) | Ending::Error(_) => (500, "incomplete"),
             Ending::Success => (201, "complete"),
+            Ending::SoldOut => (404, "complete"),
             Ending::Refund if run.has(Rule::StartsOver) => (409, "complete; start-over"),
             Ending::Rejection | Ending::Refund => (409, "complete; effects"),
         };

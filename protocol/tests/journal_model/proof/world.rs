@@ -149,6 +149,7 @@ impl World {
         if let Some(response) = self.application.serve(run, &header, code, database, ending) {
             let mut expected = header.expectation();
             expected.needs_complete &= run.has(Rule::NeedsComplete);
+            expected.doubts_rejection &= run.has(Rule::LostRejectionWaits);
             if let Some(command) = self.conclude(run, grant, &expected, response) {
                 self.cluster.apply(&command);
             }
