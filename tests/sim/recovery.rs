@@ -110,9 +110,11 @@ fn roles(world: &World) -> Option<(usize, [usize; 2])> {
 #[test]
 fn late_acknowledgement_does_not_extend_local_replays() {
     for seed in seeds() {
-        assert!(on_simulated_time(replays_in_isolation(seed, LATE)), "seed {seed}");
         assert!(!on_simulated_time(replays_in_isolation(seed, PAUSE)), "seed {seed}");
     }
+    // The control. After a short pause, a local replay is allowed but not promised.
+    let replays = seeds().filter(|seed| on_simulated_time(replays_in_isolation(*seed, LATE)));
+    assert!(2 * replays.count() > seeds().count(), "the scenario rarely reaches a local replay");
 }
 
 /// Whether a leader that is cut off replays a key, just after it has read acknowledgements that
