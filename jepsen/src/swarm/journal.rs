@@ -59,7 +59,7 @@ impl Journals {
         Self { identity: identity.to_owned(), ..Self::default() }
     }
 
-    /// Returns to an earlier state under a new identity. Returns the keys of the steps that it loses.
+    /// Returns to an earlier state under a new identity. Returns the keys of the lost steps.
     pub(super) fn rewind_to(&mut self, earlier: &Self) -> Vec<String> {
         self.identity += "-promoted";
         self.journals = earlier.journals.clone();

@@ -45,6 +45,10 @@ impl Plan {
             let settings = Setting::OF_JOURNAL.map(Feature::Setting);
             features.extend(settings.into_iter().filter(|_| random.random_bool(0.5)));
         }
+        // Without a marker or a declaration, an early return equals a handler without a journal.
+        if !features.contains(&Feature::Setting(Setting::Required)) {
+            features.remove(&Feature::Setting(Setting::Shortcut));
+        }
         if random.random_bool(0.07) {
             actions = vec![Action::Send, Action::Grow, Action::Retry, Action::LoseDisk];
         } else if features.contains(&Feature::Setting(Setting::Required)) {

@@ -242,10 +242,7 @@ impl World {
     pub(super) async fn fail_over(&mut self) -> Result<(), String> {
         self.heal().await?;
         self.application.with_databases(Databases::stop_replication);
-        for batch in ["unreplicated", "before the failover"] {
-            self.send_new(batch).await;
-            tokio::time::sleep(SPREAD / 2).await;
-        }
+        self.send_waves("unreplicated").await;
         let database = self.application.with_databases(Databases::fail_over);
         self.send_new("after the failover").await;
         self.retry(&[Retries::Prompt, Retries::Late]);

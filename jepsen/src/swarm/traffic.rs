@@ -16,6 +16,8 @@ use super::world::{Patience, World};
 /// The time over which the requests of a step are spread.
 pub(super) const SPREAD: Duration = Duration::from_millis(300);
 
+const WAVES: u32 = 8;
+
 impl World {
     /// Creates intents, and sends their first attempts. `batch` distinguishes those of one step.
     pub(super) async fn send_new(&mut self, batch: &str) {
@@ -47,6 +49,14 @@ impl World {
                 self.send_soon(intent.clone());
             }
             self.send_soon(intent);
+        }
+    }
+
+    /// Sends enough new intents that some handlers fail between two of their steps.
+    pub(super) async fn send_waves(&mut self, batch: &str) {
+        for wave in 0..WAVES {
+            self.send_new(&format!("{batch} {wave}")).await;
+            tokio::time::sleep(SPREAD / 2).await;
         }
     }
 

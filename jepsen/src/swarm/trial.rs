@@ -202,7 +202,10 @@ impl World {
             }
             Action::OldCode => self.application.deployment().is_old = [true, true],
             Action::MixedFleet => self.application.deployment().is_old = [false, true],
-            Action::SecondDatabase => self.application.with_databases(Databases::add_second),
+            Action::SecondDatabase => {
+                self.application.with_databases(Databases::add_second);
+                self.send_waves("two databases").await;
+            }
             Action::Failover => self.fail_over().await?,
             Action::Grow => self.grow().await?,
             Action::LoseDisk => self.lose_disk().await?,
