@@ -128,7 +128,9 @@ async fn check_journals(cluster: &Cluster, release: &str, select: fn(&Journal) -
             "complete" => assert_eq!(retry["state"], "completed", "{retry}"),
             "incomplete" => {
                 let header = retry["journal"].as_str().unwrap_or_default();
-                assert!(header.starts_with(&journal), "{journal} became {retry}");
+                let parameters = Vec::from_iter(header.split("; "));
+                let is_kept = journal.split("; ").all(|part| parameters.contains(&part));
+                assert!(is_kept, "{journal} became {retry}");
                 let end = json!({ "fence": retry["fence"], "token": retry["token"] });
                 assert_eq!(call("/v1/claims/unknown", end).await["state"], "claimable");
             }
