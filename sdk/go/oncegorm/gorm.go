@@ -14,8 +14,9 @@ import (
 	"oncegate"
 )
 
-// Transaction is [oncegate.Transaction] in the pool of db, which needs the [Plugin]. The options
-// set the isolation level, as in [gorm.DB.Transaction]. The result must not be a model.
+// Transaction is [oncegate.Transaction] in the pool of db, which [NewJournal] must have been
+// given. The options set the isolation level, as in [gorm.DB.Transaction]. The result must not be
+// a model.
 //
 // The work must write through the given handle. Transactions that it opens there are savepoints.
 func Transaction[T any](
@@ -46,8 +47,8 @@ func Transaction[T any](
 }
 
 func poolOf(db *gorm.DB) (*sql.DB, error) {
-	if db.Plugins[Plugin{}.Name()] == nil {
-		return nil, errors.New("call db.Use(oncegorm.Plugin{}) after gorm.Open")
+	if db.Plugins[plugin{}.Name()] == nil {
+		return nil, errors.New("pass the handle to oncegorm.NewJournal after gorm.Open")
 	}
 	switch db.Statement.ConnPool.(type) {
 	case gorm.TxCommitter, *stepPool:

@@ -9,15 +9,15 @@ import (
 	"oncegate"
 )
 
-// Plugin refuses the writes that a step's work makes outside its transaction, as through a global
-// handle. They would commit by themselves, and a crash would repeat them. Install it with db.Use.
-type Plugin struct{}
+// plugin refuses the writes that a step's work makes outside its transaction, as through a global
+// handle. They would commit by themselves, and a crash would repeat them.
+type plugin struct{}
 
 // Name implements [gorm.Plugin].
-func (Plugin) Name() string { return "oncegate" }
+func (plugin) Name() string { return "oncegate" }
 
 // Initialize implements [gorm.Plugin].
-func (Plugin) Initialize(db *gorm.DB) error {
+func (plugin) Initialize(db *gorm.DB) error {
 	const name = "oncegate:guard"
 	callbacks := db.Callback()
 	return errors.Join(

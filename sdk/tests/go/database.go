@@ -41,14 +41,14 @@ func limited(db *sql.DB, size int) *sql.DB {
 
 func openPool(size int) *sql.DB { return limited(must(sql.Open(dialect, dataSource())), size) }
 
-func openGORM(size int) *gorm.DB {
+func openGORM(size int) (*oncegate.Journal, *gorm.DB) {
 	dialector := gormpostgres.Open(dataSource())
 	if dialect == "mysql" {
 		dialector = gormmysql.Open(dataSource())
 	}
 	db := must(gorm.Open(dialector, &gorm.Config{Logger: logger.Discard, TranslateError: true}))
 	limited(must(db.DB()), size)
-	return must(db, db.Use(oncegorm.Plugin{}))
+	return must(oncegorm.NewJournal(dialector, db)), db
 }
 
 func openPGX(size int32) *pgxpool.Pool {
@@ -87,7 +87,9 @@ type (
 func openAdapter(name string, size int) (*oncegate.Journal, transactor) {
 	switch name {
 	case "gorm":
-		return &oncegate.Journal{DB: openPool(size)}, withGORM(openGORM(size))
+		j, db := openGORM(size)
+		limited(j.DB, size)
+		return j, withGORM(db)
 	case "pgx":
 		pool := openPGX(int32(size))
 		return oncepgx.NewJournal(pool), withPGX(pool)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"oncegate"
@@ -26,8 +27,11 @@ type booking struct {
 
 // newBookings returns a handle for the test's own table.
 func newBookings(t *testing.T, table string) (*oncegate.Journal, *gorm.DB) {
-	j := newJournal(t, 1)
-	db := openGORM(2).Table(table).Session(&gorm.Session{})
+	t.Parallel()
+	j, db := openGORM(2)
+	limited(j.DB, 1)
+	must(0, j.CreateTables(background))
+	db = db.Table(table).Session(&gorm.Session{})
 	return j, must(db, db.AutoMigrate(&booking{}))
 }
 
@@ -43,6 +47,15 @@ func book(
 	_, err := oncegorm.Transaction(background, attempt, "book", db,
 		func(_ context.Context, tx *gorm.DB) (bool, error) { return true, work(tx) }, options...)
 	return err
+}
+
+func TestGORMJournalRefusesTheApplicationsPool(t *testing.T) {
+	needsOneDialect(t)
+	shared := postgres.New(postgres.Config{Conn: openPool(1)})
+	db := must(gorm.Open(shared))
+	_, err := oncegorm.NewJournal(shared, db)
+	expect(t, strings.Contains(fmt.Sprint(err), "a pool of its own"), true)
+	expect(t, must(db.DB()).Ping(), nil)
 }
 
 func TestGORMModelIsRefusedBeforeTheWork(t *testing.T) {

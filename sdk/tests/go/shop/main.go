@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"log"
 	"net/http"
@@ -14,7 +13,6 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"oncegate"
 	"oncegate/oncegin"
 	"oncegate/oncegorm"
 )
@@ -72,11 +70,9 @@ func authenticate(c *gin.Context) {
 func main() {
 	dsn := os.Getenv("DATABASE_URL")
 	connect(dsn)
-	check(db.Use(oncegorm.Plugin{}))
 
-	journalDB, err := sql.Open("pgx", dsn) // The journal needs a pool of its own.
+	journal, err := oncegorm.NewJournal(postgres.Open(dsn), db)
 	check(err)
-	journal := &oncegate.Journal{DB: journalDB}
 	check(journal.CreateTables(context.Background()))
 
 	router := gin.Default()
