@@ -44,7 +44,6 @@ type JournalRecord struct {
 type StepRecord struct {
 	Name string
 	// Kind is "call", "keyed_call", "call_once", "transaction", or "failed" after a final error.
-	// A transaction that has provably written nothing is a "read".
 	Kind string
 	// ProviderKey is the idempotency key that a [Call] has sent.
 	ProviderKey string
@@ -83,14 +82,24 @@ func (j *Journal) Prune(ctx context.Context) (total int64, err error) {
 // Inspect returns a request's journal, or nil if it has none. Here and in the other methods for
 // operators, request is the whole value of the Idempotency-Journal header, or only its key.
 func (j *Journal) Inspect(ctx context.Context, request string) (*JournalRecord, error) {
-	if !strings.HasPrefix(request, `"`) {
-		return j.load(ctx, request)
+	key := request
+	if strings.HasPrefix(request, `"`) {
+		parsed, err := parseJournalRequest(request)
+		if err != nil {
+			return nil, err
+		}
+		key = parsed.key
 	}
-	parsed, err := parseJournalRequest(request)
-	if err != nil {
+	record, err := j.load(ctx, key)
+	if record == nil {
 		return nil, err
 	}
-	return j.load(ctx, parsed.key)
+	for i, step := range record.Steps {
+		if step.Kind == kindRead { // Released programs know this step as a transaction.
+			record.Steps[i].Kind = kindTransaction
+		}
+	}
+	return record, nil
 }
 
 // Close stops every attempt of a request from starting a step or finishing. Given the whole header

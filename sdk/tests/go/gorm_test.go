@@ -58,6 +58,15 @@ func TestGORMJournalRefusesTheApplicationsPool(t *testing.T) {
 	expect(t, must(db.DB()).Ping(), nil)
 }
 
+func TestGORMStepThatOnlyReadsIsInspectedAsATransaction(t *testing.T) {
+	j, db := newBookings(t, "inspected")
+	must(0, book(must(begin(t, j)), db, func(*gorm.DB) error { return nil }))
+	// Not every database can prove that a transaction has written nothing.
+	const markAsRead = "UPDATE oncegate_steps SET kind = 'read' WHERE journal_key = '%s'"
+	must(j.DB.Exec(fmt.Sprintf(markAsRead, t.Name())))
+	expect(t, must(j.Inspect(background, t.Name())).Steps[0].Kind, "transaction")
+}
+
 func TestGORMModelIsRefusedBeforeTheWork(t *testing.T) {
 	j, db := newBookings(t, "refused")
 	for _, marker := range []string{"incomplete", `blocked; step="book"`} {
