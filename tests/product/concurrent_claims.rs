@@ -10,7 +10,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, Order};
 use crate::support::policy::{SHORT_LEASES, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, repetitions, run, until};
 
 async fn start() -> (Cluster, Upstream) {
     let upstream = Upstream::start().await;
@@ -53,17 +53,18 @@ fn one_of_fifty_concurrent_requests_executes() {
 fn no_in_progress_after_the_winners_completion() {
     run(async {
         let (cluster, upstream) = start().await;
+        let rounds = repetitions(25, 100);
         let mut lanes = JoinSet::new();
         for lane in 0..10 {
             let gateways = [0, 1, 2].map(|node| cluster.gateway(lane + node));
             lanes.spawn(async move {
-                for round in 0..100 {
+                for round in 0..rounds {
                     race(&Order::new(&format!("c02-{lane}-{round}")), gateways).await;
                 }
             });
         }
         lanes.join_all().await;
-        assert_eq!(upstream.ledger().len(), 1000);
+        assert_eq!(upstream.ledger().len(), 10 * rounds);
     });
 }
 

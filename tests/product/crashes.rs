@@ -20,7 +20,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, Order};
 use crate::support::policy::{SHORT_LEASES, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, repetitions, run, until};
 
 /// The first response to each completed key.
 type Acknowledged = Arc<Mutex<BTreeMap<String, Bytes>>>;
@@ -169,9 +169,6 @@ fn kill_all_nodes_at_random_moments() {
     });
 }
 
-/// The number of leader crashes between committing a claim and replying.
-const LEADER_DEATHS: usize = 20;
-
 #[test]
 fn claim_survives_a_leader_crash_before_the_reply() {
     run(async {
@@ -187,7 +184,7 @@ fn claim_survives_a_leader_crash_before_the_reply() {
             cluster.start(node, &["--failpoint", &point]);
         }
         let (mut deaths, mut keys) = (0, Vec::new());
-        while deaths < LEADER_DEATHS {
+        while deaths < repetitions(6, 20) {
             for node in 0..3 {
                 if let Some(status) = cluster.has_ended(node) {
                     let aborted = status.signal() == Some(Signal::SIGABRT as i32);

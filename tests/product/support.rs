@@ -42,6 +42,15 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut condition: i
     }
 }
 
+/// How often a test repeats itself: `usual` times, or `exhaustive` times with `EXHAUSTIVE=1`.
+pub(crate) fn repetitions(usual: usize, exhaustive: usize) -> usize {
+    if std::env::var_os("EXHAUSTIVE").is_some_and(|value| value == "1") {
+        exhaustive
+    } else {
+        usual
+    }
+}
+
 /// A key that no other test uses.
 pub(crate) fn fresh_key() -> String {
     format!("key-{:032x}", rand::random::<u128>())

@@ -216,7 +216,7 @@ async fn run(seed: u64) -> Vec<Event> {
 
 #[test]
 fn stored_requests_finish_without_their_clients() {
-    let seeds = if super::text("EXHAUSTIVE").is_some() { 20 } else { 3 };
+    let seeds = super::repetitions(3, 20);
     let mut finished = 0;
     for seed in 1..=seeds {
         let outcome = observe(run(seed));

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{History, Name};
 use super::movers::Movers;
+use super::repetitions;
 use super::run::on_simulated_time;
 use super::upstream::Upstream;
 use super::workload::Users;
@@ -25,7 +26,7 @@ const GIVEN_UP_MAX: Duration = Duration::from_secs(3);
 /// must stop sending them to a silent peer.
 #[test]
 fn leader_that_cannot_receive_is_replaced_in_time() {
-    for seed in 1..=20 {
+    for seed in 1..=repetitions(5, 20) {
         for loaded in [false, true] {
             let took = on_simulated_time(deafened(seed, loaded));
             assert!(took <= GIVEN_UP_MAX, "seed {seed}, loaded {loaded}: it took {took:?}");
@@ -115,7 +116,7 @@ const MOVED_MAX: Duration = Duration::from_millis(3 * 80);
 
 #[test]
 fn cross_region_leadership_transfer_delays_claims_only_briefly() {
-    for seed in 1..=10 {
+    for seed in 1..=repetitions(2, 10) {
         let (usual, moving) = on_simulated_time(moved(seed));
         assert!(moving <= usual + MOVED_MAX, "seed {seed}: {moving:?} in the place of {usual:?}");
     }
@@ -123,7 +124,7 @@ fn cross_region_leadership_transfer_delays_claims_only_briefly() {
 
 #[test]
 fn graceful_shutdown_in_another_region_delays_claims_only_briefly() {
-    for seed in 1..=10 {
+    for seed in 1..=repetitions(2, 10) {
         let (usual, stopping) = on_simulated_time(stopped(seed));
         assert!(stopping <= usual + MOVED_MAX, "seed {seed}: {stopping:?}, usually {usual:?}");
     }

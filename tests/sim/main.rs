@@ -40,9 +40,6 @@ use self::checks::Violation;
 use self::history::What;
 use self::nemesis::Fault;
 
-/// The default number of seeds.
-const SEEDS: u64 = 100;
-
 /// Reads an environment variable.
 fn text(name: &str) -> Option<String> {
     #[expect(clippy::disallowed_methods, reason = "a person asks for more seeds, or for one again")]
@@ -53,6 +50,11 @@ fn text(name: &str) -> Option<String> {
 fn setting(name: &str) -> Option<u64> {
     let text = text(name)?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+}
+
+/// How often a test repeats itself: `usual` times, or `exhaustive` times with `EXHAUSTIVE=1`.
+fn repetitions(usual: u64, exhaustive: u64) -> u64 {
+    if text("EXHAUSTIVE").as_deref() == Some("1") { exhaustive } else { usual }
 }
 
 /// Coverage accumulated over all runs.
@@ -131,7 +133,7 @@ fn no_seed_breaks_a_rule() {
         return show(seed);
     }
     let first = setting("SIM_FIRST").unwrap_or(1);
-    let seeds = first..first + setting("SIM_SEEDS").unwrap_or(SEEDS);
+    let seeds = first..first + setting("SIM_SEEDS").unwrap_or(repetitions(32, 100));
     let (coverage, failed) = run_all(seeds);
     println!("{:#?}", coverage.counts);
     let mut complaint = String::new();

@@ -12,7 +12,7 @@ use super::run::{on_simulated_time, simulate_script};
 use super::upstream::Upstream;
 use super::workload::Users;
 use super::world::{FIRST, NODES, SHARDS, World, generator, id};
-use super::{checks, setting};
+use super::{checks, repetitions};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -27,7 +27,7 @@ const LATE: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(1600);
 
 fn seeds() -> RangeInclusive<u64> {
-    if setting("EXHAUSTIVE") == Some(1) { 1..=40 } else { 1..=3 }
+    1..=repetitions(3, 40)
 }
 
 #[test]
