@@ -71,6 +71,33 @@ def test_no_rule_makes_a_temporary_error_final(journal: Journal, cause: BaseExce
     assert journal.begin(HEADER).call("charge", lambda _: "paid") == "paid"
 
 
+def test_work_can_declare_that_it_has_resolved_a_timeout(journal: Journal) -> None:
+    def charge(_: str) -> None:
+        try:
+            raise TimeoutError
+        except TimeoutError:
+            raise FinalError("a lookup shows the decline") from None
+
+    attempt = journal.begin(HEADER)
+    with pytest.raises(FinalError):
+        attempt.call("charge", charge)
+    assert attempt.finish(402) == "complete"
+
+
+def test_a_constant_new_key_wins_inside_a_step(journal: Journal) -> None:
+    echo = httpx.MockTransport(
+        lambda sent: httpx.Response(200, text=sent.headers["idempotency-key"])
+    )
+    with httpx.Client(transport=IdempotentTransport(echo, new_key=lambda: "order-7")) as client:
+        sent = journal.begin(HEADER).call("charge", lambda _: client.post("http://127.0.0.1/").text)
+    assert sent == "order-7"
+
+
+def test_inspect_shows_a_read_as_a_transaction(journal: Journal) -> None:
+    journal.begin(HEADER).transaction("look", lambda _: None)
+    assert journal.inspect(HEADER).steps["look"].kind == "transaction"
+
+
 def test_a_timeout_before_the_step_does_not_keep_it_open(journal: Journal) -> None:
     attempt = journal.begin(HEADER)
     try:

@@ -50,12 +50,22 @@ class _Settings:
         if request.method not in ("POST", "PATCH"):
             return None
         if key is None:
-            path = request.url.raw_path.partition(b"?")[0].decode()
-            key = next_request_key(request.method, path)
+            key = self._key_in_step(request)
             request.headers[self.header] = key or self.new_key()
         call = Call(request.headers[self.header], key is not None, self.deadline)
         request.extensions = {**request.extensions, _CALL: call}
         return call
+
+    def _key_in_step(self, request: httpx.Request) -> str | None:
+        """A key that is the same in every attempt, if the caller is the work of a step."""
+        path = request.url.raw_path.partition(b"?")[0].decode()
+        derived = next_request_key(request.method, path)
+        if derived is None:
+            return None
+
+        # `new_key=lambda: key` names a key as explicitly as the header does.
+        chosen = self.new_key()
+        return chosen if chosen == self.new_key() else derived
 
 
 @dataclass(eq=False)

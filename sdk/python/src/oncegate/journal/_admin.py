@@ -61,6 +61,16 @@ async def load(connect: Connect, key: str) -> Entry | None:
     return Entry(key, holder, state, began, since, digest, steps)
 
 
+async def inspect(connect: Connect, key: str) -> Entry | None:
+    """To the application, a transaction that wrote nothing is a transaction like any other."""
+    entry = await load(connect, key)
+    if entry is not None:
+        for name, step in entry.steps.items():
+            if step.kind == "read":
+                entry.steps[name] = replace(step, kind="transaction")
+    return entry
+
+
 async def identify(connect: Connect) -> str:
     """Return the database's identity. A failover changes it, so it must never be cached."""
     [(identity,)] = (await run_alone(connect, "identify", {})).rows
@@ -80,7 +90,7 @@ def is_effect(step: Step) -> bool:
 
 async def unfinished(connect: Connect, limit: int) -> list[Entry]:
     keys = (await run_alone(connect, "unfinished", {"limit": limit})).rows
-    return [entry for (key,) in keys if (entry := await load(connect, key))]
+    return [entry for (key,) in keys if (entry := await inspect(connect, key))]
 
 
 async def create_tables(connect: Connect) -> None:

@@ -231,7 +231,7 @@ class Journal(_Base):
 
     def inspect(self, journal: str) -> Entry | None:
         """Read a journal with its steps."""
-        return run_blocking(_admin.load(self._connect, _admin.key_of(journal)))
+        return run_blocking(_admin.inspect(self._connect, _admin.key_of(journal)))
 
     def unfinished(self, limit: int = 100) -> list[Entry]:
         """Read the oldest open journals. This scans the table."""
@@ -273,7 +273,7 @@ class AsyncJournal(_Base):
 
     async def inspect(self, journal: str) -> Entry | None:
         """Like `Journal.inspect`."""
-        return await _admin.load(self._connect, _admin.key_of(journal))
+        return await _admin.inspect(self._connect, _admin.key_of(journal))
 
     async def unfinished(self, limit: int = 100) -> list[Entry]:
         """Like `Journal.unfinished`."""

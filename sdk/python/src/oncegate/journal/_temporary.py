@@ -56,7 +56,10 @@ def _causes(error: BaseException, handled: BaseException | None) -> Iterator[Bas
         if isinstance(cause, BaseException) and id(cause) not in seen:
             seen.add(id(cause))
             yield cause
-            pending += [cause.__cause__, cause.__context__, *cause.args, *vars(cause).values()]
+            pending += [cause.__cause__, *cause.args, *vars(cause).values()]
+            # `raise FinalError(...) from None` declares that the work has resolved its context.
+            if not (isinstance(cause, _errors.FinalError) and cause.__suppress_context__):
+                pending.append(cause.__context__)
             pending += cause.exceptions if isinstance(cause, BaseExceptionGroup) else ()
 
 

@@ -171,7 +171,15 @@ public final class Journal {
 
   /** Returns a request's journal, if it has one. */
   public Optional<Entry> inspect(String request) {
-    return load(keyOf(request)).map(it -> new Entry(it.state(), List.copyOf(it.steps().values())));
+    return load(keyOf(request)).map(stored ->
+        new Entry(stored.state(), stored.steps().values().stream().map(Journal::shown).toList()));
+  }
+
+  /** To the application, a transaction that wrote nothing is a transaction like any other. */
+  private static Step shown(Step step) {
+    return step.kind().equals("read")
+        ? new Step(step.name(), "transaction", Optional.empty(), step.result(), step.age())
+        : step;
   }
 
   /** Returns the final errors of a request's failed steps as JSON text, by the steps' names. */
