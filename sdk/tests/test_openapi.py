@@ -171,6 +171,7 @@ def repairs(api: Api) -> None:
     finding = dict(step="a", start="1", verdict="happened", result_json="1")
     api.post("admin/records/decide", **named, **finding, fence=record["fence"])
     api.get("admin/record", record=record["record"])
+    api.post("admin/records/accept-database", operation="journaled", database="a1", reason="moved")
 
 
 def administration(api):
