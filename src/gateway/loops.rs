@@ -1,12 +1,11 @@
 //! Detects a request that the upstream has routed back to this gateway, with `CDN-Loop` (RFC 8586).
 //!
-//! The mark covers the request's method, host and path. An API may therefore call another route
-//! through the gateway, even if it copies the headers that it has received.
+//! The mark covers the request's method, host, target, key and length. An API may therefore send
+//! another request through the gateway, even if it copies the headers that it has received.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
-use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
@@ -17,7 +16,7 @@ const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 
 const MARK_PREFIX: &str = "oncegate; id=";
 
-/// Ends a loop in which the path grows, as it does if the upstream's URL has a path.
+/// Ends a loop that changes the request, as it does if the upstream's URL has a path.
 const MARKS_MAX: usize = 16;
 
 /// Marks the `upstream` headers of a request as forwarded by this process.
@@ -41,6 +40,25 @@ pub(super) fn check(request: &Parts) -> Result<(), Problem> {
 
 fn mark_of(request: &Parts) -> String {
     static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    let id = PROCESS.hash_one((&request.method, request.headers.get(HOST), request.uri.path()));
+    let headers =
+        ["host", "idempotency-key", "content-length"].map(|name| request.headers.get(name));
+    let id = PROCESS.hash_one((&request.method, request.uri.path(), request.uri.query(), headers));
     format!("{MARK_PREFIX}{id:016x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn call_to_the_same_route_under_a_new_key_is_no_loop() {
+        let request = http::Request::post("/graphql").header("idempotency-key", "a");
+        let (received, ()) = request.body(()).unwrap().into_parts();
+        let mut forwarded = received.clone();
+        mark(&mut forwarded.headers, &received);
+        assert!(check(&forwarded).is_err());
+
+        forwarded.headers.insert("idempotency-key", "b".parse().unwrap());
+        assert!(check(&forwarded).is_ok());
+    }
 }

@@ -25,8 +25,7 @@ impl Routed<'_> {
 
         let settings = bare.settings;
         let has_key = brings_key(&head.headers, &settings.headers);
-        let loses_protection =
-            coverage != Coverage::Protected || settings.money || settings.separates_callers();
+        let loses_protection = coverage != Coverage::Protected || settings.separates_callers();
         if has_key && loses_protection && !settings.is_exempt && self.enforces(settings) {
             return Err(Problem::invalid("this operation's path must have no \";\" parameter"));
         }

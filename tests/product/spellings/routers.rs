@@ -97,7 +97,7 @@ fn path_parameter_does_not_escape_an_operation() {
         ]);
         let cluster = &start(1, &policy, &upstream).await;
 
-        for path in ["/open/orders;jsessionid=1", "/isolated;v=1", "/pay;v=1/7"] {
+        for path in ["/open/orders;jsessionid=1", "/isolated;v=1"] {
             let refusal = post(cluster, "k", path).await;
             assert_eq!(refusal.json()["code"], "invalid-request", "{path}");
         }
@@ -105,7 +105,7 @@ fn path_parameter_does_not_escape_an_operation() {
         assert_eq!(keyless.json()["code"], "key-missing");
         assert_eq!(upstream.ledger().len(), 0);
 
-        for path in ["/pay/7;v=1", "/carts;v=1", "/open/other;v=1", "/unlisted;v=1"] {
+        for path in ["/pay;v=1/7", "/pay/7;v=1", "/carts;v=1", "/open/other;v=1", "/unlisted;v=1"] {
             assert_eq!(post(cluster, "k", path).await.status, 201, "{path}");
         }
     });
