@@ -106,7 +106,7 @@ impl ListQuery {
 
     /// Whether the query lists the requests that have failed and have no outcome, in any state.
     pub(super) fn lists_unfinished(&self) -> bool {
-        (self.next.is_some() || self.step.is_some())
+        self.next.is_some()
             && !(self.recent || self.keeps_journal)
             && self.state.as_deref() != Some("indeterminate")
     }

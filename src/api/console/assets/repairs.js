@@ -87,7 +87,7 @@ export async function confirmForAll({ admin, refresh, isOpen }, query, action) {
   let after = "";
   try {
     do {
-      const page = await api.records({ ...query, limit: "100", after });
+      const page = await api.records({ ...query, next: query.next || "any", limit: "100", after });
       records.push(...page.records.filter((it) => mayChange(admin, it) && !it.pending_approval));
       after = page.next ?? "";
       if (!isOpen()) return;
