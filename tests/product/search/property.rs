@@ -98,9 +98,9 @@ fn covered_states(query: &Query) -> Option<&'static [&'static str]> {
     let searches = has(&SEARCHED) || has(&["q"]);
     if has(&["status", "keeps_journal"]) {
         None
-    } else if has(&["next", "step"]) {
+    } else if has(&["next"]) {
         Some(&["claimable", "indeterminate"])
-    } else if searches && !has(&PERIODS) && !has(&["cause", "log_id"]) {
+    } else if searches && !has(&PERIODS) && !has(&["cause", "log_id", "step"]) {
         None
     } else {
         Some(&["indeterminate"])
