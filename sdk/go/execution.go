@@ -38,6 +38,8 @@ type execution struct {
 
 	handler handlerState
 	late    *lateResponse
+	// lateAttempt is finished if its handler turns out to have succeeded without a response.
+	lateAttempt atomic.Pointer[Attempt]
 }
 
 type executionKey struct{}
@@ -63,7 +65,7 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 	e.interrupted = ctx.Done()
 	hasReturned := false
 	defer func() {
-		if hasReturned && e.status == 0 && mayRespondLate(ctx) {
+		if hasReturned && e.status == 0 && e.late != nil {
 			e.awaitLateResponse(release)
 			return
 		}
@@ -100,15 +102,17 @@ func (e *execution) begin(status int) {
 	}
 	e.status = status
 	e.written = e.header.Clone()
-	e.hasFailed = e.handler.failure(status, stack) != nil
+	failure := e.handler.failure(status, stack)
+	e.hasFailed = failure != nil
+	if failure == errUnexplainedSilence {
+		warnOnce(e.client.protocol.log, failure.Error())
+	}
 
 	// The 503 of an inner TimeoutHandler would release the key while the handler still runs.
 	isTimeout := status == http.StatusServiceUnavailable &&
 		stack.has("net/http.(*timeoutHandler).ServeHTTP")
-	e.mayBeRunning = isTimeout || status >= http.StatusBadRequest && e.isInterrupted()
-	if e.handler.mayHidePanic(status, stack) {
-		warnOnce(e.client.protocol.log, hiddenPanicAdvice)
-	}
+	gaveUp := status >= http.StatusBadRequest && e.isInterrupted()
+	e.mayBeRunning = e.mayBeRunning || isTimeout || gaveUp
 }
 
 // beginByDefault begins the response if the handler has not called WriteHeader.

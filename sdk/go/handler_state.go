@@ -12,14 +12,7 @@ import (
 // Observe is for a framework's adapter, and calls its handler. After a panic, the outcome is
 // unknown whatever the framework sends. After an error, it is unknown unless that is a 4xx.
 func Observe(ctx context.Context, handle func() error) error {
-	var states []*handlerState
-	if slot := valueIn[*attemptSlot](ctx, slotKey{}); slot != nil {
-		states = append(states, &slot.handler)
-	}
-	if running := executionFrom(ctx); running != nil {
-		states = append(states, &running.handler)
-	}
-
+	states := handlerStates(ctx)
 	err := errPanicked
 	defer func() {
 		for _, state := range states {
@@ -30,6 +23,16 @@ func Observe(ctx context.Context, handle func() error) error {
 	return err
 }
 
+func handlerStates(ctx context.Context) (states []*handlerState) {
+	if slot := valueIn[*attemptSlot](ctx, slotKey{}); slot != nil {
+		states = append(states, &slot.handler)
+	}
+	if running := executionFrom(ctx); running != nil {
+		states = append(states, &running.handler)
+	}
+	return states
+}
+
 var errPanicked error = panicked{errors.New("the handler panicked")}
 
 // handlerState is what [Observe] has seen of a handler.
@@ -37,6 +40,10 @@ type handlerState struct {
 	isObserved  atomic.Bool
 	hasPanicked atomic.Bool
 	returned    atomic.Pointer[error]
+	// isLate is set if a protected handler has returned, and the framework may still respond.
+	isLate atomic.Bool
+	// gin may be read only while gin is writing, because it reuses its contexts.
+	gin atomic.Pointer[ginContext]
 }
 
 func (h *handlerState) observe(err error) {
@@ -53,19 +60,27 @@ func (h *handlerState) failure(status int, stack callStack) error {
 	if h.hasPanicked.Load() || stack.isPanicking() {
 		return errPanicked
 	}
-	isRejection := status >= http.StatusBadRequest && status < http.StatusInternalServerError
-	if err := h.returned.Load(); err != nil && !isRejection {
+	switch err := h.returned.Load(); {
+	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
+		return nil
+	case err != nil:
 		return *err
+	case stack.has(ginEngineFrame) && h.gin.Load().hidesPanic():
+		return errPanicked
+	case stack.isAfterGinChain():
+		return h.failureAfterGinChain(status)
+	case h.isLate.Load():
+		return errRespondedLate
 	}
 	return nil
 }
 
-const hiddenPanicAdvice = "gin has sent an empty 200, as it also does after some panics; " +
-	"use oncegin.Begin or oncegin.Protect, which can tell the difference"
-
-// mayHidePanic reports whether gin is responding for handlers that wrote nothing. They may have
-// succeeded, or gin.Recovery may have taken their panic for a lost connection.
-func (h *handlerState) mayHidePanic(status int, stack callStack) bool {
-	return status == http.StatusOK && !h.isObserved.Load() &&
-		stack.innermost(ginChainFrame, ginEngineFrame) == ginEngineFrame
+func (h *handlerState) failureAfterGinChain(status int) error {
+	switch {
+	case status == http.StatusOK && !h.isObserved.Load():
+		return h.gin.Load().explainSilence()
+	case status != http.StatusOK && h.isLate.Load():
+		return errRespondedLate
+	}
+	return nil
 }

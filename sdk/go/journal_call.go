@@ -48,6 +48,22 @@ func Call[T any](
 	})
 }
 
+// CallWith makes a function of one argument a [Call] of the [CurrentAttempt], at any depth:
+//
+//	id, err := oncegate.CallWith(ctx, "charge", charge, payment, oncegate.ErrorIs(ErrDeclined))
+//
+// The argument is the call's payload, as in [Attempt.WithPayload], so what is compared is what the
+// provider gets. The rules select the final errors, as in [Attempt.FinalOn].
+func CallWith[P, T any](
+	ctx context.Context, name string,
+	work func(ctx context.Context, payload P, key string) (T, error), payload P, final ...ErrorRule,
+) (T, error) {
+	attempt := CurrentAttempt(ctx).WithPayload(payload).FinalOn(final...)
+	return Call(ctx, attempt, name, func(ctx context.Context, key string) (T, error) {
+		return work(ctx, payload, key)
+	})
+}
+
 // CallOnce is a step that calls a provider without idempotency keys. If an attempt starts it and
 // records no outcome, later ones fail with [ErrBlocked], unless work returned [NothingSent].
 func CallOnce[T any](

@@ -79,17 +79,19 @@ type markingWriter struct {
 	slot     *attemptSlot
 	request  *http.Request
 	hasBegun bool
+	// isLate is set if the framework may respond after the handler has returned.
+	isLate bool
+	proof  *silence
 }
 
 func (w *markingWriter) endWithoutResponse() {
-	switch ctx := w.request.Context(); {
-	case ctx.Err() != nil:
+	switch {
+	case w.request.Context().Err() != nil:
 		w.fail()
-	case !mayRespondLate(ctx):
+	case w.isLate:
+		w.awaitLateResponse()
+	default:
 		w.mark(http.StatusOK)
-	case w.slot.hasFailed():
-		// This stands unless echo's error handler responds.
-		w.Header().Set(journalHeader, markerIncomplete)
 	}
 }
 
@@ -115,17 +117,13 @@ func (w *markingWriter) mark(status int) {
 
 // isUndecided reports whether the handler may have stopped between two steps.
 func (w *markingWriter) isUndecided(status int) bool {
-	stack := currentStack()
-	if err := w.slot.handler.failure(status, stack); err != nil {
+	if err := w.slot.handler.failure(status, currentStack()); err != nil {
+		if err == errUnexplainedSilence {
+			warnOnce(w.slot.journal.log(), err.Error())
+			w.slot.attempt.reporter.warn("hidden-panic")
+		}
 		w.slot.blame(err)
 		return true
-	}
-	if w.slot.handler.mayHidePanic(status, stack) {
-		warnOnce(w.slot.journal.log(), hiddenPanicAdvice)
-		w.slot.attempt.reporter.warn("hidden-panic")
-		if w.slot.isRequired() {
-			return true
-		}
 	}
 	gaveUp := status >= http.StatusBadRequest && w.request.Context().Err() != nil
 	return gaveUp || undecided.MatchString(w.Header().Get("Idempotency-Outcome"))
@@ -141,6 +139,9 @@ func (w *markingWriter) WriteHeader(status int) {
 		status = http.StatusServiceUnavailable
 	}
 	w.ResponseWriter.WriteHeader(status)
+	if copied, isOfGin := w.ResponseWriter.(ginWriter); isOfGin && w.isLate {
+		copied.WriteHeaderNow() // gin does this only for its original writer.
+	}
 }
 
 func (w *markingWriter) Write(data []byte) (int, error) {

@@ -12,8 +12,7 @@ import (
 
 // WithCalls returns a view of the attempt whose transaction steps may make calls in their work:
 //
-//	attempt := oncegate.CurrentAttempt(ctx).WithPayload(basket)
-//	chargeID, err := oncegate.Call(ctx, attempt, "charge", pay)
+//	chargeID, err := oncegate.CallWith(ctx, "charge", pay, basket)
 //
 // After a rollback, the work runs again and those calls return their recorded results. The calls
 // are recorded through the journal's pool, so the step needs another: see [Attempt.WithDB].

@@ -22,7 +22,7 @@ const requiredPrefix = "/.oncegate/journal/v1/required/attempt/of"
 // List the routes whose handlers keep a journal, as the policy writes them. Routes panics if there
 // is none, or if one is invalid.
 func (j *Journal) Routes(next http.Handler, routes ...string) http.Handler {
-	return &routedHandler{journal: j, next: next, routes: parseRoutes(routes)}
+	return &routedHandler{journal: j, next: watchGinEngine(next), routes: parseRoutes(routes)}
 }
 
 type routedHandler struct {
@@ -45,6 +45,9 @@ func (h *routedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
 	switch {
 	case !isPrefixed && !slot.isRequired():
+		if len(slot.header) > 0 && h.routes.match(r.Method, path) {
+			slot.beginOnDemand(r.Context())
+		}
 		slot.serve(w, r, h.next)
 	case !isPrefixed:
 		h.refuse(w, r, "prefix", http.StatusNotFound)
@@ -56,6 +59,7 @@ func (h *routedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.refuse(w, r, "route", http.StatusNotFound)
 	default:
 		slot.isDeclared = true
+		slot.beginOnDemand(r.Context())
 		own := withoutPrefix(r)
 		defer removeUploads(r, own)
 		slot.serve(w, own, h.next)

@@ -43,13 +43,19 @@ func Unrecorded(ctx context.Context) context.Context {
 	return context.WithValue(ctx, ambientKey{}, &attemptSlot{})
 }
 
-// CurrentAttempt returns the attempt of the request or job from whose context ctx derives. Outside
-// of one, it returns an attempt whose steps run unrecorded. If a request has a journal but has not
-// begun, every step of the returned attempt fails. So does every step outside requests and jobs,
-// once the process has received a journal, unless ctx is [Unrecorded].
+// CurrentAttempt returns the attempt of the request or job from whose context ctx derives. On a
+// route that [Journal.Routes] or [Middleware.WithJournal] lists, its first use begins the attempt,
+// so call it only after authentication. If a request has a journal whose attempt has not begun, or
+// could not begin, every step fails.
+//
+// Outside requests and jobs, steps run unrecorded. Once the process has received a journal, they
+// fail there instead, unless ctx is [Unrecorded].
 func CurrentAttempt(ctx context.Context) *Attempt {
 	known := valueIn[*attemptSlot](ctx, ambientKey{})
 	slot := cmp.Or(known, &attemptSlot{})
+	if slot.ensureBegun != nil {
+		slot.ensureBegun()
+	}
 	if attempt := slot.current(); attempt != nil {
 		return attempt
 	}
@@ -61,7 +67,8 @@ func CurrentAttempt(ctx context.Context) *Attempt {
 		attempt.failure = errorf(ErrJournal, "call Begin or BeginWork before CurrentAttempt")
 	case known == nil && (servesJournals.Load() || currentStack().has(workFrame)):
 		attempt.failure = errorf(ErrJournal, "give CurrentAttempt the request's or step's "+
-			"context, or oncegate.Unrecorded(ctx) in code that serves no request")
+			"context (in gin, c.Request.Context()), "+
+			"or oncegate.Unrecorded(ctx) in code that serves no request")
 	}
 	return attempt
 }
@@ -80,6 +87,8 @@ type attemptSlot struct {
 	isDeclared bool
 	isWorker   bool
 	handler    handlerState
+	// ensureBegun is set on a listed route, whose handler need not call Begin.
+	ensureBegun func()
 
 	mu       sync.Mutex
 	isSealed bool
@@ -131,6 +140,16 @@ func (s *attemptSlot) begin(ctx context.Context, j *Journal) (*Attempt, error) {
 		a.ledger.note(step.Name, step.Kind, a.record.outcome(step.Name))
 	}
 	return a, err
+}
+
+// beginOnDemand lets [CurrentAttempt] begin the attempt. It takes the request's own context,
+// because that of the first step may end before the others have run.
+func (s *attemptSlot) beginOnDemand(ctx context.Context) {
+	s.ensureBegun = sync.OnceFunc(func() {
+		if s.current() == nil {
+			_, _ = s.begin(ctx, s.journal) // The attempt keeps its failure for the first step.
+		}
+	})
 }
 
 func (s *attemptSlot) current() *Attempt {

@@ -112,6 +112,9 @@ func (m *JournaledMiddleware) withSlot(outer *attemptSlot, next http.Handler) ht
 			slot.isDeclared = true
 		}
 		if slot.journal != nil {
+			if len(slot.header) > 0 && (slot.isRequired() || m.declared(r) != nil) {
+				slot.beginOnDemand(r.Context())
+			}
 			slot.serve(w, r, next)
 			return
 		}

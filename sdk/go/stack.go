@@ -38,6 +38,11 @@ func (s callStack) has(names ...string) bool { return s.innermost(names...) != "
 // isPanicking is also true in a deferred call that has recovered, where middleware responds.
 func (s callStack) isPanicking() bool { return s.has("runtime.gopanic") }
 
+// isAfterGinChain reports whether gin is responding for handlers that have written nothing.
+func (s callStack) isAfterGinChain() bool {
+	return s.innermost(ginChainFrame, ginEngineFrame) == ginEngineFrame
+}
+
 // workDepth counts the steps whose work is running on this goroutine.
 func (s callStack) workDepth() (depth int) {
 	for _, name := range s {

@@ -3,7 +3,9 @@ package oncegin
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"syscall"
 
 	"github.com/gin-gonic/gin"
 
@@ -31,12 +33,25 @@ func observeNext(c *gin.Context) {
 	earlier := len(c.Errors)
 	_ = oncegate.Observe(c.Request.Context(), func() error {
 		c.Next()
+		if len(c.Errors) > earlier && hidesPanic(c) {
+			panic(c.Errors.Last().Err)
+		}
 		hasResponded := c.Writer.Written() || c.Writer.Status() != http.StatusOK && !c.IsAborted()
 		if len(c.Errors) == earlier || hasResponded {
 			return nil
 		}
 		return c.Errors.Last().Err
 	})
+}
+
+// hidesPanic reports whether an inner gin.Recovery has cut a response short, because it
+// took a panic for a lost connection.
+func hidesPanic(c *gin.Context) bool {
+	err := c.Errors.Last()
+	isReset := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+		errors.Is(err, http.ErrAbortHandler)
+	isSuccess := c.Writer.Written() && c.Writer.Status() < http.StatusBadRequest
+	return isReset && isSuccess && c.IsAborted()
 }
 
 // Middleware is an [oncegate.Middleware], with or without a journal.

@@ -14,7 +14,7 @@ import (
 	"oncegate"
 )
 
-// Transaction is [oncegate.Transaction] in the pool of db, which [NewJournal] must have been
+// Transaction is [oncegate.Transaction] in the pool of db, which [OpenJournal] must have been
 // given. The options set the isolation level, as in [gorm.DB.Transaction]. The result must not be
 // a model.
 //
@@ -48,7 +48,7 @@ func Transaction[T any](
 
 func poolOf(db *gorm.DB) (*sql.DB, error) {
 	if db.Plugins[plugin{}.Name()] == nil {
-		return nil, errors.New("pass the handle to oncegorm.NewJournal after gorm.Open")
+		return nil, errors.New("pass the handle to oncegorm.OpenJournal after gorm.Open")
 	}
 	switch db.Statement.ConnPool.(type) {
 	case gorm.TxCommitter, *stepPool:

@@ -48,7 +48,7 @@ func openGORM(size int) (*oncegate.Journal, *gorm.DB) {
 	}
 	db := must(gorm.Open(dialector, &gorm.Config{Logger: logger.Discard, TranslateError: true}))
 	limited(must(db.DB()), size)
-	return must(oncegorm.NewJournal(dialector, db)), db
+	return must(oncegorm.OpenJournal(db)), db
 }
 
 func openPGX(size int32) *pgxpool.Pool {

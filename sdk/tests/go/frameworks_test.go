@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/gin-gonic/gin"
 	"github.com/labstack/echo/v5"
@@ -44,6 +45,11 @@ func serveTest(t *testing.T, handler http.Handler) func(path string, headers ...
 			request.Header.Set(pair[0], pair[1])
 		}
 		response := must(server.Client().Do(request))
+		for strings.Contains(response.Header.Get("Idempotency-Problem"), "in-progress") {
+			response.Body.Close()
+			time.Sleep(100 * time.Millisecond)
+			response = must(server.Client().Do(request))
+		}
 		defer response.Body.Close()
 		marker, _, _ := strings.Cut(response.Header.Get("Idempotency-Journal"), "; database=")
 		return reply{response.StatusCode, marker, string(must(io.ReadAll(response.Body)))}
@@ -167,6 +173,10 @@ func mapErrors(c *gin.Context) {
 // An application has an effect, and then ends as its path says.
 type application func(effect func(context.Context)) http.Handler
 
+func (a application) inside(wrap func(http.Handler) http.Handler) application {
+	return func(effect func(context.Context)) http.Handler { return wrap(a(effect)) }
+}
+
 func ginApplication(middleware ...gin.HandlerFunc) application {
 	return func(effect func(context.Context)) http.Handler {
 		router := newGin(middleware...)
@@ -176,6 +186,10 @@ func ginApplication(middleware ...gin.HandlerFunc) application {
 				c.JSON(http.StatusCreated, gin.H{"id": 7})
 			case "empty":
 				c.Status(http.StatusNoContent)
+			case "silent":
+			case "truncated":
+				c.String(http.StatusOK, "half")
+				panic(http.ErrAbortHandler)
 			case "declined":
 				_ = c.Error(errNoFunds)
 			case "failed":
@@ -197,6 +211,8 @@ func echoApplication(middleware ...echo.MiddlewareFunc) application {
 				return c.JSON(http.StatusCreated, object{"id": 7})
 			case "empty":
 				return c.NoContent(http.StatusNoContent)
+			case "silent":
+				return nil
 			case "declined":
 				return echo.NewHTTPError(http.StatusPaymentRequired, "no funds")
 			case "failed":
@@ -244,17 +260,24 @@ func newMiddleware(t *testing.T) oncegate.Middleware {
 func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 	protect := newMiddleware(t)
 	recovery := gin.RecoveryWithWriter(nil)
+	both := func(next http.Handler) http.Handler {
+		return protect.Handler(new(oncegate.Journal).Handler(next))
+	}
 	mountings := map[string]application{
 		"gin":           ginApplication(oncegin.Protect(protect), mapErrors),
 		"gin-recovery":  ginApplication(oncegin.Protect(protect), mapErrors, recovery),
 		"gin-usual":     ginApplication(usualGinAdapter(protect.Handler), mapErrors, recovery),
+		"gin-late":      ginApplication(mapErrors, usualGinAdapter(protect.Handler)),
+		"gin-prebuilt":  ginApplication(mapErrors, prebuiltGinAdapter(protect.Handler), recovery),
+		"gin-both":      ginApplication(mapErrors, usualGinAdapter(both)),
+		"gin-engine":    ginApplication(mapErrors).inside(protect.Handler),
 		"echo":          echoApplication(onceecho.Protect(protect)),
 		"echo-recovery": echoApplication(onceecho.Protect(protect), echomiddleware.Recover()),
 		"echo-wrapped":  echoApplication(echo.WrapMiddleware(protect.Handler)),
 	}
 	statuses := map[string][2]int{
 		"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402},
-		"failed": {502, 409}, "panicked": {502, 409},
+		"failed": {502, 409}, "panicked": {502, 409}, "truncated": {502, 409}, "silent": {200, 200},
 	}
 	for name, build := range mountings {
 		for end, want := range statuses {
@@ -268,20 +291,6 @@ func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 				expect(t, effects.Load(), int64(1))
 			})
 		}
-	}
-}
-
-func TestFrameworksRunAKeyOnceUnderAPrebuiltGinAdapter(t *testing.T) {
-	build := ginApplication(prebuiltGinAdapter(newMiddleware(t).Handler), mapErrors)
-	for end, want := range map[string][2]int{
-		"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402}, "panicked": {502, 409},
-	} {
-		var effects atomic.Int64
-		post := serveTest(t, build(func(context.Context) { effects.Add(1) }))
-		first := post("/"+end, "Idempotency-Key", t.Name()+end)
-		retry := post("/"+end, "Idempotency-Key", t.Name()+end)
-		expect(t, [2]int{first.status, retry.status}, want)
-		expect(t, effects.Load(), int64(1))
 	}
 }
 
@@ -310,12 +319,13 @@ func TestFrameworksFinishAJournalOnlyWithAKnownOutcome(t *testing.T) {
 	mountings := map[string]application{
 		"gin":           ginApplication(mapErrors, oncegin.Begin(j)),
 		"gin-recovery":  ginApplication(oncegin.Begin(j), mapErrors, gin.RecoveryWithWriter(nil)),
+		"gin-plain":     ginApplication(mapErrors),
 		"echo":          echoApplication(onceecho.Begin(j)),
 		"echo-recovery": echoApplication(onceecho.Begin(j), echomiddleware.Recover()),
 	}
 	markers := map[string]string{
 		"created": "complete", "empty": "complete", "declined": "complete; effects",
-		"failed": "incomplete", "panicked": "incomplete",
+		"failed": "incomplete", "panicked": "incomplete", "silent": "complete",
 	}
 	for name, build := range mountings {
 		for end, want := range markers {
@@ -323,6 +333,10 @@ func TestFrameworksFinishAJournalOnlyWithAKnownOutcome(t *testing.T) {
 				var effects atomic.Int64
 				count := func(context.Context) (int64, error) { return effects.Add(1), nil }
 				post := serveTest(t, j.Routes(build(func(ctx context.Context) {
+					if name == "gin-plain" {
+						// Only oncegin links gin's context to the request's.
+						ctx = requestContext(ctx)
+					}
 					must(oncegate.CallOnce(ctx, oncegate.CurrentAttempt(ctx), "charge", count))
 				}), "POST /{end}"))
 				for range 2 {
@@ -344,22 +358,4 @@ func TestFrameworksCannotHideAPanicFromARequiredJournal(t *testing.T) {
 	post := serveTest(t, j.Routes(unadapted, "POST /panicked"))
 	got := post(prefix+"/panicked", "Idempotency-Journal", headerFor(t.Name())+pinTo(t, j))
 	expect(t, got.marker, "incomplete")
-}
-
-func TestFrameworksGenericAdaptersMarkARejection(t *testing.T) {
-	needsCluster(t)
-	j := newJournal(t, 1)
-	for _, build := range []application{
-		ginApplication(usualGinAdapter(j.Handler), mapErrors),
-		echoApplication(echo.WrapMiddleware(j.Handler)),
-	} {
-		post := serveTest(t, build(func(ctx context.Context) {
-			if c, isOfGin := ctx.(*gin.Context); isOfGin {
-				ctx = c.Request.Context()
-			}
-			must(oncegate.Call(ctx, must(j.Begin(ctx)), "charge", echoKey))
-		}))
-		got := post("/declined", "Idempotency-Journal", headerFor(t.Name()))
-		expect(t, fmt.Sprint(got.status, got.marker), "402complete")
-	}
 }

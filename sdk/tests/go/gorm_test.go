@@ -30,7 +30,6 @@ func newBookings(t *testing.T, table string) (*oncegate.Journal, *gorm.DB) {
 	t.Parallel()
 	j, db := openGORM(2)
 	limited(j.DB, 1)
-	must(0, j.CreateTables(background))
 	db = db.Table(table).Session(&gorm.Session{})
 	return j, must(db, db.AutoMigrate(&booking{}))
 }
@@ -53,7 +52,7 @@ func TestGORMJournalRefusesTheApplicationsPool(t *testing.T) {
 	needsOneDialect(t)
 	shared := postgres.New(postgres.Config{Conn: openPool(1)})
 	db := must(gorm.Open(shared))
-	_, err := oncegorm.NewJournal(shared, db)
+	_, err := oncegorm.OpenJournal(db)
 	expect(t, strings.Contains(fmt.Sprint(err), "a pool of its own"), true)
 	expect(t, must(db.DB()).Ping(), nil)
 }

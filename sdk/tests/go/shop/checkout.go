@@ -40,24 +40,21 @@ func placeOrder(ctx context.Context, tx *gorm.DB, basket Basket) (uint, error) {
 	if err != nil {
 		return 0, err
 	}
-	attempt := oncegate.CurrentAttempt(ctx).FinalOn(oncegate.ErrorIs(ErrDeclined))
-	payment, err := oncegate.Call(ctx, attempt.WithPayload(product.Cents), "charge",
-		func(ctx context.Context, key string) (string, error) {
-			return charge(ctx, basket.Card, product.Cents, key)
-		})
+	payment := Payment{Card: basket.Card, Cents: product.Cents}
+	id, err := oncegate.CallWith(ctx, "charge", charge, payment, oncegate.ErrorIs(ErrDeclined))
 	if err != nil {
 		return 0, err
 	}
-	order := Order{ProductID: product.ID, Payment: payment}
+	order := Order{ProductID: product.ID, ChargeID: id}
 	err = tx.Create(&order).Error
 	return order.ID, err
 }
 
-func charge(ctx context.Context, card string, cents int64, key string) (string, error) {
+func charge(ctx context.Context, payment Payment, key string) (string, error) {
 	params := &stripe.PaymentIntentCreateParams{
-		Amount:                stripe.Int64(cents),
+		Amount:                stripe.Int64(payment.Cents),
 		Currency:              stripe.String("usd"),
-		PaymentMethod:         stripe.String(card),
+		PaymentMethod:         stripe.String(payment.Card),
 		PaymentMethodTypes:    stripe.StringSlice([]string{"card"}),
 		Confirm:               stripe.Bool(true),
 		ErrorOnRequiresAction: stripe.Bool(true), // This shop has no page for 3-D Secure.

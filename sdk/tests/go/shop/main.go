@@ -2,7 +2,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"log"
 	"net/http"
@@ -13,7 +12,6 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"oncegate/oncegin"
 	"oncegate/oncegorm"
 )
 
@@ -25,12 +23,17 @@ type Product struct {
 type Order struct {
 	gorm.Model
 	ProductID uint
-	Payment   string
+	ChargeID  string
 }
 
 type Basket struct {
 	Product uint   `json:"product" binding:"required"`
 	Card    string `json:"card" binding:"required"`
+}
+
+type Payment struct {
+	Card  string
+	Cents int64
 }
 
 var (
@@ -68,14 +71,10 @@ func authenticate(c *gin.Context) {
 }
 
 func main() {
-	dsn := os.Getenv("DATABASE_URL")
-	connect(dsn)
-
-	journal, err := oncegorm.NewJournal(postgres.Open(dsn), db)
-	check(err)
-	check(journal.CreateTables(context.Background()))
+	connect(os.Getenv("DATABASE_URL"))
+	journal := oncegorm.MustOpenJournal(db)
 
 	router := gin.Default()
-	router.POST("/checkout", authenticate, oncegin.Begin(journal), checkout)
+	router.POST("/checkout", authenticate, checkout)
 	check(http.ListenAndServe(os.Getenv("ADDRESS"), journal.Routes(router, "POST /checkout")))
 }

@@ -1,0 +1,97 @@
+package oncegate
+
+// echo.WrapMiddleware hides a handler's error, and echo responds to it only after our handler has
+// returned. A handler that has succeeded in silence looks the same until the request is over.
+
+import (
+	"net/http"
+	"reflect"
+	"sync/atomic"
+	"time"
+)
+
+func inEchoChain(serve layer) layer {
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		serve(w, r, http.HandlerFunc(func(inner http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(inner, r)
+			if late, isOurs := inner.(lateWriter); isOurs && !late.hasResponded() {
+				late.expectLateResponse(watchSilence(inner))
+			}
+		}))
+	}
+}
+
+// silence shows whether a request has ended with the server's implicit 200.
+type silence struct {
+	hasReturned *atomic.Bool
+	isBroken    atomic.Bool
+}
+
+// watchSilence returns nil if nothing could prove that.
+func watchSilence(ours http.ResponseWriter) *silence {
+	var outermost echoResponse
+	root := ours
+	for {
+		if response, isOfEcho := root.(echoResponse); isOfEcho {
+			outermost = response
+		}
+		wrapper, isWrapper := root.(interface{ Unwrap() http.ResponseWriter })
+		if !isWrapper {
+			break
+		}
+		root = wrapper.Unwrap()
+	}
+	if outermost == nil {
+		return nil
+	}
+
+	// A middleware such as Gzip puts an outer writer back, so an error's response may bypass ours.
+	watched := &silence{hasReturned: returnFlagOf(root)}
+	outermost.Before(func() {
+		watched.isBroken.Store(true)
+		status := reflect.Indirect(reflect.ValueOf(outermost)).FieldByName("Status")
+		if marking, isOfJournal := ours.(*markingWriter); isOfJournal && status.CanInt() {
+			marking.mark(int(status.Int()))
+		}
+	})
+	if watched.hasReturned == nil {
+		return nil
+	}
+	return watched
+}
+
+// echoResponse is the part of echo.Response that announces a response.
+type echoResponse interface{ Before(func()) }
+
+// returnFlagOf finds the flag that the HTTP/1 server sets when its handler has returned, or nil.
+// The flag is private, but no public sign proves as much: after a panic in echo's error handler,
+// the server also ends the request's context and closes its body.
+func returnFlagOf(w http.ResponseWriter) *atomic.Bool {
+	response := reflect.ValueOf(w)
+	if !response.IsValid() || response.Type().String() != "*http.response" {
+		return nil
+	}
+	flag := response.Elem().FieldByName("handlerDone")
+	if !flag.IsValid() || flag.Type() != reflect.TypeFor[atomic.Bool]() {
+		return nil
+	}
+	return (*atomic.Bool)(flag.Addr().UnsafePointer())
+}
+
+// whenProven calls conclude on another goroutine, if the request ends without a response.
+func (s *silence) whenProven(conclude func()) {
+	go func() {
+		for pause := time.Millisecond; pause < lateResponsePeriod; pause *= 2 {
+			time.Sleep(pause)
+			// In this order, a response just before the return cannot be missed.
+			hasReturned := s.hasReturned.Load()
+			if s.isBroken.Load() {
+				return
+			}
+			if hasReturned {
+				conclude()
+				return
+			}
+		}
+	}()
+}
