@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
 import httpx
+import psycopg
 import pytest
 from harness import wait_for
 from journal_harness import (
@@ -46,6 +47,16 @@ def test_a_rollback_keeps_the_calls(app, control):
     for _ in range(2):
         assert request.send(steps=steps) == request.marked("complete")
     assert (request.calls, request.count()) == (["charge", "receipt", "save", "save"], (1, 1, 1))
+
+
+@pytest.mark.compact
+def test_removing_a_mark_needs_no_scan(app):
+    needs_database(app, "postgresql")
+    # The foreign key runs this query for each deleted mark.
+    check = "SELECT FROM oncegate_marks WHERE attempt = 'a' FOR KEY SHARE"
+    with psycopg.connect(app.database) as db:
+        db.execute("SET enable_seqscan = off")
+        assert "Index Cond" in str(db.execute(f"EXPLAIN {check}").fetchall())
 
 
 @pytest.mark.compact

@@ -97,6 +97,10 @@ def test_prepared_statements(url: str) -> None:
     node("prepared-checks.js", url)
 
 
+def test_shared_commits(url: str) -> None:
+    node("group-checks.js", url)
+
+
 def test_a_journal_is_shared_with_the_released_client(databases: Servers, tmp_path: Path) -> None:
     archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/typescript"]
     if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", EXAMPLES.parent)).returncode:

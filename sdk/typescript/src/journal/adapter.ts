@@ -29,6 +29,11 @@ export interface Adapter<T> {
    */
   hasCommitHooks?(): boolean;
   /**
+   * Names the application's subscribers that run after each commit.
+   * @internal
+   */
+  afterCommitHooks?(): string[];
+  /**
    * A limit on the whole transaction, which the journal enforces in the library's place.
    * @internal
    */
@@ -46,12 +51,14 @@ export interface Replies {
   error?: unknown;
 }
 
-/** Saves two round trips in each transaction. */
+/** Sends statements together, to save round trips. */
 export interface Batching<T> {
   /** Like the adapter's, but sends `BEGIN` with the first statement of the adapter's `query`. */
   transaction(work: (transaction: T) => Promise<void>): Promise<unknown>;
   /** Sends these statements and `COMMIT`. None runs after an error. */
   commit(statements: Statement[], transaction: T): Promise<Replies>;
+  /** Commits a write, perhaps with those of other attempts that have begun in this database. */
+  share(statement: Statement, database: string): Promise<Result>;
 }
 
 /** As a member of an adapter, this would bypass the changes in an application's copy of that. */

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Adapter, type Batching, batchings, type Result } from "./adapter.js";
 import { outsideSteps } from "./context.js";
-import { bind, type Dialect, migrationAdvice, orFailing } from "./dialect.js";
+import { bind, type Dialect, migrationAdvice, orFailing, sharedDatabase } from "./dialect.js";
 import { JournalError } from "./errors.js";
 import { newId } from "./header.js";
 import { inMysqlSession } from "./mysql.js";
@@ -91,6 +91,10 @@ export class Database<C> {
     this.#watchdog = new Watchdog(adapter, poolTimeoutMs);
   }
 
+  get afterCommitHooks(): string[] {
+    return this.adapter.afterCommitHooks?.() ?? [];
+  }
+
   get hasCommitHooks(): boolean {
     return this.adapter.hasCommitHooks?.() ?? false;
   }
@@ -98,7 +102,8 @@ export class Database<C> {
   /** Returns the number of changed rows. If this rejects, `undo` runs after the statement ends. */
   async count(statement: string, values?: object, undo?: string): Promise<number> {
     let isSettled = false;
-    const pending = this.#alone(statement, values).finally(() => (isSettled = true));
+    const shared = sharedDatabase(statement, values);
+    const pending = this.#alone(statement, values, shared).finally(() => (isSettled = true));
     try {
       return (await this.#watchdog.watch(pending)).rowCount ?? 0;
     } catch (error) {
@@ -215,11 +220,11 @@ export class Database<C> {
     return work();
   }
 
-  async #alone(statement: string, values?: object): Promise<Result> {
+  async #alone(statement: string, values?: object, shared?: string): Promise<Result> {
     let deadline: number | undefined;
     for (let pause = 10; ; pause = Math.min(2 * pause, 200)) {
       try {
-        return await outsideSteps(() => this.#query(statement, values));
+        return await outsideSteps(() => this.#commit(statement, values, shared));
       } catch (error) {
         deadline ??= performance.now() + REPEAT_MS;
         const isLate = performance.now() >= deadline;
@@ -227,6 +232,14 @@ export class Database<C> {
         await sleep(pause);
       }
     }
+  }
+
+  #commit(statement: string, values?: object, shared?: string): Promise<Result> {
+    const batching = batchings.get(this.adapter);
+    if (!shared || !batching) return this.#query(statement, values);
+    return batching.share(bind(this.dialect, statement, values), shared).catch((cause: unknown) => {
+      throw this.#failed(cause);
+    });
   }
 
   async #query(statement: string, values?: object, transaction?: C): Promise<Result> {

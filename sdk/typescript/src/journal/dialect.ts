@@ -111,6 +111,14 @@ const MYSQL = new Map<string, string>([
 
 const BEGINNING = [sql.CREATE, sql.REVIVE, sql.TAKE_OVER, sql.REPLACE, sql.CLEAR];
 
+/**
+ * Returns the database in which a write may share a commit, and so another request's connection.
+ * Until an attempt has begun, its pin is only a guess. `create` also leaves its commit unsynced.
+ */
+export function sharedDatabase(statement: string, values?: { pin?: string }): string | undefined {
+  return BEGINNING.includes(statement) ? undefined : values?.pin;
+}
+
 type Value = string | number | bigint | null | undefined;
 
 /** The pieces of a statement's text alternate with the names of its parameters. */
@@ -172,7 +180,7 @@ export function schema(dialect: Dialect): string[] {
   const [journals, , steps, identity, marks] = statements;
   const indexed = journals.replace("\n)", ",\n    INDEX oncegate_journals_expiry (expires_at)\n)");
   // MySQL cannot defer a constraint.
-  const tables = [indexed, steps, identity, marks.replace(/,\s+CONSTRAINT.*DEFERRED/s, "")];
+  const tables = [indexed, steps, identity, marks.replace(/,\s+UNIQUE.*DEFERRED/s, "")];
   return tables.map((table) => `${table} ENGINE = InnoDB COLLATE = utf8mb4_bin`);
 }
 

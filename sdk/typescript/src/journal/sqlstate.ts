@@ -48,6 +48,12 @@ export function isRefusedCommit(error: unknown): boolean {
   );
 }
 
+/** Whether PostgreSQL has certainly committed nothing. After a lost connection, it may have. */
+export function isRolledBack(error: unknown): boolean {
+  const codes = /^(26000|55P03|57014|(54|P0)\w{3})$/;
+  return isDefinite(error) || isConflict(error) || hasCode(error, codes);
+}
+
 /** Whether the database refused the statement itself, so that repeating it cannot help. */
 export function isDefinite(error: unknown): boolean {
   return hasCode(error, /^((22|23|42)\w{3}|1054|1062|1146)$/);

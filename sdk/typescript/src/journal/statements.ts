@@ -32,6 +32,7 @@ CREATE TABLE IF NOT EXISTS oncegate_database (id integer PRIMARY KEY, token varc
 CREATE TABLE IF NOT EXISTS oncegate_marks (
     mark varchar(300) PRIMARY KEY,
     attempt varchar(64) NOT NULL,
+    UNIQUE (attempt, mark),
     CONSTRAINT oncegate_step_must_not_commit FOREIGN KEY (attempt) REFERENCES oncegate_marks (mark)
         DEFERRABLE INITIALLY DEFERRED
 );

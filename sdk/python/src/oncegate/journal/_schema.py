@@ -41,7 +41,9 @@ _MARKS = """CREATE TABLE IF NOT EXISTS oncegate_marks (
 )"""
 COMMIT_CONSTRAINT = "oncegate_step_must_not_commit"
 # No mark satisfies this, so a transaction cannot commit until it has deleted its mark.
+# Without the index of UNIQUE, the foreign key would make that deletion scan the table.
 _UNCOMMITTABLE = f""",
+    UNIQUE (attempt, mark),
     CONSTRAINT {COMMIT_CONSTRAINT} FOREIGN KEY (attempt) REFERENCES oncegate_marks (mark)
         DEFERRABLE INITIALLY DEFERRED"""
 _INNODB = " ENGINE = InnoDB COLLATE = utf8mb4_bin"

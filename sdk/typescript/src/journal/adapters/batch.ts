@@ -9,7 +9,7 @@ interface Wire {
   stream: { cork?(): void; uncork?(): void };
   close(target: { type: "S"; name: string }): void;
   parse(statement: { name: string; text: string }): void;
-  bind(portal: { statement: string; values: unknown[] }): void;
+  bind(portal: { portal?: string; statement: string; values: unknown[] }): void;
   execute(portal: object): void;
   sync(): void;
 }
@@ -27,10 +27,11 @@ export class Batch extends EventEmitter {
   /** `pg` and tracing libraries may wrap this. */
   callback: (error?: unknown) => void;
   readonly #results: Replies["results"] = [];
+  readonly #parsed = new Set<string>();
   #rows: unknown[][] = [];
 
   constructor(
-    private readonly statements: NamedStatement[],
+    protected readonly statements: NamedStatement[],
     resolve: (replies: Replies) => void,
   ) {
     super();
@@ -40,17 +41,29 @@ export class Batch extends EventEmitter {
 
   submit(wire: Wire): void {
     wire.stream.cork?.();
-    for (const { name, text, values, isPrepared } of this.statements) {
-      if (!isPrepared) {
-        // A batch that failed may have prepared it. Closing a missing statement is no error.
-        if (name) wire.close({ type: "S", name });
-        wire.parse({ name, text });
-      }
-      wire.bind({ statement: name, values });
-      wire.execute({});
-    }
+    this.send(wire);
     wire.sync();
     wire.stream.uncork?.();
+  }
+
+  protected send(wire: Wire): void {
+    for (const statement of this.statements) {
+      this.bind(wire, statement);
+      wire.execute({});
+    }
+  }
+
+  protected bind(wire: Wire, statement: NamedStatement, portal?: string): void {
+    const { name, text, values, isPrepared } = statement;
+    if (!isPrepared && !this.#parsed.has(name)) {
+      if (name) {
+        // A batch that failed may have prepared it. Closing a missing statement is no error.
+        wire.close({ type: "S", name });
+        this.#parsed.add(name);
+      }
+      wire.parse({ name, text });
+    }
+    wire.bind({ portal, statement: name, values });
   }
 
   handleDataRow({ fields }: { fields: unknown[] }): void {
@@ -69,5 +82,18 @@ export class Batch extends EventEmitter {
 
   handleReadyForQuery(): void {
     this.callback();
+  }
+}
+
+/**
+ * A whole transaction, which `Sync` commits. No idle limit applies before that, so it locks no row
+ * until all parameters have arrived: this host could fail between two packets.
+ */
+export class AtomicBatch extends Batch {
+  protected override send(wire: Wire): void {
+    for (const [index, statement] of this.statements.entries()) {
+      this.bind(wire, statement, `og${index}`);
+    }
+    for (const index of this.statements.keys()) wire.execute({ portal: `og${index}` });
   }
 }

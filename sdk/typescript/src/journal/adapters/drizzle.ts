@@ -41,6 +41,7 @@ export function drizzleAdapter<T>(db: Drizzle<T>): Adapter<T> {
   const batching = batchings.get(driver) as Batching<object> | undefined;
   if (batching) {
     batchings.set(adapter, {
+      ...batching,
       transaction: (work) => batching.transaction(onConnection(work)),
       commit: (statements, tx) => batching.commit(statements, sessionOf(tx).client),
     });

@@ -11,6 +11,7 @@ import {
 import { checkStrayWrite } from "../context.js";
 import { JournalError } from "../errors.js";
 import { transactionEnded } from "../work.js";
+import { Groups } from "./groups.js";
 import { Prepared } from "./prepared.js";
 import { intercept, isWrite, lend, observe, textOf } from "./shared.js";
 
@@ -64,6 +65,7 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   });
 
   const prepared = new Prepared();
+  const groups = new Groups(borrow, prepared);
   /** The transaction behind each loan of a connection. */
   const transactions = new Map<Connection, Transaction>();
   const transact = (work: Work, isBatched: boolean): Promise<void> =>
@@ -93,6 +95,7 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
     transaction: (work) => transact(work, true),
     commit: (statements, db) =>
       transactions.get(db)?.commit(statements) ?? Promise.reject(transactionEnded()),
+    share: (statement, database) => groups.commit(statement, database),
   };
   batchings.set(adapter, batching);
   return adapter;

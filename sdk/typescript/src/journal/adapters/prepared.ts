@@ -3,9 +3,9 @@
 import { createHash } from "node:crypto";
 
 import type { Replies, Result, Statement } from "../adapter.js";
-import { Batch } from "./batch.js";
+import { AtomicBatch, Batch } from "./batch.js";
 
-interface Client {
+export interface Client {
   query(text: string, values?: unknown[]): Promise<Result>;
   processID?: unknown;
   pipeline?: unknown;
@@ -25,12 +25,19 @@ export class Prepared {
   readonly #isDirect = new WeakMap<Client, boolean>();
   readonly #batched = new WeakMap<Client, Set<string>>();
   #isEnabled = true;
+  #isGroupable = false;
+
+  /** Whether `group` is likely to work, going by the pool's newest connection. */
+  get canGroup(): boolean {
+    return this.#isEnabled && this.#isGroupable;
+  }
 
   /** Finds out once whether a connection keeps its session. A pooler invents the process ID. */
   async #keepsSession(client: Client): Promise<boolean> {
     const { rows } = await client.query("SELECT pg_backend_pid() AS pid", []);
     const isDirect = Number((rows[0] as { pid?: unknown } | undefined)?.pid) === client.processID;
     this.#isDirect.set(client, isDirect);
+    this.#isGroupable = isDirect && !client.pipeline;
     return isDirect;
   }
 
@@ -53,7 +60,17 @@ export class Prepared {
   async batch(client: Client, statements: Statement[]): Promise<Replies> {
     // In its pipeline mode, pg refuses custom queries.
     if (!isPg(client) || client.pipeline) return this.#inTurn(client, statements);
+    return this.#submit(client, statements, Batch);
+  }
 
+  /** Commits all statements or none. An unsuitable connection runs none, without an error. */
+  async group(client: Client, statements: Statement[]): Promise<Replies> {
+    if (!isPg(client) || client.pipeline) return { results: [] };
+    const isDirect = this.#isDirect.get(client) ?? (await this.#keepsSession(client));
+    return isDirect ? this.#submit(client, statements, AtomicBatch) : { results: [] };
+  }
+
+  async #submit(client: Client, statements: Statement[], Query: typeof Batch): Promise<Replies> {
     const isDirect = this.#isDirect.get(client) ?? (await this.#keepsSession(client));
     const known = this.#batched.get(client) ?? new Set<string>();
     this.#batched.set(client, known);
@@ -64,7 +81,7 @@ export class Prepared {
     });
 
     const replies = await new Promise<Replies>((resolve) => {
-      (client as Client & PgClient).query(new Batch(named, resolve));
+      (client as Client & PgClient).query(new Query(named, resolve));
     });
     for (const { name } of named.slice(0, replies.results.length)) if (name) known.add(name);
     const { code } = Object(replies.error) as { code?: unknown };
