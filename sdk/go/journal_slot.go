@@ -16,15 +16,12 @@ type (
 	ambientKey struct{}
 )
 
-// requestContextKey leads from a framework's context, such as gin's, to that of its request. It is
-// a string because gin looks up no other keys. The module oncegin sets it.
-const requestContextKey = "oncegate.context"
-
+// valueIn also accepts gin's context, which by default hides the values of its request.
 func valueIn[T any](ctx context.Context, key any) T {
 	value, isFound := ctx.Value(key).(T)
 	if !isFound {
-		if request, isLinked := ctx.Value(requestContextKey).(context.Context); isLinked {
-			value, _ = request.Value(key).(T)
+		if request := ginRequestIn(ctx); request != nil {
+			value, _ = request.Context().Value(key).(T)
 		}
 	}
 	return value
@@ -67,8 +64,7 @@ func CurrentAttempt(ctx context.Context) *Attempt {
 		attempt.failure = errorf(ErrJournal, "call Begin or BeginWork before CurrentAttempt")
 	case known == nil && (servesJournals.Load() || currentStack().has(workFrame)):
 		attempt.failure = errorf(ErrJournal, "give CurrentAttempt the request's or step's "+
-			"context (in gin, c.Request.Context()), "+
-			"or oncegate.Unrecorded(ctx) in code that serves no request")
+			"context, or oncegate.Unrecorded(ctx) in code that serves no request")
 	}
 	return attempt
 }

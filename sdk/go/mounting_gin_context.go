@@ -26,6 +26,18 @@ type ginContext struct {
 
 func (c *ginContext) field(name string) reflect.Value { return c.pointer.Elem().FieldByName(name) }
 
+// ginContextKey is gin.ContextKey, under which a context returns itself.
+const ginContextKey = "_gin-gonic/gin/contextkey"
+
+// ginRequestIn returns the request of the gin context from which ctx derives, or nil.
+func ginRequestIn(ctx context.Context) *http.Request {
+	c := ginContext{pointer: reflect.ValueOf(ctx.Value(ginContextKey))}
+	if c.pointer.Kind() != reflect.Pointer || c.pointer.Type().Elem().PkgPath() != ginPackage {
+		return nil
+	}
+	return c.field("Request").Interface().(*http.Request)
+}
+
 // explainSilence returns nil if handlers that have written nothing have succeeded.
 func (c *ginContext) explainSilence() error {
 	if c == nil {

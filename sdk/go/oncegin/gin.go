@@ -12,9 +12,6 @@ import (
 	"oncegate"
 )
 
-// requestContextKey is where oncegate looks for the request's context if it is given gin's.
-const requestContextKey = "oncegate.context"
-
 // Begin begins the request's attempt, which the handlers get from [oncegate.CurrentAttempt]. Put it
 // after authentication and gin.Recovery, in a server that [oncegate.Journal.Routes] wraps.
 func Begin(journal *oncegate.Journal) gin.HandlerFunc {
@@ -29,7 +26,6 @@ func Begin(journal *oncegate.Journal) gin.HandlerFunc {
 
 // observeNext runs the rest of the chain, and reports an error that no handler has responded to.
 func observeNext(c *gin.Context) {
-	c.Set(requestContextKey, c.Request.Context())
 	earlier := len(c.Errors)
 	_ = oncegate.Observe(c.Request.Context(), func() error {
 		c.Next()

@@ -333,10 +333,6 @@ func TestFrameworksFinishAJournalOnlyWithAKnownOutcome(t *testing.T) {
 				var effects atomic.Int64
 				count := func(context.Context) (int64, error) { return effects.Add(1), nil }
 				post := serveTest(t, j.Routes(build(func(ctx context.Context) {
-					if name == "gin-plain" {
-						// Only oncegin links gin's context to the request's.
-						ctx = requestContext(ctx)
-					}
 					must(oncegate.CallOnce(ctx, oncegate.CurrentAttempt(ctx), "charge", count))
 				}), "POST /{end}"))
 				for range 2 {

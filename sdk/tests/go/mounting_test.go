@@ -19,16 +19,8 @@ import (
 	"oncegate"
 )
 
-func requestContext(ctx context.Context) context.Context {
-	if c, isOfGin := ctx.(*gin.Context); isOfGin {
-		return c.Request.Context()
-	}
-	return ctx
-}
-
 func chargeIn(j *oncegate.Journal) func(context.Context) {
 	return func(ctx context.Context) {
-		ctx = requestContext(ctx)
 		must(oncegate.Call(ctx, must(j.Begin(ctx)), "charge", echoKey))
 	}
 }
