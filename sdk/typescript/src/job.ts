@@ -138,7 +138,7 @@ async function runWork(
   work: (grant: Grant) => unknown,
   policy: Policy,
 ): Promise<unknown> {
-  const scope: Scope = { header: lease.grant.journal };
+  const scope: Scope = { header: lease.grant.journal, hasEnded: () => !jobScopes.has(lease.grant) };
   jobScopes.set(lease.grant, scope);
   let outcome: unknown;
   let effect: "result" | ReturnType<typeof classify> = "result";

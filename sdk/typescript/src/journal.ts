@@ -5,7 +5,7 @@ import type { ServerResponse } from "node:http";
 import type { ErrorClass } from "./failures.js";
 import { type Adapter, callPools } from "./journal/adapter.js";
 import { type Connection, pgAdapter, type Pool } from "./journal/adapters/pg.js";
-import { findAttempt } from "./journal/ambient.js";
+import { findAttempt, noteBeginning } from "./journal/ambient.js";
 import { Attempt, type Settings } from "./journal/attempt.js";
 import { currentScope, marksNotBegun, noteHeader } from "./journal/context.js";
 import { Database, type Loaded, type StepKind } from "./journal/database.js";
@@ -82,7 +82,7 @@ export interface JournalRecord {
  * Returns the attempt of the request or job in which the caller runs. It throws if that has a
  * journal but has not begun. Anywhere else, it returns an attempt that records nothing, and whose
  * transactions use `journal`. An HTTP server needs `withJournal` or the idempotency middleware.
- * Once the process has received a journal, code outside requests and jobs needs `unrecorded`.
+ * Once the process has received a journal, code that has no attempt needs `unrecorded`.
  */
 export function currentAttempt<C = unknown>(journal?: Journal<C>): Attempt<C> {
   return findAttempt<C>() ?? journal?.unrecorded() ?? new Attempt({});
@@ -229,6 +229,7 @@ export class Journal<C = Connection> {
     const attempt = new Attempt(this.#settings, header);
     scope.attempt = attempt;
     noteHeader(header);
+    if (header !== undefined) noteBeginning(scope);
     return attempt;
   }
 

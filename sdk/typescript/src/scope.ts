@@ -22,7 +22,12 @@ export interface Scope {
   attempt?: { end(status: number, isRejection?: boolean, thrown?: unknown): Promise<Ending> };
   /** The outcome says that no attempt has begun, so none may begin later. */
   isSealed?: boolean;
-  hasResponded?: boolean;
+  /** Whatever still runs in the scope, such as a queue, may now be working for another request. */
+  hasEnded?(): boolean;
+  /** Another request has begun its attempt in this one's context. */
+  isShared?: boolean;
+  /** The application has declared that steps need no attempt here. */
+  isUnrecorded?: boolean;
 }
 
 /** The scopes of running work. */
@@ -32,12 +37,11 @@ const responseScopes = new WeakMap<object, Scope>();
 /** Once the journal is loaded, `enter` makes the scope available to `currentAttempt`. */
 export const ambient = { enter: <T>(_: Scope, action: () => T): T => action() };
 
-export function scopeOf(response: { once?(event: "finish", listener: () => void): void }): Scope {
+export function scopeOf(response: { writableEnded?: boolean }): Scope {
   const known = responseScopes.get(response);
   if (known) return known;
 
-  const scope: Scope = {};
-  response.once?.("finish", () => (scope.hasResponded = true));
+  const scope: Scope = { hasEnded: () => response.writableEnded === true };
   responseScopes.set(response, scope);
   return scope;
 }

@@ -19,7 +19,7 @@ import pg from "pg";
 
 import { checkout } from "./checkout.js";
 import { afterGuards, beginAttempt } from "./nest-interceptors.js";
-import { listen, newHeader, vectors } from "./support.js";
+import { gate, listen, newHeader, vectors } from "./support.js";
 
 const PREFIX = "/.oncegate/journal/v1/required/attempt/of";
 const ALICE = { authorization: "alice" };
@@ -273,6 +273,78 @@ test("a queue that has lost its request's context runs no step", async (context)
   assert.match((await send(origin, `${PREFIX}/payments`, required())).body, /cannot tell/);
   assert.throws(charge, /cannot tell/);
   assert.equal(charges, 0);
+});
+
+test("a queue runs no step once the step, job or task that started it has ended", async () => {
+  const queues: AsyncResource[] = [];
+  const start = (): number => queues.push(new AsyncResource("queue"));
+  for (const header of [newHeader(), undefined]) {
+    await (await journal.beginHeader(header)).call("quote", start);
+  }
+  await new InMemoryClient().run("jobs", 1, 1, (grant) => journal.begin(grant).then(start));
+  unrecorded(start);
+  await unrecorded(async () => start());
+
+  for (const queue of queues) assert.throws(() => queue.runInAsyncScope(charge), /cannot tell/);
+  assert.equal(charges, 0);
+});
+
+test("a request that is still running lends its context to no other", async (context) => {
+  let queue: AsyncResource;
+  let started = gate();
+  const mayRespond = gate();
+  const app = express()
+    .post("/start", async (req, res) => {
+      if (req.headers["idempotency-journal"]) await journal.begin(res);
+      queue = new AsyncResource("queue");
+      started.open();
+      await mayRespond.opened;
+      res.end();
+    })
+    .post("/queued-call", async (_, res) => {
+      await journal.begin(res);
+      res.send(await queue.runInAsyncScope(charge));
+    })
+    .post("/queued-handler", async (_, res) => {
+      res.send(await queue.runInAsyncScope(() => journal.begin(res).then(charge)));
+    })
+    .use("/declared", (_req, _res, next) => unrecorded(next), express.json())
+    .post("/declared", async (_, res) => res.send(await charge()));
+  const origin = await listen(context, withJournal(http.createServer(app), { routes }));
+  const journaled = (): Record<string, string> => ({ "idempotency-journal": newHeader() });
+
+  const lenders = [];
+  const bodies = [];
+  for (const [path, headers] of [["/queued-call", {}], ["/queued-handler", journaled()]] as const) {
+    started = gate();
+    lenders.push(send(origin, "/start", headers));
+    await started.opened;
+    bodies.push((await send(origin, path, journaled())).body);
+  }
+  mayRespond.open();
+  await Promise.all(lenders);
+
+  assert.equal(charges, 0);
+  for (const body of bodies) assert.match(body, /cannot tell/);
+  assert.equal((await send(origin, "/declared", {})).body, "charge 1");
+});
+
+test("an attempt that is passed to a queue keeps a call inside its transaction", async () => {
+  const queue = new AsyncResource("queue");
+  const header = newHeader();
+  async function pay(cents: number): Promise<void> {
+    const attempt = await journal.beginHeader(header);
+    const work = async (): Promise<void> => {
+      const call = (): Promise<number> => attempt.call("charge", () => cents, { payload: cents });
+      await queue.runInAsyncScope(call);
+      throw new Error("interrupted");
+    };
+    await attempt.transaction("checkout", work, { withCalls: true });
+  }
+
+  await assert.rejects(pay(10), /interrupted/);
+  await assert.rejects(pay(10), /interrupted/);
+  await assert.rejects(pay(50), /payload/);
 });
 
 test("a job has its own attempt, and other code records nothing", async () => {

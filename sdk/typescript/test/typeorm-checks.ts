@@ -6,7 +6,7 @@ import { after, test } from "node:test";
 import { Journal, typeormAdapter, vendureAdapter } from "oncegate/journal";
 import { DataSource, type EntityManager } from "typeorm";
 
-import { newHeader } from "./support.js";
+import { newHeader, warningsOf } from "./support.js";
 
 // A call could get no connection from this pool, and a plain copy of it would drop the journal.
 const url = process.argv[2];
@@ -49,6 +49,29 @@ for (const [name, adapter] of Object.entries(adapters)) {
     assert.deepEqual([charges, orders.length], [1, 1]);
   });
 }
+
+test("an application's after-commit subscriber gets a warning", async (context) => {
+  class TransactionSubscriber {
+    afterTransactionCommit(): void {}
+  }
+  const save = (name: keyof typeof adapters): Promise<string> =>
+    warningsOf(async () => {
+      const attempt = await new Journal(adapters[name]).beginHeader(newHeader());
+      await attempt.transaction(name, (manager) => manager.query("DELETE FROM orders"));
+    });
+  const { length } = source.subscribers;
+  context.after(() => source.subscribers.splice(length));
+
+  source.subscribers.push({ beforeTransactionCommit() {} });
+  assert.doesNotMatch(await save("typeorm"), /outbox/);
+
+  source.subscribers.push(new TransactionSubscriber());
+  assert.doesNotMatch(await save("vendure"), /outbox/);
+  assert.match(await save("typeorm"), /TransactionSubscriber.*outbox/);
+
+  source.subscribers.push({ afterTransactionCommit() {} });
+  assert.match(await save("vendure"), /outbox/);
+});
 
 test("Vendure's adapter refuses a context that has a transaction", async () => {
   const nested = source.transaction(async (manager) => vendureAdapter(connection, manager));

@@ -8,7 +8,7 @@ import type { ErrorClass } from "../failures.js";
 import type { Jsonified } from "../json.js";
 import type { Ending } from "../scope.js";
 import type { Connection } from "./adapters/pg.js";
-import { currentWork, insideWork, originatingWork } from "./context.js";
+import { currentScope, currentWork, insideWork, originatingWork } from "./context.js";
 import { CommitError, type Database, type Statements } from "./database.js";
 import { blocked, JournalError, warn } from "./errors.js";
 import { decodeError, encodeError } from "./final.js";
@@ -51,6 +51,8 @@ export class Attempt<C = Connection> {
   readonly #progress: Progress;
   /** What the work of each running step has thrown, and the final errors of the ended ones. */
   readonly #thrown = new Map<string, unknown>();
+  /** The running work of the transactions with calls. */
+  readonly #enclosing = new Set<Work>();
 
   /** @internal */
   constructor(settings: Settings<C>, header?: string) {
@@ -211,14 +213,27 @@ export class Attempt<C = Connection> {
     if (progress.report.reached.has(name)) {
       throw new JournalError(`the step name "${name}" is used twice`);
     }
-    const outer = originatingWork();
-    const step = outer?.attempt === this ? nest(wanted, outer) : wanted;
+    const outer = this.#workAround(wanted);
+    const step = outer ? nest(wanted, outer) : wanted;
 
     step.parent?.calls.set(name, "open");
     progress.report.reached.set(name, step.kind);
     progress.startsOver = false;
     const errorClasses = [...(step.errorClasses ?? []), ...(this.#settings.errorClasses ?? [])];
     return { ...step, errorClasses };
+  }
+
+  #workAround({ name, payload }: Step): Work | undefined {
+    const origin = originatingWork();
+    if (origin?.attempt === this) return origin;
+    if (payload === undefined || currentScope()?.attempt === this) return undefined;
+
+    // A queue has hidden the caller's context, but only a call in a transaction needs a payload.
+    const [work, another] = this.#enclosing;
+    if (!another) return work;
+    throw new JournalError(
+      `the step "${name}" cannot see its transaction; wrap its task in AsyncResource.bind`,
+    );
   }
 
   async #run(step: Step, perform: Perform): Promise<Outcome> {
@@ -303,6 +318,13 @@ export class Attempt<C = Connection> {
           "a later attempt would repeat a write through any other client",
       );
     }
+    for (const hook of database.afterCommitHooks) {
+      report.warn(
+        "after-commit",
+        `a crash just after a step's commit skips the subscriber ${hook}, because a recorded ` +
+          "step does not run again; write to an outbox in the step instead",
+      );
+    }
 
     const perform = async (db: C): Promise<string> => {
       const result = await this.#perform(work, () => action(db));
@@ -376,10 +398,16 @@ export class Attempt<C = Connection> {
     const { name, kind } = work.step;
     const { own, report } = this.#progress;
     own?.verify?.reach("error", name);
-    const value = await insideWork({ attempt: this }, work, action).catch((error: unknown) => {
+    if (work.step.withCalls) this.#enclosing.add(work);
+    let value: unknown;
+    try {
+      value = await insideWork({ attempt: this, hasEnded: () => work.hasEnded }, work, action);
+    } catch (error) {
       this.#thrown.set(name, error);
       throw error;
-    });
+    } finally {
+      this.#enclosing.delete(work);
+    }
     own?.verify?.reach("inside", name);
 
     if (kind !== "transaction") checkResponse(value, name, own?.pin !== undefined, report.warn);

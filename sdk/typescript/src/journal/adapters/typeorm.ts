@@ -111,6 +111,10 @@ function adapt<T extends { queryRunner?: Runner }>(source: DataSource<T>): Adapt
     progress: () => subscribe()(),
     hasCommitHooks: () =>
       source.subscribers.some((subscriber) => COMMIT_HOOKS.some((hook) => hook in subscriber)),
+    afterCommitHooks: () =>
+      source.subscribers
+        .filter((subscriber) => "afterTransactionCommit" in subscriber)
+        .map((subscriber) => subscriber.constructor.name),
   };
 }
 

@@ -27,6 +27,9 @@ export function vendureAdapter<C>(connection: TransactionalConnection<C>, contex
     ...orm,
     transaction: (work) => connection.withTransaction(context, work),
     query: (text, values, step) => orm.query(text, values, step ? managerOf(step) : undefined),
+    // Every shop has this subscriber, so no outbox could end a warning about it.
+    afterCommitHooks: () =>
+      orm.afterCommitHooks?.().filter((name) => name !== "TransactionSubscriber") ?? [],
   };
   const callPool = callPools.get(orm);
   if (callPool) callPools.set(adapter, callPool);
