@@ -7,11 +7,12 @@ from decimal import Decimal
 from functools import partial
 from typing import Any
 
+import httpx
 import psycopg
 import pytest
 from databases import Relay, Servers, connect, query
 from journal_harness import HEADER, background, blocked
-from oncegate import FinalError, wsgi
+from oncegate import FinalError, asgi, wsgi
 from oncegate.journal import AsyncJournal, Journal, JournalError, current_attempt
 from psycopg_pool import ConnectionPool
 from sqlalchemy import create_engine, orm
@@ -68,6 +69,71 @@ def test_no_call_of_a_journaled_request_runs_unrecorded(journal: Journal) -> Non
         return pay()
 
     assert background(contextvars.Context().run, scheduled).result() != response.text
+
+
+@pytest.mark.parametrize(
+    "starter", ["process", "ended request", "ended step", "ended task", "request", "attempt"]
+)
+def test_a_shared_task_runs_no_call_in_the_context_of_its_starter(
+    journal: Journal, starter: str
+) -> None:
+    contexts = [contextvars.Context()]
+    charges: list[str] = []
+
+    def start_worker(*_: object) -> None:
+        contexts.append(contextvars.copy_context())
+
+    async def scheduled() -> None:
+        journal.begin(None)
+        assert pay()
+        start_worker()
+
+    async def queued(scope: Any) -> None:
+        if starter == "attempt":  # The whole handler has waited in the queue.
+            journal.begin(scope)
+        with pytest.raises(JournalError, match="cannot tell"):
+            current_attempt().call("charge", charges.append)
+
+    async def app(scope: Any, _: Any, send: Any) -> None:
+        if scope["path"] == "/pay":
+            await asyncio.create_task(queued(scope), context=contexts[-1])
+        elif starter == "ended step":
+            journal.begin(scope).call("quote", start_worker)
+        elif starter == "ended task":
+            await asyncio.create_task(scheduled())
+        elif starter != "process":
+            if starter != "request":
+                journal.begin(scope)
+            assert current_attempt().call("own", str)
+            start_worker()
+        if scope["path"] == "/start" and starter != "ended request":
+            await post("/pay", {"idempotency-journal": HEADER})
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body"})
+
+    async def post(path: str, headers: dict[str, str]) -> None:
+        transport = httpx.ASGITransport(asgi.JournalMiddleware(app))
+        request = httpx.Request("POST", f"http://127.0.0.1{path}", headers=headers)
+        await transport.handle_async_request(request)
+
+    async def main() -> None:
+        await post("/start", {})
+        if starter == "ended request":
+            await post("/pay", {"idempotency-journal": HEADER})
+
+    contextvars.Context().run(asyncio.run, main())
+    assert not charges
+
+
+def test_a_nested_call_is_refused_in_the_context_of_another_attempt(journal: Journal) -> None:
+    def checkout(_: object) -> None:
+        other.run(attempt.call, "charge", pytest.fail, payload=1)
+
+    other = contextvars.Context()
+    other.run(journal.begin, None)
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError, match="copy_context"):
+        attempt.transaction("checkout", checkout, with_calls=True)
 
 
 def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) -> None:

@@ -1,7 +1,6 @@
 """Finds the attempt for code that is far from the handler, such as a payment plugin."""
 
 import inspect
-import threading
 import uuid
 from collections.abc import Callable
 from typing import Any, NoReturn
@@ -11,8 +10,8 @@ from ._api import AsyncAttempt, Attempt
 from ._core import Core
 from ._errors import JournalError
 from ._pools import Pool
-from ._scope import ambient
-from ._slot import Slot, has_served_journal
+from ._scope import Scope, ambient
+from ._slot import Slot, has_served_journal, may_serve_journal
 
 
 def current_attempt() -> Any:
@@ -21,21 +20,32 @@ def current_attempt() -> Any:
     Where there is no journal, as in a unit test or a command, its calls run unrecorded.
     """
     current = ambient.get()
+    if current is None:
+        is_doubtful = may_serve_journal()
+    elif current.may_be_borrowed:
+        is_doubtful = has_served_journal.is_set()
+    else:
+        return _attempt_of(current)
+
+    if is_doubtful:
+        raise JournalError(
+            "current_attempt cannot tell which request this thread or task is working for; run "
+            "each piece of work in its request's contextvars.copy_context(), or call "
+            "journal.begin(None) here if it has no journal"
+        )
+    return _Unrecorded()
+
+
+def _attempt_of(current: Slot | Scope) -> Any:
     if isinstance(current, Slot) and current.is_manual and (current.marker or not current.header):
         return _Unrecorded()
-    if current and current.core:
+    if current.core:
         return AsyncAttempt(current.core) if current.core.is_async else Attempt(current.core)
 
     if isinstance(current, Slot) and current.header is not None:
         raise JournalError(
             "this request has a journal, but no attempt; call journal.begin(request) first, "
             "or decorate the view with oncegate.django.journaled"
-        )
-    is_main = threading.current_thread() is threading.main_thread()
-    if not current and not is_main and has_served_journal.is_set():
-        raise JournalError(
-            "this thread may be working for a request whose journal it cannot see; start it with "
-            "contextvars.copy_context().run, or call journal.begin(None) in it if it is unrelated"
         )
     return _Unrecorded()
 

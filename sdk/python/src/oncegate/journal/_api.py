@@ -11,8 +11,7 @@ from ._admin import Entry
 from ._connection import run_blocking
 from ._core import Core
 from ._final import FinalOn
-from ._scope import ambient
-from ._slot import Slot, slot_of
+from ._slot import slot_of
 from ._sources import connector
 from ._step import Options
 from ._values import to_text
@@ -174,11 +173,7 @@ class _Base:
     async def _begin(self, source: object) -> Core:
         slot = slot_of(source)
         slot.fill(core := Core(self._connect, slot.header, self._idle_timeout, self._has_details))
-        # Without middleware, nothing else tells `current_attempt` that a new request has begun.
-        current = ambient.get()
-        is_managed = current and not (isinstance(current, Slot) and current.is_manual)
-        if slot.is_manual and (core.is_recorded or not is_managed):
-            ambient.set(slot)
+        slot.note_beginning()
         try:
             await core.begin()
         except Exception:

@@ -70,7 +70,9 @@ class Core:
     ) -> Any:
         outer = scope_of(self)
         enclosure = outer.enclosure if outer else None
-        if options.payload is not None and ambient.get() is None:
+        current = ambient.get()
+        has_own_context = enclosure or (current and current.core is self)
+        if options.payload is not None and not has_own_context:
             self._require_no_enclosure(name)
         scope = Scope(self, name, self.report.warnings)
         async with enclosure.calling(name) if enclosure else nullcontext():
@@ -141,7 +143,7 @@ class Core:
 
     def _complete_marker(self, store: Store, status: int) -> str:
         marker = "complete"
-        has_report = store.header.verify
+        has_report = store.header.verify or (store.header.report and store.header.lost)
         if self._starts_over:
             marker += "; start-over"
         elif self._has_effects(status):

@@ -32,6 +32,8 @@ class Scope:
         self.enclosure: Enclosure | None = None
         """Is set while the step accepts calls."""
         self.warnings: set[str] = set()
+        self.may_be_borrowed = False
+        """The step has ended, and a task that it started may be working for another request."""
         self._reported = reported
 
     @contextmanager
@@ -44,6 +46,7 @@ class Scope:
             self._reported.update(self.warnings)
             # A task that the work has started keeps this scope, but is no part of the step now.
             self.key = self.enclosure = None
+            self.may_be_borrowed = True
             ambient.reset(ambient_token)
             _steps.reset(steps_token)
 

@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from weakref import WeakSet
 
 from .._grant import Grant
 from ._connection import run_blocking
@@ -19,6 +20,26 @@ HEADER = "idempotency-journal"
 ENVIRON_HEADER = "HTTP_IDEMPOTENCY_JOURNAL"
 # This is never cleared, because a task that a request has queued can run after its response.
 has_served_journal = threading.Event()
+_serving_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+_active_journals: set["Slot"] = set()
+
+
+def may_serve_journal() -> bool:
+    """Whether code without a request's context may be working for one that has a journal."""
+    if threading.current_thread() is not threading.main_thread():
+        return has_served_journal.is_set()
+    return bool(_active_journals) or _running_loop() in _serving_loops
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _running_task() -> asyncio.Task[object] | None:
+    return asyncio.current_task() if _running_loop() else None
 
 
 class Slot:
@@ -32,6 +53,9 @@ class Slot:
         """Whether the handler finishes its attempt itself, without middleware."""
         self.core: Core | None = None
         self._is_over = False
+        self._is_shared = False
+        self._active_blocks = 0
+        self._task: asyncio.Task[object] | None = None
         # No thread may begin after the response has said that none did.
         self._lock = threading.Lock()
 
@@ -59,16 +83,57 @@ class Slot:
         """Frameworks can commit a request's session after they have handed over its response."""
         return self.core is not None and bool(self.core.deferred.names("open"))
 
+    @property
+    def may_be_borrowed(self) -> bool:
+        """A queue's worker keeps the context in which it started, and works for other requests."""
+        if self._is_shared:
+            return True
+
+        is_other_task = self._task is not None and _running_task() not in (None, self._task)
+        if self.is_manual:
+            return bool(self._task and self._task.done()) or (is_other_task and bool(self.marker))
+        if not self._active_blocks:
+            return True
+        return is_other_task and self.header is None and not self.core
+
     @contextmanager
     def active(self) -> Iterator[None]:
         """In the block, `current_attempt` returns this slot's attempt."""
         token = ambient.set(self)
-        if self.header is not None and not has_served_journal.is_set():
-            has_served_journal.set()
+        self._note_owner()
+        self._active_blocks += 1
+        if self.header is not None:
+            _active_journals.add(self)
         try:
             yield
         finally:
+            self._active_blocks -= 1
+            if not self._active_blocks:
+                _active_journals.discard(self)
             ambient.reset(token)
+
+    def note_beginning(self) -> None:
+        current = ambient.get()
+        if not self.is_manual:
+            # `begin` is given its request, which shows whether this context is another one's.
+            if isinstance(current, Slot) and self.header not in (None, current.header):
+                current._is_shared = True
+            return
+
+        # Without middleware, nothing else tells `current_attempt` that a new request has begun.
+        is_manual = isinstance(current, Slot) and current.is_manual
+        if self.is_recorded or not current or is_manual or current.may_be_borrowed:
+            ambient.set(self)
+            self._note_owner()
+
+    def _note_owner(self) -> None:
+        self._task = _running_task()
+        if self.header is None:
+            return
+        if not has_served_journal.is_set():
+            has_served_journal.set()
+        if self._task:
+            _serving_loops.add(self._task.get_loop())
 
     def fill(self, core: Core) -> None:
         with self._lock:
