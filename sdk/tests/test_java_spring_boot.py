@@ -234,6 +234,8 @@ def test_a_basket_that_changes_after_the_charge_blocks(shop, order, change, reas
         ("lower-isolation", "stricter isolation"),
         ("lower-template", "stricter isolation"),
         ("separate-write", "REQUIRES_NEW"),
+        ("unsupported", "suspends its transaction"),
+        ("nested", "NESTED"),
         ("unsaved", "changed outside a step"),
         ("taken-seat", "duplicate key"),
         ("pooled", "pass the Attempt"),

@@ -48,12 +48,14 @@ class Database {
   static class Template extends Database {
     final DataSource dataSource;
     final JdbcTemplate jdbc;
+    final DataSourceTransactionManager manager;
     final TransactionTemplate transactionTemplate;
 
     Template(int poolSize) {
       dataSource = pool(poolSize);
       jdbc = new JdbcTemplate(dataSource);
-      transactionTemplate = new TransactionTemplate(new DataSourceTransactionManager(dataSource));
+      manager = new DataSourceTransactionManager(dataSource);
+      transactionTemplate = new TransactionTemplate(manager);
     }
 
     @Override
@@ -76,6 +78,8 @@ class Database {
     @Override
     Journal journal() {
       DataSource journalPool = pool(10);
+      manager.setValidateExistingTransaction(true);
+      transactionTemplate.setIsolationLevel(Connection.TRANSACTION_READ_COMMITTED);
       return new Journal(journalPool).transactions(step -> transactionTemplate.execute(status -> {
         step.accept(DataSourceUtils.getConnection(dataSource));
         return null;

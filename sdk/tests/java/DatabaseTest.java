@@ -29,6 +29,7 @@ import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
+import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** The journal with Spring and HikariCP. ../test_journal_go_java.py provides the database. */
@@ -318,6 +319,47 @@ final class DatabaseTest {
     String marker = attempt.finish(404).orElseThrow();
     assertTrue(marker.startsWith("complete; effects"), marker);
     assertEquals("requires-new", reportOf(marker).at("/warnings/0").asText());
+  }
+
+  @Test
+  void anUndeclaredIsolationLevelGetsAWarning() throws Exception {
+    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header + "; verify");
+    attempt.transaction("save", int.class, this::saveSerializably);
+    JsonNode report = reportOf(attempt.finish(201).orElseThrow());
+    assertEquals("isolation", report.at("/warnings/0").asText());
+    assertEquals(1, rows());
+  }
+
+  @Test
+  void aStepWithCallsRefusesAnUndeclaredIsolationLevel() {
+    Journal journal = new Journal(Database.pool(1), db.dataSource);
+    Attempt undeclared = journal.beginHeader(header).withCalls();
+    assertFails("Attempt.isolation",
+        () -> undeclared.transaction("save", int.class, this::saveSerializably));
+    assertEquals(0, runs.get());
+
+    journal.beginHeader(header).withCalls().isolation(Connection.TRANSACTION_SERIALIZABLE)
+        .transaction("save", int.class, this::saveSerializably);
+    assertEquals(1, rows());
+  }
+
+  @Test
+  void theReadmesAdapterRefusesAStricterTemplate() {
+    db = new Database.Spring(1);
+    Journal journal = db.journal().idleTimeout(IDLE);
+    assertThrows(IllegalTransactionStateException.class,
+        () -> journal.beginHeader(header).transaction("save", int.class, this::saveSerializably));
+    assertEquals(0, runs.get());
+
+    journal.beginHeader(header).isolation(Connection.TRANSACTION_SERIALIZABLE)
+        .transaction("save", int.class, this::saveSerializably);
+    assertEquals(1, rows());
+  }
+
+  private int saveSerializably(Connection connection) {
+    var serializable = new TransactionTemplate(db.manager);
+    serializable.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);
+    return serializable.execute(status -> save(connection));
   }
 
   private static JsonNode reportOf(String marker) throws Exception {

@@ -206,6 +206,9 @@ final class JournalApplication extends HttpServlet {
         case "true" -> attempt.finalOn(Declined.class);
         default -> attempt;
       };
+      if ("template".equals(System.getenv("ADAPTER"))) {
+        view = view.isolation(Connection.TRANSACTION_READ_COMMITTED);
+      }
       view = step.has("calls") ? view.withCalls() : view;
       view = step.has("payload") ? view.payload(step.get("payload")) : view;
       Map<String, String> keyless = Map.of("run", run, "name", name);

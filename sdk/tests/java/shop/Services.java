@@ -31,6 +31,11 @@ class Services {
     return isolation();
   }
 
+  @Transactional(isolation = Isolation.SERIALIZABLE, propagation = Propagation.NESTED)
+  public String redeemAtSavepoint() {
+    return isolation();
+  }
+
   public String isolation() {
     return jdbc.queryForObject("SHOW transaction_isolation", String.class);
   }
@@ -44,6 +49,11 @@ class Services {
   @Transactional(propagation = Propagation.REQUIRES_NEW)
   public long audit(String basket) {
     return purchases.save(new Purchase(basket)).id;
+  }
+
+  @Transactional(propagation = Propagation.NOT_SUPPORTED, readOnly = true)
+  public long auditWithoutTransaction(String basket) {
+    return audit(basket);
   }
 
   @Transactional(propagation = Propagation.REQUIRES_NEW, readOnly = true)

@@ -10,9 +10,9 @@ import oncegate.Attempt;
 import oncegate.Journal;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.http.ResponseEntity;
+import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.security.access.prepost.PostAuthorize;
 import org.springframework.security.access.prepost.PreAuthorize;
-import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.ClassUtils;
 import org.springframework.web.bind.annotation.PathVariable;
@@ -32,10 +32,11 @@ class Trials {
 
   record Page(List<Purchase> purchases) {}
 
-  Trials(Journal journal, Services services, Baskets baskets, PlatformTransactionManager manager) {
+  Trials(Journal journal, Services services, Baskets baskets, JpaTransactionManager manager) {
     this.journal = journal;
     this.services = services;
     this.baskets = baskets;
+    manager.setNestedTransactionAllowed(true);
     serializable = new TransactionTemplate(manager);
     serializable.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);
     pool.prestartAllCoreThreads(); // Its thread inherits nothing from a request.
@@ -64,6 +65,8 @@ class Trials {
       case "template" ->
           save(attempt.isolation(Connection.TRANSACTION_SERIALIZABLE), this::redeemInTemplate);
       case "separate-write" -> save(attempt, () -> services.audit(id));
+      case "unsupported" -> save(attempt, () -> services.auditWithoutTransaction(id));
+      case "nested" -> save(attempt, services::redeemAtSavepoint);
       case "separate-read" -> save(attempt, services::count);
       case "separate-call" -> save(attempt.withCalls(),
           () -> attempt.payload(id).callOnce("audit", long.class, () -> services.audit(id)));

@@ -27,7 +27,6 @@ final class Spring {
   private static final int MYSQL_DUPLICATE = 1062;
 
   static final boolean IS_PRESENT = STATE != null;
-  static final boolean HAS_ANNOTATIONS = find("aop.Advisor") != null;
   /** An ORM's transaction manager refuses to work inside a transaction of plain JDBC. */
   static final boolean HAS_ORM = find("orm.ObjectRetrievalFailureException") != null;
   static final boolean HAS_ONLY_JDBC = MANAGER != null && !HAS_ORM;

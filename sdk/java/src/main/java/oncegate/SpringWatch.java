@@ -52,9 +52,17 @@ final class SpringWatch implements AutoCloseable {
   private void suspending() {
     TransactionAdapter adapter = step.journal.adapter();
     boolean isInCall = step.progress.currentStep() != step;
-    if (hasEnded || isInCall || adapter != null && adapter.isSuspendingToRead()) {
+    if (hasEnded || isInCall) {
       return;
     }
+    if (adapter == null) {
+      checkSuspension();
+    } else {
+      adapter.checkSuspension(this::checkSuspension);
+    }
+  }
+
+  private void checkSuspension() {
     hasSuspended = true;
     try {
       step.refuseOrWarn("requires-new", SEPARATE);

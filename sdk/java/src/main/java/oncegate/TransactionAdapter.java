@@ -31,8 +31,11 @@ public interface TransactionAdapter {
     return false;
   }
 
-  /** Returns whether the work is suspending the step's transaction for one that only reads. */
-  default boolean isSuspendingToRead() {
-    return false;
+  /**
+   * Runs the journal's check when the work suspends the step's transaction. An adapter may delay it
+   * until the separate transaction begins, and omit it if that only reads.
+   */
+  default void checkSuspension(Runnable check) {
+    check.run();
   }
 }

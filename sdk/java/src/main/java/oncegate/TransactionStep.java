@@ -106,11 +106,13 @@ class TransactionStep extends RunningStep {
 
   /** Throws if the transaction that has begun cannot serve the step. */
   void checkTransaction() {
-    boolean hasUnseenSettings = watch != null && Spring.HAS_ANNOTATIONS
-        && (journal.adapter() == null || !journal.adapter().isStrict());
+    // Spring ignores the level of a transaction that joins another, and tells no listener of it.
+    boolean hasUnseenSettings =
+        watch != null && (journal.adapter() == null || !journal.adapter().isStrict());
     if (hasUnseenSettings && options.isolation() == null && !Spring.hasIsolation()) {
-      warn("isolation", "a @Transactional method that joins the step loses its isolation level;"
-          + " use the Spring Boot starter, which checks it, or state it with Attempt.isolation");
+      refuseOrWarn("isolation", "a TransactionTemplate or @Transactional method that joins the step"
+          + " loses its isolation level; state the level with Attempt.isolation or on the"
+          + " adapter's template, or use the Spring Boot starter, which checks it");
     }
   }
 

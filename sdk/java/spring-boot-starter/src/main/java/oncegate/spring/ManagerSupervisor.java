@@ -1,33 +1,38 @@
 package oncegate.spring;
 
-import java.util.function.Supplier;
-import org.aopalliance.intercept.MethodInterceptor;
-import org.aopalliance.intercept.MethodInvocation;
+import java.lang.reflect.Modifier;
+import java.util.stream.Stream;
 import org.springframework.aop.framework.AopProxyUtils;
-import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.cglib.proxy.Enhancer;
+import org.springframework.cglib.proxy.Factory;
+import org.springframework.cglib.proxy.MethodInterceptor;
 import org.springframework.core.PriorityOrdered;
-import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.TransactionDefinition;
+import org.springframework.objenesis.SpringObjenesis;
+import org.springframework.transaction.support.AbstractPlatformTransactionManager;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 import org.springframework.util.function.SingletonSupplier;
 
 /**
- * Checks each transaction that a step's work asks for, by annotation, template or direct call.
- * Spring tells no listener of one that joins another, so this puts a proxy before the managers.
+ * Replaces each transaction manager with a copy whose subclass has the {@link ManagerHooks}. A
+ * proxy would not do: one of the interfaces cannot be injected by the manager's class, and one of
+ * the class cannot delegate its final methods.
  */
 final class ManagerSupervisor implements BeanPostProcessor, PriorityOrdered {
-  private final Supplier<SpringTransactions> transactions;
+  private final ManagerHooks hooks;
 
   ManagerSupervisor(BeanFactory beans) {
-    transactions = SingletonSupplier.of(() -> beans.getBean(SpringTransactions.class));
+    hooks = new ManagerHooks(SingletonSupplier.of(() -> beans.getBean(SpringTransactions.class)));
   }
 
-  /** The managers of JDBC, JPA and Hibernate have this method, but no interface that names it. */
-  static boolean covers(Object bean) {
-    return bean instanceof PlatformTransactionManager
-        && ClassUtils.hasMethod(AopProxyUtils.ultimateTargetClass(bean), "getDataSource");
+  static boolean supervises(Object manager) {
+    Object target = AopProxyUtils.getSingletonTarget(manager);
+    if (target != null) {
+      return supervises(target);
+    }
+    return manager instanceof Factory copy && copy.getCallback(0) instanceof ManagerHooks;
   }
 
   @Override
@@ -37,21 +42,39 @@ final class ManagerSupervisor implements BeanPostProcessor, PriorityOrdered {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (!covers(bean)) {
+    if (!canSupervise(bean)) {
       return bean;
     }
-    // The proxy has only the manager's interfaces, because getTransaction is final in its class.
-    ProxyFactory factory = new ProxyFactory(bean);
-    factory.addAdvice((MethodInterceptor) this::invoke);
-    return factory.getProxy();
+    Enhancer enhancer = new Enhancer();
+    enhancer.setSuperclass(bean.getClass());
+    enhancer.setCallbackType(MethodInterceptor.class);
+    Class<?> subclass = enhancer.createClass();
+
+    Factory copy = (Factory) new SpringObjenesis().newInstance(subclass);
+    ReflectionUtils.doWithFields(bean.getClass(), field -> {
+      ReflectionUtils.makeAccessible(field);
+      field.set(copy, field.get(bean));
+    }, field -> !Modifier.isStatic(field.getModifiers()));
+    copy.setCallback(0, hooks);
+    return copy;
   }
 
-  private Object invoke(MethodInvocation call) throws Throwable {
-    if (call.getMethod().getName().equals("getTransaction")
-        && call.getArguments()[0] instanceof TransactionDefinition settings
-        && SpringTransactions.isInStep()) {
-      return transactions.get().supervise(call, settings);
-    }
-    return call.proceed();
+  private static boolean canSupervise(Object bean) {
+    Class<?> type = bean.getClass();
+    return bean instanceof AbstractPlatformTransactionManager
+        && !(bean instanceof Factory)
+        && !Modifier.isFinal(type.getModifiers())
+        // The managers of JDBC, JPA and Hibernate have this method, but no interface that names it.
+        && ClassUtils.hasMethod(type, "getDataSource")
+        && hasHooks(type);
+  }
+
+  /** If a later Spring drops a method, the application must not run without that check. */
+  private static boolean hasHooks(Class<?> type) {
+    return Stream.of(ReflectionUtils.getUniqueDeclaredMethods(type))
+        .filter(method -> (method.getModifiers() & (Modifier.PRIVATE | Modifier.FINAL)) == 0)
+        .map(method -> method.getName())
+        .toList()
+        .containsAll(ManagerHooks.METHODS);
   }
 }

@@ -7,7 +7,6 @@ import java.util.concurrent.Callable;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import oncegate.TransactionAdapter;
-import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -18,17 +17,18 @@ import org.springframework.transaction.support.TransactionTemplate;
 /** Runs transaction steps with the application's manager, so that JPA and templates join them. */
 final class SpringTransactions implements TransactionAdapter {
   private static final String NAME = "oncegate step";
+  private static final String REMEDY = "declare it on the @JournalStep or with Attempt.isolation";
 
   private final PlatformTransactionManager manager;
   private final DataSource source;
   private final ThreadLocal<TransactionDefinition> declared =
       ThreadLocal.withInitial(TransactionDefinition::withDefaults);
-  private final ThreadLocal<Boolean> isReading = ThreadLocal.withInitial(() -> false);
 
   SpringTransactions(PlatformTransactionManager manager, DataSource source) {
-    if (!ManagerSupervisor.covers(manager)) {
+    if (!ManagerSupervisor.supervises(manager)) {
       throw new IllegalStateException("oncegate's starter needs a primary transaction manager of"
-          + " JDBC, JPA or Hibernate, but found " + manager.getClass().getName());
+          + " JDBC, JPA or Hibernate, whose class is not final, but found "
+          + manager.getClass().getName());
     }
     this.manager = manager;
     this.source = source;
@@ -58,7 +58,11 @@ final class SpringTransactions implements TransactionAdapter {
     template.setName(NAME);
     template.setIsolationLevel(declared.get().getIsolationLevel());
     template.setTimeout(declared.get().getTimeout());
-    template.executeWithoutResult(status -> step.accept(DataSourceUtils.getConnection(source)));
+    try {
+      template.executeWithoutResult(status -> step.accept(DataSourceUtils.getConnection(source)));
+    } finally {
+      ManagerHooks.reset();
+    }
   }
 
   @Override
@@ -67,8 +71,8 @@ final class SpringTransactions implements TransactionAdapter {
   }
 
   @Override
-  public boolean isSuspendingToRead() {
-    return isReading.get();
+  public void checkSuspension(Runnable check) {
+    ManagerHooks.delay(check);
   }
 
   /** Runs a step whose transaction gets the settings of its method. */
@@ -81,25 +85,21 @@ final class SpringTransactions implements TransactionAdapter {
     }
   }
 
-  /** Gets a transaction inside a step, unless the step would break its settings. */
-  Object supervise(MethodInvocation call, TransactionDefinition settings) throws Throwable {
-    if (joins(settings)) {
-      int level = settings.getIsolationLevel();
-      if (level != TransactionDefinition.ISOLATION_DEFAULT && level > currentIsolation()) {
-        String subject = Objects.requireNonNullElse(settings.getName(), "a transaction");
-        throw new IllegalTransactionStateException(subject + " needs a stricter isolation level"
-            + " than its step has; declare it on the @JournalStep or with Attempt.isolation");
-      }
-      return call.proceed();
+  /** Throws if a transaction that joins the step would lose its isolation level. */
+  void checkJoining(TransactionDefinition settings) throws SQLException {
+    int level = settings.getIsolationLevel();
+    if (level != TransactionDefinition.ISOLATION_DEFAULT && level > currentIsolation()) {
+      String subject = Objects.requireNonNullElse(settings.getName(), "a transaction");
+      throw new IllegalTransactionStateException(
+          subject + " needs a stricter isolation level than its step has; " + REMEDY);
     }
+  }
 
-    // Without a transaction, nothing enforces readOnly.
-    isReading.set(settings.isReadOnly()
-        && settings.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW);
-    try {
-      return call.proceed();
-    } finally {
-      isReading.remove();
+  /** A manager shows its subclass no settings of a transaction that is only a savepoint. */
+  static void checkSavepoint() {
+    if (TransactionSynchronizationManager.getCurrentTransactionIsolationLevel() == null) {
+      throw new IllegalTransactionStateException(
+          "a NESTED transaction gets the isolation level of its step; " + REMEDY);
     }
   }
 
