@@ -173,12 +173,24 @@ def test_unverified_caller_refreshes_only_an_unused_key(pay: Pay, front: Front, 
 
 @fetches
 def test_sign_in_page_is_no_outcome(pay: Pay, front: Front) -> None:
-    sign_in = [(302, [("location", "/login")], ""), (200, [("content-type", "text/html")], "")]
+    # The proxy diverts every request, also the one with which a browser tests for that.
+    page = (200, [("content-type", "text/html")], "")
+    sign_in = [(302, [("location", "/anmelden?state=1")], ""), page]
+    sign_in += [(302, [("location", "/anmelden?state=2")], ""), page]
     front.faults = ["cut", *sign_in]
     assert pay() == {"unknown": front.keys[0], "status": 200}
 
     front.faults = [*sign_in]
     assert "unknown" in pay()
+
+
+@fetches
+def test_handler_may_redirect_to_any_address(pay: Pay, front: Front, api: Api) -> None:
+    for faults in ([], ["lose"]):
+        front.faults = faults
+        api.replies = [(303, [("location", "/plans/sso/receipt")], "")]
+        assert pay() == {"status": 200, "text": "page"}
+    assert api.executions == 2
 
 
 @pytest.mark.parametrize("client", [name for name in LIBRARIES if "chromium" not in name])

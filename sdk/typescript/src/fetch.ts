@@ -44,6 +44,7 @@ export class OutcomeUnknownError extends Error {
 type Input = Parameters<typeof fetch>[0];
 type Send = (signal: AbortSignal) => Promise<Response>;
 type FrozenInit = RequestInit & { headers: Headers };
+type CheckPage = (page: Response, signal: AbortSignal) => boolean | Promise<boolean>;
 type Renew = () => Promise<void>;
 
 /** What one attempt shows. A refusal says nothing about the other attempts. */
@@ -54,7 +55,8 @@ interface Verdict {
 
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
-const SIGN_IN = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)\b|[?&](redirect_uri|SAMLRequest)=/i;
+/** The gateway refuses this path, so no handler runs for it. */
+const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];
 const REDIRECTS_MAX = 20;
 const BODY_HEADERS = /^content-(encoding|language|length|location|type)$/;
@@ -69,6 +71,7 @@ const unresolved = new Set<string>();
 const clones = new WeakMap<Response, Response>();
 /** For a page, the headers of the redirect that answered the request itself. */
 const redirects = new WeakMap<Response, Headers>();
+let hasWarnedOfRedirect = false;
 
 /**
  * Returns a `fetch` that gives each `POST` and `PATCH` a key, unless it has one, and retries it
@@ -91,7 +94,7 @@ export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
       keyInStep(method, input instanceof Request ? input.url : String(input), newKey);
 
     const signal = init?.signal === undefined ? given?.signal : init.signal;
-    const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal, isSignIn);
+    const call = new Call(performance.now() + deadlineMs, attemptTimeoutMs, signal);
     const { url, headers, ...rest } = await call.within(deadlineMs, () => freeze(input, init));
     const key = ownKey ?? newKey();
     headers.set(header, key);
@@ -105,7 +108,11 @@ export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
       renewed.forEach((value, name) => headers.set(name, value));
       headers.set(header, key);
     };
-    return call.run(resend, key, ownKey !== undefined, refresh && renew);
+    const credentials = init?.credentials ?? given?.credentials;
+    const isDiversion: CheckPage = (page, signal) =>
+      isSignIn?.(page) ??
+      isDiverted(page, () => sendProbe(send, url, { ...rest, headers, credentials, signal }));
+    return call.run(resend, isDiversion, key, ownKey !== undefined, refresh && renew);
   };
 }
 
@@ -171,10 +178,15 @@ class Call {
     private readonly deadline: number,
     private readonly attemptTimeoutMs: number,
     private readonly signal?: AbortSignal | null,
-    private readonly isSignIn?: FetchOptions["isSignIn"],
   ) {}
 
-  async run(send: Send, key: string, isOwnKey: boolean, renew?: Renew): Promise<Response> {
+  async run(
+    send: Send,
+    isDiversion: CheckPage,
+    key: string,
+    isOwnKey: boolean,
+    renew?: Renew,
+  ): Promise<Response> {
     let mayHaveRun = false;
     let response: Response | undefined;
     let cause: unknown;
@@ -183,7 +195,10 @@ class Call {
       let pauseMs = Math.min(200 * 2 ** retries, 5000) * (1 - Math.random() / 2);
       try {
         response = await this.attempt(send);
-        [verdict, cause] = [classify(response, this.isSignIn), undefined];
+        verdict = await classify(response, (page) =>
+          this.within(this.attemptMs(), async ({ signal }) => isDiversion(page, signal)),
+        );
+        cause = undefined;
         pauseMs = Math.max(pauseMs, retryAfterMs(response));
       } catch (error) {
         // Even a refused connection proves nothing, because it may have followed a redirect.
@@ -246,10 +261,13 @@ class Call {
     }
   }
 
+  private attemptMs(): number {
+    return Math.max(Math.min(this.attemptTimeoutMs, this.deadline - performance.now()), 0);
+  }
+
   /** Waits for the body too, so that a response that is cut short is retried. */
   private attempt(send: Send): Promise<Response> {
-    const ms = Math.min(this.attemptTimeoutMs, this.deadline - performance.now());
-    return this.within(Math.max(ms, 0), async (controller) => {
+    return this.within(this.attemptMs(), async (controller) => {
       const response = await send(controller.signal);
       if (response.ok && STREAM.test(response.headers.get("content-type") ?? "")) {
         this.signal?.addEventListener("abort", () => controller.abort(this.signal?.reason));
@@ -263,14 +281,17 @@ class Call {
   }
 }
 
-function classify(response: Response, isSignIn: FetchOptions["isSignIn"]): Verdict {
+async function classify(
+  response: Response,
+  isDiversion: (page: Response) => Promise<boolean>,
+): Promise<Verdict> {
   const { status, headers, redirected } = response;
   const problem = headers.get("idempotency-problem")?.split(/; */);
 
   if (!problem && !isStored(headers) && status < 400) {
     // A redirect that oncegate has not stored says nothing about the other attempts.
     if (status >= 300) return { kind: "refusal", isRetryable: false };
-    if (redirected && (isSignIn?.(response) ?? isDiverted(response))) {
+    if (redirected && (await isDiversion(response))) {
       return { kind: "unknown", isRetryable: false };
     }
   }
@@ -292,15 +313,29 @@ function isStored(headers: Headers): boolean {
 }
 
 /** Whether a redirect has led to this page without an outcome of the request. */
-function isDiverted(page: Response): boolean {
+async function isDiverted(page: Response, probe: () => Promise<Response>): Promise<boolean> {
   const redirect = redirects.get(page);
   if (redirect && isStored(redirect)) return false;
 
   // With a natural key, oncegate ignores the header, and may not mark a handler's redirect.
   if (redirect && !isIgnored(redirect)) return true;
+  if (!/^text\/html/i.test(page.headers.get("content-type") ?? "")) return false;
 
-  // Nothing is proved or declared, so at least the usual sign-in pages fail closed.
-  return /^text\/html/i.test(page.headers.get("content-type") ?? "") && SIGN_IN.test(page.url);
+  // A page that the caller also gets without any handler says nothing about this request.
+  const control = await probe().catch(() => undefined);
+  control?.body?.cancel().catch(() => {});
+  if (control?.redirected && control.url.split("?")[0] === page.url.split("?")[0]) return true;
+
+  if (!hasWarnedOfRedirect) {
+    hasWarnedOfRedirect = true;
+    console.warn("oncegate took the page after a redirect for an outcome; pass isSignIn to decide");
+  }
+  return false;
+}
+
+/** Sends the request's headers and cookies, without its body, to the reserved path. */
+function sendProbe(send: typeof fetch, url: string, init: FrozenInit): Promise<Response> {
+  return send(new URL(RESERVED_PATH, url).href, { ...init, method: "GET", body: null });
 }
 
 function isIgnored(headers: Headers): boolean {
