@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures a payment with oncegate's required journal, as three steps and as one transaction, and
-# with Restate. It prints a Markdown table.
+# with Restate. It prints Markdown tables of latency, throughput and CPU time.
 # It needs Node.js 22 or later and Debian's PostgreSQL. bench/payments/README.md describes the method.
 #
 # usage: scripts/payments.sh BINARY [--nodes 1] [OPTION...]     (see --help)

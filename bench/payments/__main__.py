@@ -8,10 +8,12 @@ import sys
 from collections import defaultdict
 from pathlib import Path
 from statistics import fmean, median, quantiles
+from typing import Any
 
 from incidents.stack import free_port
 
 from . import clusters
+from .cpu import Usage, print_usage, read_ticks
 from .database import Database
 from .processes import Group, connect, fetch
 
@@ -30,6 +32,7 @@ class Benchmark:
         self._options, self._database = options, Database(group, options.nodes)
         self._ports = {name: free_port() for name in ("provider", *APPLICATIONS)}
         self._warm: set[str] = set()
+        self.usages: dict[tuple[int, str], Usage] = defaultdict(Usage)
         for name, port in self._ports.items():
             program, _, form = name.partition("-")
             group.spawn(
@@ -43,6 +46,7 @@ class Benchmark:
                 RESTATE_LOGGING="WARN",
             )
             group.wait_for(connect, port)
+        self._pids = dict(zip(self._ports, group.pids, strict=True))
 
     def run(self, system: str) -> list[list[float]]:
         """Return the latencies for each number of clients."""
@@ -60,10 +64,34 @@ class Benchmark:
             ports = start(group, binary, options.nodes, self._ports[app], system != app)
             plan = json.dumps({"ports": ports, "phases": phases})
             command = ["node", f"{options.programs}/load.mjs", plan]
-            limit = 60 + sum(seconds for _, seconds in phases)
-            outcome = json.loads(subprocess.check_output(command, timeout=limit))
-        self._check(app, sorted(outcome["paid"]))
-        return list(outcome["latencies"][1:])
+            roles = {
+                "Cluster": group.pids,
+                "Application": [self._pids[app]],
+                "PostgreSQL": [self._database.primary],
+                "Standbys": self._database.standbys,
+                "Provider": [self._pids["provider"]],
+            }
+            load = group.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+            group.callback(load.kill)
+            latencies = self._follow(load, system, roles | {"Generator": [load.pid]})
+            paid = read_line(load)
+        self._check(app, sorted(paid))
+        return latencies
+
+    def _follow(
+        self, load: subprocess.Popen[bytes], system: str, roles: dict[str, list[int]]
+    ) -> list[list[float]]:
+        """Note the CPU time of each phase after the warm-up, and return their latencies."""
+        read_line(load)
+        before = read_ticks(roles)
+        latencies = []
+        for clients in self._options.clients:
+            phase = read_line(load)
+            after = read_ticks(roles)
+            self.usages[clients, system].add(phase["payments"], before, after)
+            latencies.append(phase["latencies"])
+            before = after
+        return latencies
 
     def _check(self, app: str, paid: list[list[str]]) -> None:
         """Compare the effects with the clients' receipts, and then remove them."""
@@ -85,6 +113,12 @@ class Benchmark:
         if repeats := rewrites + len(calls) - len(paid):
             print(f"{app}: {repeats} steps ran again, without a second effect", file=sys.stderr)
         query("TRUNCATE reservations, payments, oncegate_journals, oncegate_steps")
+
+
+def read_line(load: subprocess.Popen[bytes]) -> Any:
+    if not (line := load.stdout and load.stdout.readline()):
+        sys.exit("the load generator has failed")
+    return json.loads(line)
 
 
 def rate(clients: int, latencies: list[float]) -> float:
@@ -143,6 +177,7 @@ def main() -> None:
                 rates = [round(it) for it in map(rate, options.clients, latencies)]
                 print(f"run {run + 1}, {system}: {rates} per second", file=sys.stderr)
     print_table(results, options.systems[-1])
+    print_usage(benchmark.usages)
 
 
 main()

@@ -29,6 +29,7 @@ class Database:
         for node in range(1, nodes):
             group.run(f"{self._programs}/pg_basebackup", f"-D{node}", f"-d{self.url}", "-RNcfast")
             self._start(node)
+        self.primary, *self.standbys = group.pids
         self.query(TABLES)
 
     def query(self, text: str) -> list[list[str]]:

@@ -1,6 +1,6 @@
 /**
- * Sends payments from closed-loop clients to each node in turn. Prints the latencies of each phase,
- * and every payment's charge, as JSON. Any failure ends it.
+ * Sends payments from closed-loop clients to each node in turn. Prints a line of JSON as each
+ * phase ends, and then one with every payment's charge. Any failure ends it.
  */
 
 import assert from "node:assert/strict";
@@ -17,6 +17,9 @@ const urls = ports.map((port) => new URL(`http://127.0.0.1:${port}/payments/pay`
 /** @type {[reference: string, charge: unknown][]} */
 const paid = [];
 let turn = 0;
+
+const limitSeconds = phases.reduce((sum, [, seconds]) => sum + seconds, 60);
+setTimeout(() => assert.fail("a payment has not ended"), 1000 * limitSeconds).unref();
 
 /** @param {string} reference */
 async function pay(reference) {
@@ -49,8 +52,11 @@ async function measure(clients, seconds) {
   return latencies;
 }
 
-const latencies = [];
-for (const phase of phases) latencies.push(await measure(...phase));
+for (const phase of phases) {
+  const before = paid.length;
+  const latencies = await measure(...phase);
+  console.log(JSON.stringify({ latencies, payments: paid.length - before }));
+}
 // Without working idempotency keys, these retries would have effects.
 for (const [reference, charge] of paid.slice(-20)) assert.equal(await pay(reference), charge);
-console.log(JSON.stringify({ latencies, paid }));
+console.log(JSON.stringify(paid));

@@ -23,6 +23,10 @@ class Group(ExitStack):
         if user:
             shutil.chown(self.directory, user)
 
+    @property
+    def pids(self) -> list[int]:
+        return [child.pid for child in self._children]
+
     def run(self, *command: str) -> str:
         return subprocess.check_output(command, cwd=self.directory, user=self._user, text=True)
 
