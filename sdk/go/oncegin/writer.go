@@ -26,7 +26,10 @@ func (w *writer) Size() int                   { return w.size }
 func (w *writer) Written() bool               { return w.size != unwritten }
 
 func (w *writer) WriteHeader(status int) {
-	if status > 0 && !w.Written() {
+	if w.Written() {
+		// The status cannot change, but this call may be the only sign of a recovered panic.
+		w.target.WriteHeader(w.status)
+	} else if status > 0 {
 		w.status = status
 	}
 }

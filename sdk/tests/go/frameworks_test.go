@@ -294,6 +294,15 @@ func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 	}
 }
 
+func TestFrameworksStoreNoHalfResponseOfARecoveredGinHandler(t *testing.T) {
+	router := newGin(oncegin.Protect(newMiddleware(t)), gin.RecoveryWithWriter(nil))
+	router.POST("/half", func(c *gin.Context) {
+		c.String(http.StatusOK, "half")
+		panic("a bug")
+	})
+	expect(t, serveTest(t, router)("/half", "Idempotency-Key", t.Name()).status, 502)
+}
+
 func TestFrameworksReplayANetHTTPHandlerInsideGin(t *testing.T) {
 	protect := newMiddleware(t)
 	for _, body := range []string{"", "paid"} {
