@@ -185,7 +185,14 @@ def test_sign_in_page_is_no_outcome(pay: Pay, front: Front) -> None:
 
 
 @fetches
-def test_handler_may_redirect_to_any_address(pay: Pay, front: Front, api: Api) -> None:
+def test_sign_in_that_guards_only_the_payment_is_no_outcome(pay: Pay, front: Front) -> None:
+    page = (200, [("content-type", "text/html")], "")
+    front.faults = [(302, [("location", "/accounts/login/?next=/pay")], ""), page]
+    assert "unknown" in pay()
+
+
+@fetches
+def test_handler_may_redirect_to_its_receipt(pay: Pay, front: Front, api: Api) -> None:
     for faults in ([], ["lose"]):
         front.faults = faults
         api.replies = [(303, [("location", "/plans/sso/receipt")], "")]

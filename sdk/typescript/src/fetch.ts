@@ -55,6 +55,7 @@ interface Verdict {
 
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
+const SIGN_IN_PATH = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];
@@ -320,6 +321,9 @@ async function isDiverted(page: Response, probe: () => Promise<Response>): Promi
   // With a natural key, oncegate ignores the header, and may not mark a handler's redirect.
   if (redirect && !isIgnored(redirect)) return true;
   if (!/^text\/html/i.test(page.headers.get("content-type") ?? "")) return false;
+
+  // A sign-in may guard only some paths, which the probe misses, so its usual names fail closed.
+  if (SIGN_IN_PATH.test(page.url.replace(/\?.*/, ""))) return true;
 
   // A page that the caller also gets without any handler says nothing about this request.
   const control = await probe().catch(() => undefined);
