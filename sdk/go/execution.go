@@ -103,10 +103,12 @@ func (e *execution) begin(status int) {
 	e.status = status
 	e.written = e.header.Clone()
 	failure := e.handler.failure(status, stack)
-	e.hasFailed = failure != nil
 	if failure == errUnexplainedSilence {
+		// The handler may be correct, and its client would get this 200 without us too.
 		warnOnce(e.client.protocol.log, failure.Error())
+		failure = nil
 	}
+	e.hasFailed = failure != nil
 
 	// The 503 of an inner TimeoutHandler would release the key while the handler still runs.
 	isTimeout := status == http.StatusServiceUnavailable &&

@@ -117,11 +117,15 @@ func (w *markingWriter) mark(status int) {
 
 // isUndecided reports whether the handler may have stopped between two steps.
 func (w *markingWriter) isUndecided(status int) bool {
-	if err := w.slot.handler.failure(status, currentStack()); err != nil {
-		if err == errUnexplainedSilence {
-			warnOnce(w.slot.journal.log(), err.Error())
-			w.slot.attempt.reporter.warn("hidden-panic")
+	err := w.slot.handler.failure(status, currentStack())
+	if err == errUnexplainedSilence {
+		warnOnce(w.slot.journal.log(), err.Error())
+		w.slot.attempt.reporter.warn("hidden-panic")
+		if !w.slot.isRequired() {
+			err = nil // The handler may be correct.
 		}
+	}
+	if err != nil {
 		w.slot.blame(err)
 		return true
 	}

@@ -4,6 +4,7 @@ package oncegate
 // returned. A handler that has succeeded in silence looks the same until the request is over.
 
 import (
+	"context"
 	"net/http"
 	"reflect"
 	"sync/atomic"
@@ -12,10 +13,11 @@ import (
 
 func inEchoChain(serve layer) layer {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		request := r.Context()
 		serve(w, r, http.HandlerFunc(func(inner http.ResponseWriter, r *http.Request) {
 			next.ServeHTTP(inner, r)
 			if late, isOurs := inner.(lateWriter); isOurs && !late.hasResponded() {
-				late.expectLateResponse(watchSilence(inner))
+				late.expectLateResponse(watchSilence(request, inner))
 			}
 		}))
 	}
@@ -23,12 +25,14 @@ func inEchoChain(serve layer) layer {
 
 // silence shows whether a request has ended with the server's implicit 200.
 type silence struct {
+	request context.Context
+	// hasReturned is nil if the server has no such flag, as in HTTP/2.
 	hasReturned *atomic.Bool
 	isBroken    atomic.Bool
 }
 
 // watchSilence returns nil if nothing could prove that.
-func watchSilence(ours http.ResponseWriter) *silence {
+func watchSilence(request context.Context, ours http.ResponseWriter) *silence {
 	var outermost echoResponse
 	root := ours
 	for {
@@ -46,7 +50,7 @@ func watchSilence(ours http.ResponseWriter) *silence {
 	}
 
 	// A middleware such as Gzip puts an outer writer back, so an error's response may bypass ours.
-	watched := &silence{hasReturned: returnFlagOf(root)}
+	watched := &silence{request: request, hasReturned: returnFlagOf(root)}
 	outermost.Before(func() {
 		watched.isBroken.Store(true)
 		status := reflect.Indirect(reflect.ValueOf(outermost)).FieldByName("Status")
@@ -54,9 +58,6 @@ func watchSilence(ours http.ResponseWriter) *silence {
 			marking.mark(int(status.Int()))
 		}
 	})
-	if watched.hasReturned == nil {
-		return nil
-	}
 	return watched
 }
 
@@ -78,13 +79,22 @@ func returnFlagOf(w http.ResponseWriter) *atomic.Bool {
 	return (*atomic.Bool)(flag.Addr().UnsafePointer())
 }
 
+// isOver reports whether the request has ended. Its context also ends if the client leaves, so
+// without the flag, echo's error handler gets another second.
+func (s *silence) isOver(pause time.Duration) bool {
+	if s.hasReturned != nil {
+		return s.hasReturned.Load()
+	}
+	return s.request.Err() != nil && pause >= time.Second
+}
+
 // whenProven calls conclude on another goroutine, if the request ends without a response.
 func (s *silence) whenProven(conclude func()) {
 	go func() {
 		for pause := time.Millisecond; pause < lateResponsePeriod; pause *= 2 {
 			time.Sleep(pause)
 			// In this order, a response just before the return cannot be missed.
-			hasReturned := s.hasReturned.Load()
+			hasReturned := s.isOver(pause)
 			if s.isBroken.Load() {
 				return
 			}

@@ -15,7 +15,7 @@ import (
 )
 
 var errUnexplainedSilence = errors.New("gin has sent an empty 200, as it also does after some " +
-	"panics, so the outcome is unknown; use oncegin, or wrap the gin.Engine itself")
+	"panics; to tell them apart, use oncegin, or wrap the gin.Engine itself")
 
 // ginContext is a request's *gin.Context. It is nil if that is out of reach.
 type ginContext struct {

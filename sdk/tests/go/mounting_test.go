@@ -99,7 +99,7 @@ func TestFrameworksStoreASilentSuccessThroughMiddlewareAndJournal(t *testing.T) 
 	}
 }
 
-func TestFrameworksStoreNoEmpty200OfAHiddenGinEngine(t *testing.T) {
+func TestFrameworksKeepTheSilentHandlersOfAHiddenGinEngine(t *testing.T) {
 	protect := newMiddleware(t)
 	hide := func(next http.Handler) http.Handler { return http.HandlerFunc(next.ServeHTTP) }
 	for name, build := range map[string]application{
@@ -107,10 +107,28 @@ func TestFrameworksStoreNoEmpty200OfAHiddenGinEngine(t *testing.T) {
 		"inside": ginApplication(usualGinAdapter(protect.Handler)).inside(hide),
 	} {
 		post := serveTest(t, build(func(context.Context) {}))
-		for end, want := range map[string]int{"silent": 502, "panicked": 502, "empty": 204} {
-			expect(t, post("/"+end, "Idempotency-Key", t.Name()+name+end).status, want)
+		for end, want := range map[string]int{"silent": 200, "empty": 204} {
+			for range 2 {
+				expect(t, post("/"+end, "Idempotency-Key", t.Name()+name+end).status, want)
+			}
 		}
 	}
+}
+
+func TestFrameworksStoreASilentEchoHandlerOnAnyServer(t *testing.T) {
+	var runs atomic.Int64
+	router := newEcho(echo.WrapMiddleware(newMiddleware(t).Handler))
+	router.POST("/pay", func(*echo.Context) error {
+		runs.Add(1)
+		return nil
+	})
+	post := serveTest(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		router.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+	}))
+	for range 2 {
+		expect(t, post("/pay", "Idempotency-Key", t.Name()).status, 200)
+	}
+	expect(t, runs.Load(), int64(1))
 }
 
 func TestFrameworksRunTheMiddlewareOfAWrappedGinEngineOnce(t *testing.T) {
