@@ -63,7 +63,13 @@ type Error struct {
 	enclosing *step
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("oncegate: %s: %v", e.Kind, e.cause) }
+func (e *Error) Error() string {
+	if e.Kind == ErrWork && e.isOfStep {
+		// A rejection, such as a decline inside a transaction, is known to have had no effect.
+		return fmt.Sprintf("oncegate: rolled back: %v", e.cause)
+	}
+	return fmt.Sprintf("oncegate: %s: %v", e.Kind, e.cause)
+}
 
 // Is reports whether target is the error's [Kind].
 func (e *Error) Is(target error) bool { return target == e.Kind }

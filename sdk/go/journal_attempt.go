@@ -147,6 +147,10 @@ func (a *Attempt) finish(status int) (string, error) {
 	}
 	switch {
 	case a.failure != nil:
+		// The gateway discards this response, which may be the handler's only report of the error.
+		if isFirst && details(a.failure).Kind == ErrJournal {
+			a.journal.log().Warn("oncegate: a journal was not finished", "error", a.failure)
+		}
 	case a.running > 0:
 		a.failure = errorf(ErrJournal, "a step is still running")
 	case !isFinal:

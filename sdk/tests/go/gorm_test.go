@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -78,6 +79,27 @@ func TestGORMModelIsRefusedBeforeTheWork(t *testing.T) {
 		expect(t, strings.Contains(err.Error(), "main.booking"), true)
 		expect(t, attempt.Finish(409), marker)
 	}
+}
+
+func TestGORMRefusalIsLoggedButARejectionIsARollback(t *testing.T) {
+	j, db := newBookings(t, "rejected_bookings")
+	var log strings.Builder
+	j.Logger = slog.New(slog.NewTextHandler(&log, nil))
+
+	attempt := must(begin(t, j))
+	_, err := oncegorm.Transaction(background, attempt, "book", db,
+		func(context.Context, *gorm.DB) (uint, error) { return 0, errors.New("sold out") })
+	expect(t, err.Error(), `oncegate: rolled back: step "book": sold out`)
+	expect(t, errors.Is(err, oncegate.ErrWork), true)
+	attempt.Finish(500)
+	expect(t, log.String(), "")
+
+	attempt = must(begin(t, j))
+	_, _ = oncegorm.Transaction(background, attempt, "book", db,
+		func(context.Context, *gorm.DB) (gorm.Model, error) { return gorm.Model{}, nil })
+	attempt.Finish(500)
+	attempt.Finish(500)
+	expect(t, strings.Count(log.String(), "a result must be plain data"), 1)
 }
 
 func TestGORMModelOfAReleasedHandlerKeepsItsID(t *testing.T) {
