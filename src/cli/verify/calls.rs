@@ -240,7 +240,7 @@ impl CleanCalls {
         };
         if keys(calls) > keys(&self.sample) + refunds {
             // Libraries also invent keys for harmless calls, so the counts decide about those.
-            let moves_money = mentions(&endpoint.path.to_string(), &MONEY_PATHS);
+            let moves_money = endpoint.path.mentions(&MONEY_PATHS);
             repetition("with another key", advice::OTHER_KEY, has_acted_again && moves_money)
         } else if has_acted_again {
             // It may only have fetched a token or a quote, so the counts decide.
@@ -279,6 +279,15 @@ mod tests {
             Vec::from_iter(targets.iter().map(|target| &target.name)),
             ["POST /v1/pay", "POST /v1/pay #2", "POST /v1/pay/*/capture", "POST /*/sendMessage"]
         );
+    }
+
+    #[test]
+    fn secret_that_looks_like_a_word_is_not_shown() {
+        for secret in ["opensesame", "pay-tulip-horse", "x7q", "v123456"] {
+            let line = format!("/v1/{secret}/payment_intents - a=1 1");
+            let clean = CleanCalls::common(calls(&[&line]), calls(&[&line]));
+            assert_eq!(clean.targets[0].name, "POST /v1/*/payment_intents");
+        }
     }
 
     #[test]

@@ -2,6 +2,18 @@
 
 use std::fmt;
 
+use super::body::mentions;
+
+/// The words that a report may show. No rule about its letters can tell a secret from a name.
+const WORDS: &str = "\
+    account api authorization authorize balance bank bill booking call cancel capture card \
+    charge chat checkout confirm create credit customer debit delivery effect email event \
+    graphql hold hook intent inventory invoice item job json label ledger mail message method \
+    notification notify oauth oauth2 order pay payment payout post price publish queue quote \
+    receipt refund release reservation reserve reversal search seat send service session setup \
+    ship shipment sms status stock subscription tax ticket token transaction transfer update \
+    user void webhook";
+
 /// The segments, of which `None` matches any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PathPattern(Vec<Option<String>>);
@@ -18,6 +30,11 @@ impl PathPattern {
         self.0.iter().filter(|segment| segment.is_none()).count()
     }
 
+    /// Whether a fixed segment contains one of `words`, even if reports hide that segment.
+    pub(super) fn mentions(&self, words: &[&str]) -> bool {
+        self.0.iter().flatten().any(|segment| mentions(segment, words))
+    }
+
     pub(super) fn matches(&self, path: &str) -> bool {
         let mut pairs = self.0.iter().zip(path.split('/'));
         path.split('/').count() == self.0.len()
@@ -25,17 +42,28 @@ impl PathPattern {
     }
 }
 
-/// Shows only words, because some providers take their credential in the path.
+/// Shows only known words, because some providers take their credential in the path.
 impl fmt::Display for PathPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words = self.0.iter().map(|segment| segment.as_deref().filter(|text| is_word(text)));
+        let words = self.0.iter().map(|segment| segment.as_deref().filter(|text| is_known(text)));
         f.write_str(&Vec::from_iter(words.map(|word| word.unwrap_or("*"))).join("/"))
     }
 }
 
 /// Accepts `payment_intents`, `sendMessage` and `v71`.
-fn is_word(text: &str) -> bool {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphabetic() || b"_-.".contains(&byte));
-    let capitals = text.bytes().filter(u8::is_ascii_uppercase).count();
-    text.len() <= 3 || (is_plain && capitals <= 2 && text.len() <= 24)
+fn is_known(segment: &str) -> bool {
+    let is_version = segment.strip_prefix('v').is_some_and(|number| number.parse::<u8>().is_ok());
+    let mut spaced = String::new();
+    for character in segment.chars() {
+        if character.is_ascii_uppercase() {
+            spaced.push('_');
+        }
+        spaced.push(character.to_ascii_lowercase());
+    }
+
+    let mut words = spaced.split(['_', '-', '.']).filter(|word| !word.is_empty());
+    is_version
+        || words.all(|word| {
+            WORDS.split(' ').any(|known| word == known || word.strip_suffix('s') == Some(known))
+        })
 }
