@@ -61,7 +61,8 @@ impl Forecast {
         });
         let mut operation = Operation {
             resumes: settings.resume.is_some(),
-            is_rerouted: self.is_rerouted(&stored_name, generation),
+            is_rerouted: self.is_rerouted(&stored_name, generation)
+                || self.has_caller_moved(name, &stored_name, generation),
             stores_requests: settings.resume_for().is_some(),
             answer_within: settings.answer_within,
             lease: settings.lease,
@@ -98,6 +99,45 @@ impl Forecast {
         let former = origin.of_record(stored_name);
         self.policy.successor(&former).is_some_and(|active| active.service != former.service)
     }
+
+    /// Whether the callers who share the record now belong to other tenants. A record does not say
+    /// which of them sent it, and the retry of any that remains would continue it.
+    fn has_caller_moved(
+        &self,
+        name: &RecordName,
+        stored_name: &str,
+        generation: &Generation,
+    ) -> bool {
+        let policy = &*self.policy;
+        // A gateway finds this out for a stored request, from the request's own credential.
+        if generation.stored.is_some() || policy.former.is_empty() {
+            return false;
+        }
+        let Some(scope) = name.scope() else { return false };
+        let tenant = scope.tenant.as_str();
+        let named_at = generation.named_at();
+
+        let departed = Vec::from_iter(policy.former.departures(tenant, named_at));
+        let was_assigned = assigns(policy.origin_of(stored_name, named_at), stored_name, tenant);
+        if departed.is_empty() && !was_assigned {
+            return false;
+        }
+
+        let listed = policy.tenants.iter().filter(|listed| listed.name == tenant);
+        let mut remaining = listed.flat_map(|listed| &listed.credentials);
+        match scope.credential.as_deref() {
+            Some(own) if departed.contains(&own) => remaining.all(|other| other.name != own),
+            _ => remaining.next().is_none() && !assigns(policy, stored_name, tenant),
+        }
+    }
+}
+
+/// Whether `policy` names `tenant` for callers of the operation who have no API key.
+fn assigns(policy: &Policy, operation: &str, tenant: &str) -> bool {
+    let auth = &policy.auth_options;
+    let passthrough = auth.passthrough.as_ref().map(|passthrough| &*passthrough.tenant);
+    let anonymous = policy.of_stored(operation).settings.callers.tenant.as_deref();
+    [passthrough, anonymous, auth.jwt.tenant.as_deref()].contains(&Some(tenant))
 }
 
 /// Whether a listing of all unfinished requests takes `record` from the index of retried ones,

@@ -126,6 +126,17 @@ impl FormerNamings {
         latest.is_some_and(|index| self.keys[*index].1.is_revoked)
     }
 
+    /// The credentials of `tenant` with an API key that has moved to another tenant since `fence`.
+    pub(crate) fn departures(&self, tenant: &str, fence: Fence) -> impl Iterator<Item = &str> {
+        self.keys.iter().filter(move |(end, _)| fence <= end.boundary).filter_map(
+            move |(_, key)| {
+                let before = key.before.as_ref().filter(|owner| owner.tenant == tenant)?;
+                let (_, latest) = &self.keys[*self.keys_by_digest.get(&key.digest)?.first()?];
+                (latest.after.as_ref()?.tenant != tenant).then_some(before.credential.as_str())
+            },
+        )
+    }
+
     /// The former homes of a tenant.
     pub(crate) fn homes(&self, tenant: &str) -> impl Iterator<Item = (Option<&str>, NamingEnd)> {
         self.homes.get(tenant).into_iter().flatten().map(|(home, at)| (home.as_deref(), *at))

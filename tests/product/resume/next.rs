@@ -113,3 +113,26 @@ fn resuming_a_request_whose_token_the_api_rejects_names_the_remedy() {
         .await;
     });
 }
+
+#[test]
+fn unstored_request_waits_for_an_operator_while_its_caller_has_another_tenant() {
+    run(async {
+        let auth = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
+        let (cluster, upstream) = start(auth).await;
+        fail_to_ship(&upstream);
+        let waits_for = async |key: &str, reason: &str| {
+            until(reason, async || found(&cluster, key).await["next"]["reason"] == reason).await;
+        };
+
+        for (caller, before, after) in [("a", "\"a\"", "\"b\""), ("guest", "'app'", "'shop'")] {
+            let order = Order::new(caller).tenant(caller);
+            order.post(cluster.gateway(0)).await;
+            apply(&cluster, &rules(auth).replace(before, after)).await;
+            waits_for(caller, "rerouted").await;
+            assert_eq!(order.post(cluster.gateway(0)).await.code(), "outcome-indeterminate");
+
+            apply(&cluster, &rules(auth)).await;
+            waits_for(caller, "retry").await;
+        }
+    });
+}
