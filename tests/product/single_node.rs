@@ -280,6 +280,24 @@ fn wrong_options_are_named() {
 }
 
 #[test]
+fn serve_and_bench_warn_only_in_an_unoptimized_build() {
+    run(async {
+        let host = Host::new(&Upstream::start().await);
+        let node = host.deploy("").await;
+        until("the start is logged", async || node.log().contains("serving")).await;
+        let bench = format!(
+            "bench replays --gateway {} --api-key bench --connections 1 --seconds 1 --warm-up 0",
+            node.gateway
+        );
+        let printed = String::from_utf8(host.output(&bench).await.stderr).unwrap();
+
+        for output in [node.log(), printed] {
+            assert_eq!(output.contains("is not optimized"), cfg!(unoptimized), "{output}");
+        }
+    });
+}
+
+#[test]
 fn existing_folder_named_tilde_keeps_its_keys() {
     run(async {
         let host = Host::new(&Upstream::start().await);
