@@ -12,7 +12,7 @@ use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::Verdict;
 use protocol::internal::decide::{Context, decide};
 use protocol::internal::lineage::Handover;
-use protocol::internal::next::Next;
+use protocol::internal::next::{Next, Retry};
 use protocol::internal::record::{Record, Resolution};
 use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::{Fence, Timestamp};
@@ -395,7 +395,9 @@ fn conflict(now: Timestamp, record: &Record, next: Option<Next>, command: &Comma
         _ => None,
     };
     let early = drained.filter(|at| *at > now);
-    let is_resent = next.is_some_and(|next| next.finishes_alone || next.resend_at.is_some());
+    let is_resent = next.is_some_and(|next| {
+        next.finishes_alone || (next.resend_at.is_some() && next.retry != Retry::Refused)
+    });
     let detail = match (early, command) {
         _ if matches!(record, Record::Live(released) if released.keeps_rejection()) => {
             "the request was rejected, and its retries continue its journal; to let them start \

@@ -1,5 +1,7 @@
 //! Works out what applying a policy involves, without contacting the cluster.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
 
@@ -86,6 +88,7 @@ impl Plan {
                 || plan.history.ranked_at.is_some() != is_ranked;
         } else if let Some(active) = active.filter(|_| !is_active) {
             plan.keep(active, stored, &update)?;
+            plan.warn_of_stale_refusals(&file);
         }
         if !is_active {
             plan.next = Some(document(&plan.policy, update.text, update.author));
@@ -131,6 +134,25 @@ impl Plan {
         }
         self.replaced = Some(old);
         Ok(())
+    }
+
+    /// Warns of each operation that gains `resume` and `resume_for` at once. A process that misses
+    /// the change has no sign that a request which it refuses may be stored elsewhere.
+    fn warn_of_stale_refusals(&mut self, file: &Path) {
+        let Some(old) = &self.replaced else { return };
+        for operation in self.policy.listed().filter(|operation| operation.resume_for().is_some()) {
+            let name = &operation.name;
+            let former = old.successor(&self.policy.of_record(name));
+            if former.is_some_and(|former| former.settings.resume.is_none()) {
+                let message = format!(
+                    "{name:?} gains \"resume\" and \"resume_for\" at once; keep traffic away from \
+                     any process that is cut off now, because its 503 says executed: \"no\" even \
+                     for a request that the cluster has stored"
+                );
+                let warning = Diagnostic::of_file(file, "resume-for-added", message);
+                self.report.warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
+            }
+        }
     }
 
     /// Leaves the barrier to the meta group's leader, and tells the operator.

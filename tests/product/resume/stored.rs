@@ -209,14 +209,17 @@ fn operator_is_told_how_to_find_and_release_a_request_that_is_being_resent() {
         };
         abandon(&cluster, Order::new("k")).await;
         assert!(records("list").await.unwrap().contains("key k"));
-        // An attempt may change the fence meanwhile.
-        until("the refusal names the remedy", async || {
+        let refusal = async || {
             let record = found(&cluster, "k").await;
             let (id, fence) = (record["record"].as_str().unwrap(), &record["fence"]);
             let release = format!("resolve --record {id} --fence {fence} --released --reason x");
-            records(&release).await.unwrap_err().contains("pause it")
-        })
-        .await;
+            records(&release).await.unwrap_err()
+        };
+        // An attempt may change the fence meanwhile.
+        until("it names the remedy", async || refusal().await.contains("pause it")).await;
+
+        apply(&cluster, &rules("").replace("'resume'", "'fail_closed'")).await;
+        until("it names the wait", async || refusal().await.contains("executing until")).await;
     });
 }
 
@@ -377,5 +380,17 @@ fn nothing_is_stored_or_sent_without_an_encryption_key() {
         fs::write(cluster.folder.path().join("next.toml"), rules(STORED)).unwrap();
         let refused = cluster.cli("policy apply next.toml --config 1.toml").await.unwrap_err();
         assert!(refused.contains("key_file"), "{refused}");
+    });
+}
+
+#[test]
+fn policy_that_adds_both_settings_at_once_warns_of_processes_that_are_cut_off() {
+    run(async {
+        let (cluster, _upstream) = failing(STORED).await;
+        for (before, warns) in [("'resume'", false), ("'fail_closed'", true)] {
+            apply(&cluster, &rules("").replace("'resume'", before)).await;
+            let applied = cluster.apply(0, &rules(STORED), false).await;
+            assert_eq!(applied.text().contains("resume-for-added"), warns, "{applied:?}");
+        }
     });
 }
