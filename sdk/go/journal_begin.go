@@ -26,6 +26,7 @@ func (a *Attempt) begin(ctx context.Context) (err error) {
 	}
 	a.reporter.update(func(r *report) {
 		r.isWanted = a.request.wantsReport
+		r.isLost = a.request.isLost
 		r.Verify = a.request.isVerified
 	})
 	if a.values, err = a.request.newAttempt(); err != nil {

@@ -49,7 +49,7 @@ type report struct {
 	Interrupted bool     `json:"interrupted,omitempty"`
 	Warnings    []string `json:"warnings,omitempty"`
 
-	isWanted, hasDetails bool
+	isWanted, isLost, hasDetails bool
 }
 
 type stepReport struct {
@@ -197,7 +197,7 @@ func (r *reporter) appendTo(marker string) string {
 			r.errorReport = errorReport{}
 		}
 		hasRemains := !isComplete(marker) || strings.HasPrefix(marker, markerEffects)
-		if r.Verify || r.isWanted && hasRemains {
+		if r.Verify || r.isWanted && (hasRemains || r.isLost) {
 			marker += `; report="` + base64.RawURLEncoding.EncodeToString(r.encode()) + `"`
 		}
 	})

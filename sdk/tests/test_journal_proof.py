@@ -74,6 +74,14 @@ def test_a_lost_journal_gives_no_call_a_new_period(new, flag):
         assert request.calls == []
 
 
+def test_the_success_of_a_lost_journal_reports_its_steps(new):
+    assert new().report(steps=[CHARGE, SAVE]) == {"marker": "complete"}
+    report = new().report("; lost", steps=[CHARGE, SAVE])
+    assert report["marker"] == "complete"
+    steps = [(step["kind"], step["state"]) for step in report["steps"]]
+    assert steps == [("call", "finished"), ("transaction", "finished")]
+
+
 def test_a_crash_before_begin_needs_no_decision(it):
     it.finish(it.header(extra="; continued"))
 

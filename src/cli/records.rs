@@ -240,6 +240,10 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
             "warning: a retry starts over with new derived provider keys; if the application \
              chooses its own, they must change too, or a provider replays the abandoned call"
         );
+        eprintln!(
+            "warning: also call journal.close in the application; otherwise a retry continues the \
+             abandoned steps if the cluster loses this decision, as in a restore of an older backup"
+        );
     }
     if let Some(file) = &args.file {
         return bulk::run(args, file);

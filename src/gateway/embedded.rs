@@ -298,7 +298,7 @@ impl Finished<'_> {
                 self.steps = policy.steps(head, body.as_deref());
                 policy.progress(head, body.as_deref())
             }
-            None => reported.map(|marker| expected.read(503, Some(marker))),
+            None => reported.map(|marker| expected.read(503, Some(marker), None)),
         };
         if let (Some(_), Some(progress)) = (self.route.settings.resume, &mut self.progress) {
             ResumingOperation::named(&self.route.settings.name)

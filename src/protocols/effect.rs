@@ -17,6 +17,7 @@ use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
 
 pub(super) mod evidence;
 pub(crate) mod journal;
+pub(crate) mod report;
 pub(crate) mod router;
 #[cfg(test)]
 pub(super) mod tests;

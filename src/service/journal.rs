@@ -7,12 +7,14 @@ pub(crate) mod wire;
 use cluster::features::{ENVELOPES, RELEASE_0_5, RELEASE_0_6};
 use metrics::{counter, gauge};
 use protocol::internal::Command;
+use protocol::internal::annex::QuarantineRule;
 use protocol::internal::journal::{Journal, JournalClaim, Marker, Miss, Progress, Sender};
 use protocol::internal::steps::Report;
 use protocol::{Millis, RecordName, Timestamp};
 
 pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;
+use super::quarantine;
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, KEPT_REJECTIONS, RESENDS};
@@ -70,6 +72,7 @@ pub(super) fn claim(
     let shared = ResumingOperation::named(&operation.name);
     let has_journal = shared.with_state(store, |state| state.has_journal);
     claim.is_suspended = has_journal == Some(false);
+    claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
     if store.supports(RELEASE_0_6) {
         let tenant = name.tenant().unwrap_or_default();
         let database = |id: &str| store.database(id, &operation.name, tenant);
@@ -80,9 +83,13 @@ pub(super) fn claim(
             Proof::Declaration(id) => Sender::Declared(database(id)),
         });
         claim.is_required = operation.requires_journal();
-        claim.has_shown_marker = has_journal == Some(true);
+        // Backups lack what the operation has shown. The quarantine lets its unknown keys run only
+        // because a journal decides them, so no response from outside that journal may.
+        claim.has_shown_marker = has_journal.unwrap_or_else(|| {
+            let rule = quarantine::rule_under(store, policy, route, tenant);
+            claim.spans_restore && matches!(rule, Some(QuarantineRule::HoldUntilDecided { .. }))
+        });
     }
-    claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
     if let Some(restored_at) = store.with_quarantine(|it, _| it.since) {
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
     }

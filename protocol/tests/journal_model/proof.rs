@@ -28,6 +28,8 @@ enum Rule {
     LostAdoptsCalls,
     LostKeepsBegan,
     LostRejectionWaits,
+    LostSuccessReports,
+    LostCallsAreReached,
     BackupKnowsDatabase,
     ModeForLife,
     OperationShowsMarker,
@@ -82,8 +84,13 @@ const CATCH_ALL: Run = Run { codes: &[Code::CatchAll], events: &[Event::Complete
 const EARLY_RETURN: Run = Run { codes: &[Code::Journaled, Code::EarlyReturn], ..BASE };
 const INFERRED: Run = Run { is_required: false, events: &[Event::Lookup], ..EARLY_RETURN };
 const FAILOVER: Run = Run { events: &[Event::Failover, Event::Accept], attempts: 4, ..BASE };
-const SOLD_OUT: Run =
-    Run { endings: &[Ending::Success, Ending::Crash(2), Ending::SoldOut], ..FAILOVER };
+const SOLD_OUT: Run = Run {
+    endings: &[Ending::Success, Ending::Crash(2), Ending::SoldOut, Ending::SoldOutPage],
+    ..FAILOVER
+};
+/// No attempt crashes, because nothing would then show that a second call had begun.
+const UNSHIPPED: Run =
+    Run { endings: &[Ending::Success, Ending::Error(4), Ending::Unshipped], ..FAILOVER };
 const RESTORE: Run = Run { events: &[Event::Backup, Event::Restore, Event::Failover], ..BASE };
 const ROLLBACK: Run = Run {
     codes: &[Code::Journaled, Code::Old],
@@ -130,8 +137,10 @@ impl Model for Run {
             Property::always(SUCCESS, |_, world: &World| {
                 world.stored != Some(201) || world.application.effects == [1, 1]
             }),
-            Property::always(REJECTION, |_, world: &World| {
-                world.stored != Some(404) || world.application.effects == [0, 0]
+            Property::always(REJECTION, |_, world: &World| match world.stored {
+                Some(200 | 404) => world.application.effects == [0, 0],
+                Some(303) => world.application.effects[1] == 0,
+                _ => true,
             }),
             Property::sometimes(
                 "the request succeeds after every event",
@@ -153,6 +162,7 @@ fn invariants_hold() {
         INFERRED,
         FAILOVER,
         SOLD_OUT,
+        UNSHIPPED,
         RESTORE,
         ROLLBACK,
         ABANDON,
@@ -182,6 +192,8 @@ fn violation_is_found_without_each_rule() {
         (Rule::ReconcilerSkips, INFERRED, SUCCESS),
         (Rule::LostAdoptsCalls, FAILOVER, AT_MOST_ONCE),
         (Rule::LostRejectionWaits, SOLD_OUT, REJECTION),
+        (Rule::LostSuccessReports, SOLD_OUT, REJECTION),
+        (Rule::LostCallsAreReached, UNSHIPPED, REJECTION),
         (Rule::LostKeepsBegan, BEHIND, AT_MOST_ONCE),
         (Rule::BackupKnowsDatabase, RESTORE, AT_MOST_ONCE),
         (Rule::ModeForLife, ROLLBACK, AT_MOST_ONCE),

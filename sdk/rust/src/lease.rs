@@ -75,7 +75,7 @@ impl Grant {
 
     /// The marker of an attempt that has begun and has not finished.
     pub(crate) fn unfinished(&self) -> Option<String> {
-        self.marker().filter(|marker| marker != "complete")
+        self.marker().filter(|marker| marker.split(';').next() != Some("complete"))
     }
 
     /// Whether the lease has ended or is about to. If so, start no further side effect.

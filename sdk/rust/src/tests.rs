@@ -51,8 +51,9 @@ async fn middleware_passes_on_only_the_clusters_journal() {
 #[tokio::test]
 async fn a_worker_has_an_outcome_only_if_its_journal_is_complete() {
     let declined = || Err(FinalError::new("Declined", "no funds").into());
-    let cases: [(_, Result<(), BoxError>, _); 5] = [
+    let cases: [(_, Result<(), BoxError>, _); 6] = [
         ("complete", Ok(()), "complete"),
+        ("complete; report=\"e30\"", Ok(()), "complete"),
         ("complete", declined(), "complete"),
         ("blocked; step=\"mail\"", Ok(()), "unknown"),
         ("incomplete", declined(), "unknown"),

@@ -272,7 +272,7 @@ fn risk_of_resuming(journal: &Journal) -> Option<&'static str> {
         );
     }
     journal.has_lost_rejection().then_some(
-        "Resuming lets the handler's rejection stand. Make sure that nothing remains of the calls \
+        "Resuming lets the handler's response stand. Make sure that nothing remains of the calls \
          that its database has lost.",
     )
 }

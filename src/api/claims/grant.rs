@@ -290,7 +290,8 @@ impl<'a> Target<'a> {
             implied => implied,
         };
         Ok(expected.map(|expected| {
-            let mut progress = expected.read(status, marker);
+            let steps = marker.and_then(wire::report);
+            let mut progress = expected.read(status, marker, steps.as_deref());
             ResumingOperation::named(&operation.name).observe(
                 &self.store,
                 &self.name,

@@ -149,6 +149,10 @@ pub(super) fn lines(operations: &[OutlookView]) -> String {
         text += "to open the BLOCKED operations, import what they executed since the backup, \
                  and run `oncegate cluster end-quarantine`\n";
     }
+    if operations.iter().any(|outlook| outlook.decided_by == Decider::Journal) {
+        text += "if operators have abandoned or completed requests since the backup, close those \
+                 journals in the application, or a retry continues their steps\n";
+    }
     text + first_deadline(operations).map_or("", |_| REMEDY)
 }
 

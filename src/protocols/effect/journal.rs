@@ -4,6 +4,7 @@ use http::{HeaderMap, HeaderName};
 use protocol::internal::journal::{Expectation, Marker, Miss, Progress, has_flag, is_marker, word};
 use protocol::policy::{Effect, ResponseSource};
 
+use super::report::report;
 use super::{EffectRules, ResponseParts, exact_rule};
 use crate::protocols::Protocol;
 
@@ -38,7 +39,8 @@ impl EffectRules {
         };
         let is_required = expected.database.is_some();
         let is_from_proxy = self.source == ResponseSource::Proxy;
-        let progress = expected.read(status, marker);
+        let steps = marker.filter(|_| expected.doubts_rejection).and_then(report);
+        let progress = expected.read(status, marker, steps.as_deref());
         // Where only successes are stored, the status of a form's redirect does not show whether it
         // is one. A required journal does.
         let is_unclear_redirect = (301..=303).contains(&status)

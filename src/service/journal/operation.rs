@@ -76,6 +76,15 @@ impl ResumingOperation {
             self.databases.set_hint(tenant, &database.id);
             *database = store.database(&database.id, &self.name, tenant);
         }
+        // The response may be all that a handler without a journal ever sends, so it must stand.
+        if *progress == Progress::Unjournaled && expected.is_continued {
+            tracing::warn!(
+                operation = self.name,
+                log_id = store.log_id(name),
+                "a success without a marker may follow an earlier attempt; check this request for \
+                 repeated effects and unfinished steps, which journal = \"required\" prevents"
+            );
+        }
         match (&expected.database, progress.shows_journal()) {
             (Some(pin), Some(true)) => {
                 self.databases.note_use(store, pin);

@@ -102,9 +102,9 @@ fn blocked(steps: &Steps) -> &'static str {
         }
         "migration" => "The journal's tables lack a column. Migrate them, and decide again.",
         "lost" => {
-            "The handler has rejected it in a database that may lack its earlier calls, so it may \
-             have charged. Check its lost_steps and your providers, and undo what happened. Then \
-             let the rejection stand with `oncegate records resume --force`."
+            "The handler has ended it, perhaps without reaching a call that its database has lost, \
+             such as a charge. Check its lost_steps and your providers, and undo what happened. \
+             Then let the response stand with `oncegate records resume --force`."
         }
         "ended" => {
             "An operator has ended this request in the record of the gateway in front. Abandon \

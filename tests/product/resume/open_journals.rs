@@ -188,3 +188,81 @@ fn middleware_does_not_continue_a_request_that_was_abandoned_at_its_gateway() {
         assert!(records(&cluster, "list --json").await.contains("Abandon this record too"));
     });
 }
+
+#[test]
+fn success_of_a_lost_journal_waits_if_it_may_hide_a_call() {
+    run(async {
+        let (cluster, upstream) = start("").await;
+        let marker = |word, names: &[&str]| {
+            let step = |name: &&str| {
+                let kind = if *name == "save" { "transaction" } else { "call" };
+                json!({ "name": name, "kind": kind, "state": "finished" })
+            };
+            with_report(word, &json!({ "steps": Vec::from_iter(names.iter().map(step)) }))
+        };
+        let behind = &*with_report("blocked", &json!({ "reason": "behind" })).leak();
+        let accept = "accept-database --operation orders --reason restored";
+
+        for (key, reported, status, ending, is_held) in [
+            ("page", &[][..], 200, marker("complete", &["save"]), true),
+            ("redirect", &[], 303, marker("complete; effects", &["save"]), true),
+            ("skipped", &["charge"], 201, marker("complete", &["quote"]), true),
+            ("declared", &[], 200, "complete; start-over".into(), true),
+            ("paid", &["charge"], 200, marker("complete", &["charge", "save"]), false),
+            ("created", &["save"], 201, marker("complete", &["save"]), false),
+        ] {
+            let failure = &*marker("incomplete", reported).leak();
+            script(
+                &upstream,
+                vec![(500, failure), (500, behind), (status, &*ending.leak())].leak(),
+            );
+            let post = async || Order::new(key).post(cluster.gateway(0)).await;
+            post().await;
+            records(&cluster, accept).await;
+
+            if is_held {
+                assert_eq!(post().await.code(), "outcome-indeterminate", "{key}");
+                change(&cluster, key, "resume --force").await;
+            }
+            assert_eq!(post().await.status, status, "{key}");
+        }
+
+        attempt(&cluster, "job", behind).await;
+        records(&cluster, accept).await;
+        let named = json!({ "operation": "orders", "key": "job" });
+        let grant =
+            call(&cluster, "", named.clone(), json!({ "attempt": "2", "payload": 1 })).await;
+        let mut end = json!({ "fence": grant["fence"], "token": grant["token"], "json": 1 });
+        end["journal"] = marker("complete", &[]).into();
+        assert_eq!(call(&cluster, "/complete", named, end).await["code"], "outcome-indeterminate");
+    });
+}
+
+#[test]
+fn unmarked_success_after_a_crash_is_logged_if_no_journal_is_known() {
+    run(async {
+        let (cluster, upstream) = start("").await;
+        script(&upstream, &[(502, ""), (200, "")]);
+        assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 200);
+        until("it is logged", async || cluster.log(0).contains("check this request")).await;
+    });
+}
+
+#[test]
+fn early_success_is_not_stored_as_the_first_response_after_a_restore() {
+    run(async {
+        let (mut cluster, upstream) = start("").await;
+        cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
+        cluster.kill(0);
+        std::fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        let printed = cluster.cli("cluster restore backup --config 1.toml").await.unwrap();
+        assert!(printed.contains("close those journals"), "{printed}");
+
+        script(&upstream, &[(200, "")]);
+        let response = Order::new("k").deliver(cluster.gateway(0)).await;
+        assert_eq!(response.code(), "outcome-indeterminate");
+        assert_eq!(found(&cluster, "k").await["next"]["reason"], "unmarked");
+    });
+}

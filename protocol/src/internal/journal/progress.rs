@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Database, Journal, Marker, inferred, required};
 use crate::cause::Cause;
+use crate::internal::steps::{Report, Step};
 
 /// What the reader of a response needs to know about its grant. Middleware's handles carry it as
 /// JSON, and those of release 0.5.0 have only the first field.
@@ -17,6 +18,9 @@ pub struct Expectation {
     /// Whether a rejection may hide a call that the database has lost.
     #[serde(default)]
     pub doubts_rejection: bool,
+    /// The calls that were reported before the database lost steps.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_calls: Vec<String>,
     /// The pin of a required journal.
     pub database: Option<String>,
 }
@@ -69,7 +73,7 @@ pub enum Miss {
     UnmarkedError(u16),
     /// A rejection of a prefixed path, as by code without the library.
     UnmarkedRejection(u16),
-    /// The handler rejected the request in a database that may lack its steps, so it may not have
+    /// The handler ended the request in a database that may lack its steps, and may not have
     /// reached a call that an earlier attempt made.
     LostRejection(u16),
 }
@@ -81,31 +85,56 @@ impl Journal {
             Some(_) => self.may_have_begun() || self.is_revived,
             None => self.is_continued && self.is_known_to_be_kept(),
         };
+        let lost_steps = self.steps.lost.iter().flat_map(|report| report.steps.iter().flatten());
+        let lost_calls = lost_steps.filter(|step| may_have_called(step));
         Expectation {
             is_continued: self.may_have_begun(),
             needs_complete,
             doubts_rejection: self.is_lost && !self.allows_rejection,
+            lost_calls: lost_calls.map(|step| step.name.clone()).collect(),
             database: self.pin.as_ref().map(|pin| pin.database.clone()),
         }
     }
 }
 
 impl Expectation {
-    /// Classifies a response by its status and the value of its marker.
-    pub fn read(&self, status: u16, marker: Option<&str>) -> Progress {
+    /// Classifies a response by its status, the value of its marker and the report in that.
+    pub fn read(&self, status: u16, marker: Option<&str>, report: Option<&Report>) -> Progress {
         let progress = match &self.database {
             Some(pin) => required::read(self, pin, status, marker.unwrap_or_default()),
             None => inferred::read(self, status, marker.and_then(Marker::parse)),
         };
         let starts_over = marker.is_some_and(|value| super::has_flag(value, "start-over"));
         match progress {
-            Progress::Marked(Marker::Complete) if self.doubts_rejection && !is_success(status) => {
+            Progress::Marked(Marker::Complete)
+                if self.doubts_rejection && (starts_over || self.may_hide_call(status, report)) =>
+            {
                 Progress::Missed(Miss::LostRejection(status))
             }
             Progress::Marked(Marker::Complete) if starts_over => Progress::StartsOver,
             progress => progress,
         }
     }
+
+    /// Whether the handler may have finished a lost journal without reaching an earlier call.
+    fn may_hide_call(&self, status: u16, report: Option<&Report>) -> bool {
+        if !is_success(status) {
+            return true;
+        }
+        // Older libraries send no report, and middleware relays none after its own check.
+        let Some(steps) = report.and_then(|report| report.steps.as_deref()) else { return false };
+        let is_reached =
+            |name: &String| steps.iter().any(|step| step.name == *name && step.state != "pending");
+
+        // A page, a redirect or a job's result can say "sold out", and a crash reports no call.
+        let may_be_rejection = matches!(status, 200 | 303) && !steps.iter().any(may_have_called);
+        may_be_rejection || !self.lost_calls.iter().all(is_reached)
+    }
+}
+
+/// Whether the step may have had an effect outside its database.
+fn may_have_called(step: &Step) -> bool {
+    matches!(&*step.state, "open" | "finished") && step.kind.as_deref() != Some("transaction")
 }
 
 impl Progress {

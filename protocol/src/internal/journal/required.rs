@@ -11,7 +11,8 @@
 //! - The pin moves only while no attempt can have run, or to a database that an operator has
 //!   accepted. *Prevents:* a second database repeats the steps.
 //! - Such a move marks the journal as lost. *Prevents:* a call without a key is made again.
-//! - A lost journal's rejection waits for an operator. *Prevents:* "sold out" hides a charge.
+//! - A lost journal's rejection waits for an operator. So does a success that lacks a reported
+//!   call, and a 200 or 303 without any call. *Prevents:* "sold out" hides a charge.
 //! - A key that a backup lacks runs only in a database that the backup knows, or in an accepted
 //!   one. *Prevents:* a restore and a failover together repeat a request.
 //! - The first claim fixes the mode. *Prevents:* after a policy change, old code runs a request

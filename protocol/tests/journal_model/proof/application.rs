@@ -42,6 +42,10 @@ pub(super) enum Ending {
     Refund,
     /// Rejects the request before its first step.
     SoldOut,
+    /// The same, with a page whose status is 200.
+    SoldOutPage,
+    /// Redirects after the charge, to a page which says that nothing was shipped.
+    Unshipped,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -139,9 +143,9 @@ impl Application {
 
         let last = match ending {
             Ending::Success => SHIPPED,
-            Ending::SoldOut => 0,
+            Ending::SoldOut | Ending::SoldOutPage => 0,
             Ending::Crash(last) | Ending::Error(last) => last,
-            Ending::Rejection | Ending::Refund => CHARGED,
+            Ending::Rejection | Ending::Refund | Ending::Unshipped => CHARGED,
         };
         let is_blocked = !self.run_steps(run, header, &mut row, last);
         let (status, word) = match ending {
@@ -149,6 +153,8 @@ impl Application {
             Ending::Crash(_) | Ending::Error(_) => (500, "incomplete"),
             Ending::Success => (201, "complete"),
             Ending::SoldOut => (404, "complete"),
+            Ending::SoldOutPage => (200, "complete"),
+            Ending::Unshipped => (303, "complete; effects"),
             Ending::Refund if run.has(Rule::StartsOver) => (409, "complete; start-over"),
             Ending::Rejection | Ending::Refund => (409, "complete; effects"),
         };
@@ -209,7 +215,8 @@ impl Row {
             [("save", SAVED, SAVED), ("charge", CHARGING, CHARGED), ("ship", SHIPPING, SHIPPED)]
         {
             let state = if self.commits >= end { "finished" } else { "open" };
-            let step = Step { name: name.into(), state: state.into(), ..Step::default() };
+            let kind = Some(if start == end { "transaction" } else { "call" }.into());
+            let step = Step { name: name.into(), state: state.into(), kind, ..Step::default() };
             report.steps.get_or_insert_default().extend((self.commits >= start).then_some(step));
             report.finished += u32::from(self.commits >= end);
         }

@@ -150,6 +150,7 @@ impl World {
             let mut expected = header.expectation();
             expected.needs_complete &= run.has(Rule::NeedsComplete);
             expected.doubts_rejection &= run.has(Rule::LostRejectionWaits);
+            expected.lost_calls.retain(|_| run.has(Rule::LostCallsAreReached));
             if let Some(command) = self.conclude(run, grant, &expected, response) {
                 self.cluster.apply(&command);
             }
@@ -167,7 +168,8 @@ impl World {
         Response { status, marker, report }: Response,
     ) -> Option<Command> {
         let name = name(0);
-        let miss = match expected.read(status, marker.as_deref()) {
+        let steps = report.as_ref().filter(|_| run.has(Rule::LostSuccessReports));
+        let miss = match expected.read(status, marker.as_deref(), steps) {
             Progress::Missed(Miss::UnmarkedSuccess(_)) if !run.has(Rule::UnmarkedSuccessStops) => {
                 return None;
             }

@@ -124,7 +124,7 @@ export class Progress {
       return this.#withReport(this.#withPin("complete; effects"));
     }
     const marker = this.#withPin(this.startsOver ? "complete; start-over" : "complete");
-    return this.own?.verify ? this.#withReport(marker) : marker;
+    return this.own?.verify || this.own?.lost ? this.#withReport(marker) : marker;
   }
 
   #obstacle(isRejection: boolean): JournalError | undefined {

@@ -61,7 +61,7 @@ fn run(has_journal: Option<bool>, clients: &[(u64, u64)], api: impl Fn(u64, u64)
 
 fn response(status: u16, disposition: Disposition, retry_after: u64) -> Input {
     let expected = Expectation { is_continued: true, ..Expectation::default() };
-    let progress = expected.read(status, (status == 201).then_some("complete"));
+    let progress = expected.read(status, (status == 201).then_some("complete"), None);
     let response = Upstream::Answered { status, disposition };
     Input::Response { response, progress, retry_after: Millis::from_secs(retry_after) }
 }

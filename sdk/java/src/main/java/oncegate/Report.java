@@ -27,10 +27,12 @@ final class Report {
   private final Map<String, ObjectNode> steps = new LinkedHashMap<>();
   private final Set<String> warnings = new TreeSet<>();
   private boolean isWanted;
+  private boolean isLost;
   private boolean hasDetails;
 
   synchronized void requested(JournalHeader request) {
     isWanted = request.wantsReport();
+    isLost = request.isLost();
     if (request.isVerified()) {
       head.put("verify", true);
     }
@@ -122,7 +124,8 @@ final class Report {
 
   /** Adds the report to a marker, if the server has asked for it. */
   synchronized String appendTo(String marker) {
-    boolean isSettled = marker.startsWith(Attempt.COMPLETE) && !marker.contains("; effects");
+    boolean isSettled =
+        !isLost && marker.startsWith(Attempt.COMPLETE) && !marker.contains("; effects");
     if (!head.has("verify") && (!isWanted || isSettled)) {
       return marker;
     }
