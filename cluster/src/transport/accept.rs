@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::io::AsyncRead;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -30,7 +31,7 @@ const UNPROVEN_MAX: usize = 64;
 /// bounds memory. Nodes decide every claim, so many more gateways than nodes add little throughput.
 const GATEWAYS_MAX: usize = 64;
 
-/// Accepts connections until cancelled.
+/// Accepts connections until [`ConnectionSlots::finish`] is called.
 pub(super) async fn accept_all(
     listener: TcpListener,
     local: Arc<Local>,
@@ -40,7 +41,12 @@ pub(super) async fn accept_all(
     let places = Arc::new(Semaphore::new(UNPROVEN_MAX));
     let mut backoff = Backoff::default();
     loop {
-        let (stream, from) = match listener.accept().await {
+        let accepted = tokio::select! {
+            biased;
+            () = slots.finishing.notified() => return,
+            accepted = listener.accept() => accepted,
+        };
+        let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept peer connection");
@@ -142,6 +148,7 @@ async fn serve(stream: Connection, slot: &ConnectionSlot) {
         biased;
         () = slot.leave.notified() => tracing::info!(node, "peer reconnected"),
         end = read_requests(FrameReader::new(read), slot, &signs) => match end {
+            _ if slot.inbound.outgoing.is_finishing() => {}
             Ok(()) => tracing::info!(node, "peer disconnected"),
             Err(error) => tracing::warn!(node, %error, "inbound peer connection failed"),
         },
@@ -225,6 +232,7 @@ pub(super) struct ConnectionSlots {
     taken: Mutex<BTreeMap<NodeId, SlotOwner>>,
     gateways: Mutex<BTreeMap<NodeId, GatewayPermit>>,
     last_connection: AtomicU64,
+    finishing: Notify,
 }
 
 struct SlotOwner {
@@ -235,12 +243,11 @@ struct SlotOwner {
 }
 
 impl ConnectionSlots {
-    /// Waits until all queued responses are written to their sockets.
-    pub(super) async fn flushed(&self) {
+    /// Stops accepting connections, and waits until the peers have read all queued responses.
+    pub(super) async fn finish(&self) {
+        self.finishing.notify_one();
         let inbound: Vec<_> = self.lock().values().map(|sitter| sitter.inbound.clone()).collect();
-        for inbound in inbound {
-            inbound.outgoing.flushed().await;
-        }
+        join_all(inbound.iter().map(|inbound| inbound.outgoing.finish())).await;
     }
 
     /// Reserves capacity for a gateway. One that is already connected always gets it.

@@ -2,7 +2,7 @@
 //! and writes it with one system call.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
@@ -34,7 +34,7 @@ pub(super) struct Outgoing {
     queue: Mutex<Queue>,
     /// Wakes the writer when there is data.
     filled: Notify,
-    /// Wakes [`Outgoing::flushed`] when the buffer is drained.
+    /// Wakes [`Outgoing::flushed`] and [`Outgoing::finish`] when the buffer is drained or closed.
     written: Notify,
 }
 
@@ -42,6 +42,8 @@ pub(super) struct Outgoing {
 struct Queue {
     bytes: Vec<u8>,
     writing: bool,
+    /// Whether the stream ends once the buffer is drained.
+    finishing: bool,
     closed: bool,
 }
 
@@ -91,13 +93,18 @@ impl Outgoing {
     ) -> io::Result<Infallible> {
         let mut batch = Vec::new();
         loop {
-            {
+            let is_finishing = {
                 let mut queue = self.lock();
                 if queue.closed {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
                 std::mem::swap(&mut queue.bytes, &mut batch);
                 queue.writing = !batch.is_empty();
+                queue.finishing
+            };
+            if batch.is_empty() && is_finishing {
+                socket.shutdown().await?;
+                return pending().await;
             }
             if batch.is_empty() {
                 self.written.notify_one();
@@ -125,6 +132,22 @@ impl Outgoing {
             }
             self.written.notified().await;
         }
+    }
+
+    /// Ends the stream after the queued frames, and waits until the connection is closed.
+    ///
+    /// The socket must stay open until the peer has read everything. A closed one answers the next
+    /// ping or request with a reset, and the kernel then discards what it has not yet sent.
+    pub(super) async fn finish(&self) {
+        self.lock().finishing = true;
+        self.filled.notify_one();
+        while !self.is_closed() {
+            self.written.notified().await;
+        }
+    }
+
+    pub(super) fn is_finishing(&self) -> bool {
+        self.lock().finishing
     }
 
     /// Discards queued frames and rejects new ones.

@@ -27,8 +27,8 @@ use crate::runtime::engine::Engines;
 use crate::types::NodeId;
 use crate::types::address::{Address, Addresses};
 
-/// How long [`TcpTransport::stop`] waits for queued frames to be written before discarding them.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long [`TcpTransport::stop`] waits for queued frames to be delivered before discarding them.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects a node to its peers. Dropping it closes every connection.
 pub(crate) struct TcpTransport {
@@ -102,7 +102,7 @@ impl TcpTransport {
     async fn flush_and_stop(&self) {
         let links: Vec<_> = self.lock().values().cloned().collect();
         let links = join_all(links.iter().map(|link| link.flushed()));
-        if timeout(FLUSH_TIMEOUT, join(links, self.slots.flushed())).await.is_err() {
+        if timeout(FLUSH_TIMEOUT, join(links, self.slots.finish())).await.is_err() {
             tracing::warn!("timed out flushing peer connections; discarding unsent data");
         }
         self.tasks.stop().await;

@@ -294,7 +294,14 @@ async fn responses_sent_before_shutdown_are_delivered() {
     for (body, reply) in replies {
         reply.send(body);
     }
-    two.transport.stop().await;
+    // Like a ping, a late request makes a socket that is already closed discard its unsent data.
+    let keep_calling = async {
+        for _ in 0..20 {
+            drop(one.call(TWO, 1, "late"));
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::join!(two.transport.stop(), keep_calling);
     for call in calls {
         assert_eq!(call.await, Ok(vec![1; 10_000].into()));
     }
