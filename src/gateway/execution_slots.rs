@@ -1,11 +1,12 @@
 //! Limits and paces a gateway's executions, so that it keeps serving requests under overload.
 
+use std::pin::pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::metrics::InFlight;
@@ -25,6 +26,9 @@ const STARTS_PER_PASS: usize = 32;
 
 /// How many executions may be starting or waiting to start while the gateway is overloaded.
 const OVERLOADED_QUEUE: usize = 2 * STARTS_PER_PASS;
+
+/// How often an execution at the back of the queue checks whether the gateway is overloaded.
+const QUEUE_CHECK: Duration = Duration::from_millis(100);
 
 /// Each execution pays for this many immediate refusals. One costs about a fifth of an execution,
 /// so without this bound, enough excess requests would leave no CPU for the admitted ones.
@@ -49,6 +53,8 @@ const SHARED_REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// How long the gateway counts as shared after requests of two tenants.
 const SHARED_FOR: Duration = Duration::from_secs(10);
+
+const OVERLOADED: &str = "the gateway is overloaded; nothing was executed, retry later";
 
 pub(super) struct ExecutionSlots {
     pub(super) free: Arc<Semaphore>,
@@ -95,7 +101,7 @@ impl ExecutionSlots {
     /// latency, so it is kept short.
     pub(super) fn shed(&self, tenant: &Arc<str>) -> Result<(), Refusal> {
         if self.places.available_permits() == 0 && self.is_overloaded() && self.is_paced(tenant) {
-            return Err(self.refuse("the gateway is overloaded; nothing was executed, retry later"));
+            return Err(self.refuse(OVERLOADED));
         }
         Ok(())
     }
@@ -118,12 +124,27 @@ impl ExecutionSlots {
         }
         let slot = InFlight::new(permit).charged_to(share);
         if self.is_paced(tenant) {
-            let _place = self.places.acquire().await;
+            let _place = Box::pin(self.wait_for_place()).await?;
             take_turn(&self.starts).await;
         }
         let repay = |debt: usize| (debt > 0).then(|| debt.saturating_sub(REFUSALS_PER_START));
         self.debt.try_update(Relaxed, Relaxed, repay).ok();
         Ok(slot)
+    }
+
+    /// Waits for the front of the queue, unless the queue overflows first.
+    ///
+    /// A burst that fits is served whole. After an overflow, some requests must be refused anyway,
+    /// and serving the long queue first would only make the admitted ones slow.
+    async fn wait_for_place(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        let mut place = pin!(self.places.acquire());
+        loop {
+            match timeout(QUEUE_CHECK, &mut place).await {
+                Ok(Ok(place)) => return Ok(place),
+                Err(_) if !self.is_overloaded() => {}
+                _ => return Err(self.refuse(OVERLOADED)),
+            }
+        }
     }
 
     /// Waits until it is time to send a refusal.
@@ -213,6 +234,22 @@ mod tests {
         assert!(slots.shed(&"other".into()).is_ok());
         tokio::time::advance(OVERLOADED_FOR).await;
         assert!(slots.shed(&busy).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queued_request_waits_until_the_queue_overflows() {
+        let slots = ExecutionSlots::new();
+        let busy = "busy".into();
+        let (mut held, _) = fill(&slots, &busy).await;
+        held.truncate(UNPACED_MAX);
+        sleep(OVERLOADED_FOR).await;
+        let _front = slots.places.acquire_many(OVERLOADED_QUEUE as u32).await.unwrap();
+
+        let mut queued = pin!(slots.acquire(&busy));
+        assert!(timeout(Duration::from_secs(10), &mut queued).await.is_err());
+        slots.refuse("");
+        assert!(timeout(2 * QUEUE_CHECK, queued).await.unwrap().is_err());
+        assert_eq!(slots.free.available_permits(), EXECUTIONS_MAX as usize - UNPACED_MAX);
     }
 
     #[tokio::test(start_paused = true)]
