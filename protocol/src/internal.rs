@@ -29,3 +29,8 @@ pub use record::{Record, RecordPolicy};
 
 pub use crate::fingerprint::request_digest::RequestDigest;
 pub use crate::legacy::convert::{NoLegacyForm, to_legacy};
+
+/// The holder of a claim without an attempt ID. Nobody can name it again, so it needs no digest.
+pub fn anonymous_holder(random: [u8; 16]) -> crate::HolderId {
+    crate::HolderId(random)
+}

@@ -101,7 +101,7 @@ impl fmt::Display for Fence {
 
 /// Identifies a claimant by a digest of its credential and attempt ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HolderId([u8; 16]);
+pub struct HolderId(pub(crate) [u8; 16]);
 
 impl HolderId {
     /// Computes the ID as the truncated SHA-256 of both length-prefixed inputs.

@@ -45,16 +45,16 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 
 /// Hop-by-hop headers, removed even if `Connection` does not list them. Proxy authentication
 /// headers concern only the previous proxy.
-static HOP_BY_HOP: [HeaderName; 9] = [
-    CONNECTION,
-    TRANSFER_ENCODING,
-    http::header::TE,
-    http::header::TRAILER,
-    http::header::UPGRADE,
-    http::header::PROXY_AUTHENTICATE,
-    http::header::PROXY_AUTHORIZATION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
+const HOP_BY_HOP: [&str; 9] = [
+    "connection",
+    "transfer-encoding",
+    "te",
+    "trailer",
+    "upgrade",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "keep-alive",
+    "proxy-connection",
 ];
 
 /// Request headers that the gateway sets or answers itself.
@@ -121,7 +121,7 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     // Room for the headers added below.
     headers.reserve(8);
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &NOT_FROM_CLIENTS);
+    remove_all(&mut headers, |name| NOT_FROM_CLIENTS.contains(name));
     // A handler may read its journal before the policy says so, but accepts none without `since`.
     remove_journal_if(&mut headers, |value| {
         value.contains("since") || caller.policy.listed().any(|it| it.resume.is_some())
@@ -199,7 +199,7 @@ pub(crate) fn response_headers(mut headers: HeaderMap) -> HeaderMap {
         headers.remove(CONTENT_LENGTH);
     }
     drop_connection_fields(&mut headers);
-    remove_all(&mut headers, &NOT_FOR_CLIENTS);
+    remove_all(&mut headers, |name| NOT_FOR_CLIENTS.contains(name));
     remove_journal_if(&mut headers, |value| {
         value.contains("complete") || value.contains("blocked") || is_marker(value)
     });
@@ -255,12 +255,12 @@ fn drop_connection_fields(headers: &mut HeaderMap) {
     for name in named {
         headers.remove(name);
     }
-    remove_all(headers, &HOP_BY_HOP);
+    remove_all(headers, |name| HOP_BY_HOP.contains(&name.as_str()));
 }
 
 /// Removes a few names that are usually absent. Comparing them is cheaper than hashing each.
-fn remove_all(headers: &mut HeaderMap, names: &[HeaderName]) {
-    while let Some(name) = headers.keys().find(|name| names.contains(name)).cloned() {
+fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+    while let Some(name) = headers.keys().find(|name| is_unwanted(name)).cloned() {
         headers.remove(name);
     }
 }
@@ -273,7 +273,7 @@ fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a Header
     }
     let own = [KEY, FENCE, ATTEMPT, GRANT, JOURNAL, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO];
     let of_body = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, ACCEPT_ENCODING];
-    let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP.clone());
+    let own = own.into_iter().chain(of_body).chain(HOP_BY_HOP.map(HeaderName::from_static));
     let own: Vec<HeaderName> = own.chain(more.cloned()).collect();
     let folded = |name: &HeaderName| name.as_str().replace('_', "-");
     let is_twin = |name: &&HeaderName| {

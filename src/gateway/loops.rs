@@ -6,10 +6,11 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
+use http::header::{CONTENT_LENGTH, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
-use super::headers::{append, elements};
+use super::headers::{KEY, append, elements};
 use crate::problem::{Code, Problem};
 
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
@@ -40,8 +41,7 @@ pub(super) fn check(request: &Parts) -> Result<(), Problem> {
 
 fn mark_of(request: &Parts) -> String {
     static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    let headers =
-        ["host", "idempotency-key", "content-length"].map(|name| request.headers.get(name));
+    let headers = [HOST, KEY, CONTENT_LENGTH].map(|name| request.headers.get(name));
     let id = PROCESS.hash_one((&request.method, request.uri.path(), request.uri.query(), headers));
     format!("{MARK_PREFIX}{id:016x}")
 }

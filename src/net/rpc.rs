@@ -63,6 +63,10 @@ impl RpcProtocol {
             ("connect", RpcProtocol::ConnectStream),
         ];
         let value = headers.get(CONTENT_TYPE)?.as_bytes().trim_ascii_start();
+        // Each request asks several times, and nearly always about this type.
+        if value.starts_with(b"application/json") {
+            return None;
+        }
         let (kind, rest) = value.split_at_checked(TYPE.len())?;
         let name = rest.split(|byte| matches!(byte, b'+' | b';')).next()?.trim_ascii_end();
         let known = SUBTYPES.iter().find(|(it, _)| name.eq_ignore_ascii_case(it.as_bytes()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::Claim;
+use protocol::internal::anonymous_holder;
 use protocol::internal::record::{OnUnknown, RecordPolicy};
 use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
@@ -215,12 +216,11 @@ impl<'a> ClaimBuilder<'a> {
             .requiring_match(requires_match(policy, route, tenant, credential));
         let request_digest = input.request_digest(route.settings);
         let name = name(&request_digest.fingerprint);
-        let caller = record.identity.qualified();
         let lookup = route.settings.reconcile.as_ref().filter(|_| store.stores_lineage());
         let claim = Claim {
             holder: match self.attempt {
-                Some(attempt) => HolderId::of(&caller, attempt.as_bytes()),
-                None => HolderId::of(&caller, &rand::random::<[u8; 16]>()),
+                Some(attempt) => HolderId::of(&record.identity.qualified(), attempt.as_bytes()),
+                None => anonymous_holder(rand::random()),
             },
             seen: store.seen(&name)?,
             print: request_digest,

@@ -10,6 +10,7 @@
 //! hash differently in different records.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 
@@ -67,7 +68,7 @@ enum Comparison {
 impl OutlineKey {
     /// Derives a record's outline key from the secret shared by all gateways.
     pub fn new(secret: &[u8; 32], name: &RecordName) -> Self {
-        let mut mac = hmac::Context::with_key(&hmac::Key::new(HMAC_SHA256, secret));
+        let mut mac = mac_with(secret);
         mac.update(PURPOSE);
         mac.update(name.as_bytes());
         let key = mac.sign();
@@ -90,6 +91,18 @@ impl OutlineKey {
     fn value(&self, member: &Member<'_>, count: Option<usize>) -> ShortHash {
         self.at(member).value(member.text, count)
     }
+}
+
+fn mac_with(secret: &[u8; 32]) -> hmac::Context {
+    thread_local! {
+        /// A cluster has one secret, and preparing it takes half of the hashing for a record's key.
+        static LAST: RefCell<Option<([u8; 32], hmac::Key)>> = const { RefCell::new(None) };
+    }
+    LAST.with_borrow_mut(|last| {
+        last.take_if(|(last_secret, _)| last_secret != secret);
+        let (_, key) = last.get_or_insert_with(|| (*secret, hmac::Key::new(HMAC_SHA256, secret)));
+        hmac::Context::with_key(key)
+    })
 }
 
 /// A hasher seeded with a pointer. Further input follows a tag byte that cannot occur in UTF-8.
