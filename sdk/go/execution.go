@@ -33,6 +33,8 @@ type execution struct {
 	mayBeRunning bool
 	// hasFailed is set if the framework responds for a handler that has failed.
 	hasFailed bool
+	// checksWrites is set if only a write can show a panic, because gin drops the later statuses.
+	checksWrites bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
 
@@ -97,11 +99,14 @@ func (e *execution) begin(status int) {
 	}
 	stack := currentStack()
 	if e.status != 0 {
-		e.hasFailed = e.hasFailed || stack.isPanicking()
+		// A middleware whose commit fails after the handler can no longer replace the success.
+		isRetracted := e.status < http.StatusBadRequest && status == http.StatusInternalServerError
+		e.hasFailed = e.hasFailed || isRetracted || stack.isPanicking()
 		return
 	}
 	e.status = status
 	e.written = e.header.Clone()
+	e.watchGin(stack)
 	failure := e.handler.failure(status, stack)
 	if failure == errUnexplainedSilence {
 		// The handler may be correct, and its client would get this 200 without us too.
@@ -138,6 +143,9 @@ func (e *execution) Write(data []byte) (int, error) {
 	if e.rest != nil {
 		return e.rest.Write(data)
 	}
+	if e.checksWrites && currentStack().isPanicking() {
+		e.hasFailed = true
+	}
 	e.beginByDefault()
 	if e.body = append(e.body, data...); len(e.body) > bodyMax {
 		e.report(e.response())
@@ -164,6 +172,9 @@ func (e *execution) finish(hasReturned bool) {
 	hasReturned = hasReturned && !e.handler.hasPanicked.Load()
 	gaveUp := e.status == 0 && e.isInterrupted() || wasBypassed(e.writer)
 	e.beginByDefault()
+	if e.status < http.StatusBadRequest && e.handler.hasReturnedError() {
+		e.hasFailed = true
+	}
 	declared, _ := strconv.Atoi(e.written.Get("Content-Length")) // Absent means zero.
 	// After an attempt has begun, only its journal knows whether anything was sent.
 	switch nothingSent := e.nothingSent.Load() && e.written[journalHeader] == nil; {

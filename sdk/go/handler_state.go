@@ -55,6 +55,11 @@ func (h *handlerState) observe(err error) {
 	}
 }
 
+func (h *handlerState) hasReturnedError() bool {
+	err := h.returned.Load()
+	return err != nil && *err != errUnexplainedSilence
+}
+
 // failure returns the reason why a response that begins with this stack leaves the outcome unknown.
 func (h *handlerState) failure(status int, stack callStack) error {
 	if h.hasPanicked.Load() || stack.isPanicking() {

@@ -56,6 +56,8 @@ func (s callStack) workDepth() (depth int) {
 var (
 	workFrame         = frameOf(asWork)
 	borrowedWorkFrame = frameOf(asBorrowedWork)
+	// A reference to execute itself would be an initialization cycle.
+	executeFrame = strings.TrimSuffix(workFrame, "asWork") + "execute"
 )
 
 func frameOf(marker func(func())) string {

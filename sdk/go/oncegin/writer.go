@@ -27,8 +27,8 @@ func (w *writer) Written() bool               { return w.size != unwritten }
 
 func (w *writer) WriteHeader(status int) {
 	if w.Written() {
-		// The status cannot change, but this call may be the only sign of a recovered panic.
-		w.target.WriteHeader(w.status)
+		// The status cannot change, but this call may be the only sign of a failure.
+		w.target.WriteHeader(max(status, w.status))
 	} else if status > 0 {
 		w.status = status
 	}

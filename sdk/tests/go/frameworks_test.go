@@ -294,13 +294,62 @@ func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 	}
 }
 
-func TestFrameworksStoreNoHalfResponseOfARecoveredGinHandler(t *testing.T) {
-	router := newGin(oncegin.Protect(newMiddleware(t)), gin.RecoveryWithWriter(nil))
-	router.POST("/half", func(c *gin.Context) {
-		c.String(http.StatusOK, "half")
+func TestFrameworksStoreNoSuccessOfAGinHandlerThatThenFails(t *testing.T) {
+	protect := newMiddleware(t)
+	type loggingWriter struct{ gin.ResponseWriter }
+	logBody := func(c *gin.Context) {
+		c.Writer = &loggingWriter{c.Writer}
+		c.Next()
+		_ = c.Writer.(*loggingWriter)
+	}
+	build := func(middleware ...gin.HandlerFunc) http.Handler {
+		router := newGin(append(middleware, gin.RecoveryWithWriter(nil))...)
+		router.POST("/:end", func(c *gin.Context) {
+			switch c.String(http.StatusOK, "paid"); c.Param("end") {
+			case "panicked":
+				panic("a bug")
+			case "uncommitted":
+				c.AbortWithStatus(http.StatusInternalServerError)
+			case "logged":
+				_ = c.Error(errors.New("the cache is down"))
+				c.Abort()
+			}
+		})
+		return router
+	}
+	for name, handler := range map[string]http.Handler{
+		"oncegin":        build(oncegin.Protect(protect)),
+		"usual":          build(usualGinAdapter(protect.Handler)),
+		"engine":         protect.Handler(build()),
+		"engine-logging": protect.Handler(build(logBody)),
+	} {
+		post := serveTest(t, handler)
+		for end, want := range map[string]int{"panicked": 502, "uncommitted": 502, "logged": 200} {
+			t.Run(name+"-"+end, func(t *testing.T) {
+				expect(t, post("/"+end, "Idempotency-Key", t.Name()).status, want)
+			})
+		}
+	}
+}
+
+func TestFrameworksStoreNoSuccessToWhichARecoveryAppends(t *testing.T) {
+	router := newGin(gin.CustomRecoveryWithWriter(nil, func(c *gin.Context, _ any) {
+		c.String(http.StatusInternalServerError, "sorry")
+	}))
+	router.POST("/pay", func(c *gin.Context) {
+		c.String(http.StatusOK, "paid")
 		panic("a bug")
 	})
-	expect(t, serveTest(t, router)("/half", "Idempotency-Key", t.Name()).status, 502)
+	hidden := newMiddleware(t).Handler(http.HandlerFunc(router.ServeHTTP))
+	expect(t, serveTest(t, hidden)("/pay", "Idempotency-Key", t.Name()).status, 502)
+}
+
+func TestFrameworksStoreNoSuccessOfAnEchoHandlerThatThenFails(t *testing.T) {
+	router := newEcho(onceecho.Protect(newMiddleware(t)))
+	router.POST("/pay", func(c *echo.Context) error {
+		return errors.Join(c.String(http.StatusOK, "paid"), errors.New("the commit has failed"))
+	})
+	expect(t, serveTest(t, router)("/pay", "Idempotency-Key", t.Name()).status, 502)
 }
 
 func TestFrameworksReplayANetHTTPHandlerInsideGin(t *testing.T) {
