@@ -43,6 +43,10 @@ type step struct {
 	// callerContext is the context that the step was given.
 	callerContext context.Context
 
+	// workingCalls counts this step's calls whose work is running.
+	workingCalls atomic.Int64
+	// hasCallWritten is set if such work has written in this step's transaction.
+	hasCallWritten atomic.Bool
 	// parent and nesting are set for a call inside a transaction step.
 	parent  *step
 	nesting nestedCall
@@ -184,6 +188,9 @@ func perform[T any](
 		return nil, errInjected
 	}
 	s.doWork(ctx, func(ctx context.Context) { value, err = work(ctx) })
+	if refusal := s.checkCallWrites(); refusal != nil {
+		return nil, refusal
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -220,10 +227,18 @@ func (s *step) doWork(ctx context.Context, work func(context.Context)) {
 	ctx = context.WithValue(ctx, workKey{s.progress}, s)
 	ctx = context.WithValue(ctx, stepKey{}, s)
 	ctx = context.WithValue(ctx, ambientKey{}, s.slot)
+	if s.kind == kindTransaction {
+		ctx = context.WithValue(ctx, listenerKey{}, s.noteStatement)
+	}
 	asWork(func() {
-		if s.kind == kindTransaction && s.db != nil {
+		switch {
+		case s.kind == kindTransaction && s.db != nil:
 			s.watchWrites(func() { work(ctx) })
-		} else {
+		case s.parent != nil:
+			s.parent.workingCalls.Add(1)
+			defer s.parent.workingCalls.Add(-1)
+			asNestedWork(func() { work(ctx) })
+		default:
 			work(ctx)
 		}
 	})

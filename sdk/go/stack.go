@@ -56,6 +56,7 @@ func (s callStack) workDepth() (depth int) {
 var (
 	workFrame         = frameOf(asWork)
 	borrowedWorkFrame = frameOf(asBorrowedWork)
+	nestedWorkFrame   = frameOf(asNestedWork)
 	// A reference to execute itself would be an initialization cycle.
 	executeFrame = strings.TrimSuffix(workFrame, "asWork") + "execute"
 )
@@ -73,6 +74,11 @@ func asWork(work func()) { work() }
 //
 //go:noinline
 func asBorrowedWork(work func()) { work() }
+
+// asNestedWork marks the work of a call inside a transaction step.
+//
+//go:noinline
+func asNestedWork(work func()) { work() }
 
 // goroutineName returns the number in the heading of the goroutine's stack trace. It is slow.
 func goroutineName() string {

@@ -14,6 +14,9 @@ import (
 	"oncegate"
 )
 
+// listenerKey has the function that tells a step of each statement of its work.
+type listenerKey = struct{ OncegateStatementListener bool }
+
 // Transaction is [oncegate.Transaction] in the pool of db, which [OpenJournal] must have been
 // given. The options set the isolation level, as in [gorm.DB.Transaction]. The result must not be
 // a model.
@@ -33,6 +36,7 @@ func Transaction[T any](
 	return oncegate.Transaction(ctx, attempt.WithDB(pool, chosen), name,
 		func(ctx context.Context, tx *sql.Tx) (T, error) {
 			step := &stepPool{ConnPool: tx, isolation: chosen.Isolation}
+			step.announce = ctx.Value(listenerKey{}).(func(string))
 			handle := db.Session(&gorm.Session{Context: ctx, SkipDefaultTransaction: true})
 			handle.Config.ConnPool = step
 			handle.Statement.ConnPool = step
@@ -61,9 +65,25 @@ func poolOf(db *gorm.DB) (*sql.DB, error) {
 type stepPool struct {
 	gorm.ConnPool
 	isolation sql.IsolationLevel
+	announce  func(statement string)
 	// opened counts all savepoints, and unfinished those without a Commit or Rollback.
 	opened, unfinished atomic.Int64
 	lacksIsolation     atomic.Bool
+}
+
+func (p *stepPool) ExecContext(ctx context.Context, text string, args ...any) (sql.Result, error) {
+	p.announce(text)
+	return p.ConnPool.ExecContext(ctx, text, args...)
+}
+
+func (p *stepPool) QueryContext(ctx context.Context, text string, args ...any) (*sql.Rows, error) {
+	p.announce(text)
+	return p.ConnPool.QueryContext(ctx, text, args...)
+}
+
+func (p *stepPool) QueryRowContext(ctx context.Context, text string, args ...any) *sql.Row {
+	p.announce(text)
+	return p.ConnPool.QueryRowContext(ctx, text, args...)
 }
 
 var errIsolation = errors.New("the work needs a stricter isolation level; give it to the step too")

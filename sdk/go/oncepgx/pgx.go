@@ -31,6 +31,9 @@ func NewJournal(pool *pgxpool.Pool) *oncegate.Journal {
 	return &oncegate.Journal{DB: db}
 }
 
+// listenerKey has the function that tells a step of each statement of its work.
+type listenerKey = struct{ OncegateStatementListener bool }
+
 // Transaction is [oncegate.Transaction] in the application's pool, at an optional isolation level.
 // The work must write through the given transaction, which it cannot commit or roll back.
 func Transaction[T any](
@@ -48,6 +51,7 @@ func Transaction[T any](
 	return oncegate.PipelinedTransaction(ctx, attempt, name, begin, acquire,
 		func(ctx context.Context, p pipeline) (T, error) {
 			tx := &stepTx{conn: p.conn.Conn()}
+			tx.announce = ctx.Value(listenerKey{}).(func(string))
 			defer tx.close(ctx)
 			result, err := work(ctx, tx)
 			if err == nil && tx.wasMisused.Load() {

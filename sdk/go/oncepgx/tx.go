@@ -18,6 +18,7 @@ var errEnding = fmt.Errorf("oncepgx: %w: the work must not commit or roll back t
 // round trips of its own for BEGIN and COMMIT.
 type stepTx struct {
 	conn       *pgx.Conn
+	announce   func(statement string)
 	isClosed   atomic.Bool
 	wasMisused atomic.Bool
 	// Tx is that of pgx for the same transaction, once a savepoint or large object needs one. It is
@@ -73,6 +74,7 @@ func (t *stepTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comm
 	if t.isClosed.Load() {
 		return pgconn.CommandTag{}, pgx.ErrTxClosed
 	}
+	t.announce(sql)
 	return t.conn.Exec(ctx, sql, args...)
 }
 
@@ -80,6 +82,7 @@ func (t *stepTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, 
 	if t.isClosed.Load() {
 		return closedRows{}, pgx.ErrTxClosed
 	}
+	t.announce(sql)
 	return t.conn.Query(ctx, sql, args...)
 }
 
@@ -87,12 +90,16 @@ func (t *stepTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row 
 	if t.isClosed.Load() {
 		return closedRows{}
 	}
+	t.announce(sql)
 	return t.conn.QueryRow(ctx, sql, args...)
 }
 
 func (t *stepTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
 	if t.isClosed.Load() {
 		return closedBatch{}
+	}
+	for _, queued := range batch.QueuedQueries {
+		t.announce(queued.SQL)
 	}
 	return t.conn.SendBatch(ctx, batch)
 }

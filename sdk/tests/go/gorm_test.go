@@ -220,3 +220,23 @@ func TestGORMStepHasTheApplicationsIsolationLevel(t *testing.T) {
 	expect(t, book(must(begin(t, j)), db, show, serializable), nil)
 	expect(t, level, "serializable")
 }
+
+func TestGORMCallThatWritesInItsTransactionStaysOpen(t *testing.T) {
+	j, db := newBookings(t, "written_in_calls")
+	calls := 0
+	for _, writes := range []bool{true, false} {
+		err := book(must(begin(t, j)).WithCalls(), db, func(tx *gorm.DB) error {
+			charge := func(_ context.Context, seat int, _ string) (string, error) {
+				calls++
+				if writes {
+					tx.Create(&booking{Seat: seat})
+				}
+				return seatsIn(tx), nil
+			}
+			_, err := oncegate.CallWith(tx.Statement.Context, "charge", charge, 1)
+			return err
+		})
+		expect(t, err != nil, writes)
+	}
+	expect(t, fmt.Sprint(calls, seatsIn(db)), "2[]")
+}

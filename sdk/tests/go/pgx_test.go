@@ -96,3 +96,16 @@ func TestPGXStepRunsAgainAfterAConflictWithOneCharge(t *testing.T) {
 	expect(t, attempt.Finish(201), "complete")
 	expect(t, number(j.DB, "SELECT remaining FROM vouchers"), 3)
 }
+
+func TestPGXCallCannotWriteInItsTransaction(t *testing.T) {
+	j, pool := newPGX(t)
+	attempt := must(begin(t, j))
+	_, _ = oncepgx.Transaction(background, attempt.WithCalls(), "save", pool,
+		func(ctx context.Context, tx pgx.Tx) (bool, error) {
+			charge := func(ctx context.Context, id, _ string) (bool, error) {
+				return must(tx.Exec(ctx, payment{id, ""}.statement())).Insert(), nil
+			}
+			return oncegate.CallWith(ctx, "charge", charge, "inside")
+		})
+	expect(t, attempt.Finish(201), "incomplete")
+}
