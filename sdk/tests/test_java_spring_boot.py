@@ -254,6 +254,7 @@ def test_a_mistake_is_refused_before_any_effect(order, trial, advice):
     ("trial", "status", "expected", "text", "purchases"),
     [
         ("late-entity", 500, 'blocked; step="save"', "", 0),
+        ("changing-call", 500, "incomplete", "", 0),
         ("unavailable", 500, "incomplete", "", 0),
         ("isolation", 200, "complete", "serializable", 0),
         ("annotated-isolation", 200, "complete", "serializable", 0),

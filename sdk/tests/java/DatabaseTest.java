@@ -356,6 +356,61 @@ final class DatabaseTest {
     assertEquals(1, rows());
   }
 
+  @Test
+  void aWeakerLevelNeedsAManagerThatValidates() throws Exception {
+    db = new Database.Spring(1);
+    Journal adapted = db.journal();
+    db.manager.setValidateExistingTransaction(false);
+    for (Journal journal : List.of(adapted, new Journal(Database.pool(1), db.dataSource))) {
+      Attempt strict =
+          journal.beginHeader(header).withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
+      assertFails("setValidateExistingTransaction",
+          () -> strict.transaction("save", int.class, this::saveSerializably));
+    }
+    assertEquals(0, runs.get());
+
+    // A released adapter keeps running, even if it never joins and its pool has one connection.
+    db.transactionTemplate.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
+    Journal separate = db.journal().idleTimeout(IDLE);
+    db.manager.setValidateExistingTransaction(false);
+    Attempt released = separate.beginHeader(header + "; verify");
+    released.transaction("save", int.class, this::save);
+    JsonNode report = reportOf(released.finish(201).orElseThrow());
+    assertEquals(List.of("isolation", 1), List.of(report.at("/warnings/0").asText(), rows()));
+  }
+
+  @Test
+  void aStepThatNoTransactionMayJoinKeepsItsTemplatesAndCalls() {
+    db = new Database.Template(2);
+    db.transactionTemplate.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
+    Attempt attempt = new Journal(Database.pool(1), db.dataSource).beginHeader(header);
+    Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
+    assertThrows(ArithmeticException.class, () -> declared.transaction("save", int.class, own -> {
+      save(own);
+      attempt.payload(1).callOnce("audit", int.class,
+          () -> db.transactionTemplate.execute(status -> save(null)));
+      save(own);
+      throw new ArithmeticException();
+    }));
+    assertEquals(List.of(3, 1), List.of(runs.get(), rows()));
+  }
+
+  @Test
+  void aNestedTransactionNeedsASerializableStep() {
+    db = new Database.Spring(1);
+    Journal journal = db.journal();
+    var nested = new TransactionTemplate(db.manager);
+    nested.setPropagationBehavior(TransactionTemplate.PROPAGATION_NESTED);
+    nested.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);
+    assertFails("NESTED", () -> journal.beginHeader(header).withCalls()
+        .transaction("save", int.class, connection -> nested.execute(status -> save(null))));
+    assertEquals(0, runs.get());
+
+    journal.beginHeader(header).withCalls().isolation(Connection.TRANSACTION_SERIALIZABLE)
+        .transaction("save", int.class, connection -> nested.execute(status -> save(null)));
+    assertEquals(1, rows());
+  }
+
   private int saveSerializably(Connection connection) {
     var serializable = new TransactionTemplate(db.manager);
     serializable.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);

@@ -66,10 +66,16 @@ class Trials {
           save(attempt.isolation(Connection.TRANSACTION_SERIALIZABLE), this::redeemInTemplate);
       case "separate-write" -> save(attempt, () -> services.audit(id));
       case "unsupported" -> save(attempt, () -> services.auditWithoutTransaction(id));
-      case "nested" -> save(attempt, services::redeemAtSavepoint);
+      case "nested" -> save(
+          attempt.isolation(Connection.TRANSACTION_READ_COMMITTED), services::redeemAtSavepoint);
       case "separate-read" -> save(attempt, services::count);
       case "separate-call" -> save(attempt.withCalls(),
           () -> attempt.payload(id).callOnce("audit", long.class, () -> services.audit(id)));
+      case "changing-call" -> save(attempt.withCalls(),
+          () -> attempt.payload(id).call("charge", String.class, key -> {
+            baskets.findById(id).orElseThrow().reserve();
+            return key;
+          }));
       case "unsaved" -> {
         baskets.findById(id).orElseThrow().reserve();
         yield save(attempt, () -> 0);

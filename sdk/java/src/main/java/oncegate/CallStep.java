@@ -64,6 +64,8 @@ final class CallStep extends RunningStep {
       report.started(name, recorder.attempt(), key);
     }
 
+    // Hibernate takes some converted fields for changed even just after a flush.
+    boolean watchesEntities = parent != null && !Jpa.hasUnsavedChanges();
     Object value;
     try {
       value = invoke(work, key);
@@ -73,8 +75,12 @@ final class CallStep extends RunningStep {
     crashAt("inside");
     Temporary.statusOf(value).ifPresent(this::checkIsResult);
     if (parent != null && Jpa.hasUnsavedChanges()) {
-      warn("unsaved-changes", "the call's work changes entities, which a recorded call does not do"
-          + " again after a rollback; change them after the call, from its result");
+      String problem = "the call's work changes entities, which a recorded call does not do again"
+          + " after a rollback; change them after the call, from its result";
+      if (watchesEntities && recorder != null) {
+        throw new JournalException("step " + name + ": " + problem);
+      }
+      warn("unsaved-changes", problem);
     }
 
     String result = encode(value);

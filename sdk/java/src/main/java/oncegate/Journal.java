@@ -29,6 +29,7 @@ public final class Journal {
       new Values(Values.defaultMapper().registerModules(new StripeObjects(), new Jackson3Trees()));
   private static final Journal WITHOUT_DATABASE = new Journal((Connections) null, null);
 
+  final ManagerProbe managerProbe = new ManagerProbe();
   private final Connections pool;
   /** Null if transaction steps use the journal's pool. */
   private final Connections applicationPool;

@@ -210,6 +210,9 @@ abstract class RunningStep {
     }
     Runnable unbind = Ambient.bind(AttemptSlot.holding(attempt.view(StepOptions.NONE)));
     try {
+      if (parent != null && parent.watch != null) {
+        return parent.watch.duringCall(() -> work.run(argument));
+      }
       return work.run(argument);
     } finally {
       unbind.run();

@@ -20,6 +20,7 @@ final class Spring {
   private static final Class<?> TERMS = find("transaction.support.DefaultTransactionDefinition");
   private static final Class<?> MANAGER = find("jdbc.datasource.DataSourceTransactionManager");
   private static final Class<?> CONNECTIONS = find("jdbc.datasource.DataSourceUtils");
+  private static final Class<?> HOLDER = find("jdbc.datasource.ConnectionHolder");
   private static final Class<?> PROXY = find("jdbc.datasource.TransactionAwareDataSourceProxy");
   private static final Class<?> REQUESTS = find("web.context.request.RequestContextHolder");
   private static final int STATUS_COMMITTED = 0;
@@ -48,6 +49,11 @@ final class Spring {
 
   static boolean hasIsolation() {
     return call(STATE, "getCurrentTransactionIsolationLevel") != null;
+  }
+
+  static boolean isSerializable() {
+    return call(STATE, "getCurrentTransactionIsolationLevel") instanceof Integer level
+        && level == Connection.TRANSACTION_SERIALIZABLE;
   }
 
   static void noteIsolation(int level) {
@@ -119,6 +125,18 @@ final class Spring {
     call(manager, "commit", status);
   }
 
+  /** JdbcTemplate uses this holder's connection, but a manager finds no transaction to join. */
+  static Object plainHolder(Connection connection) throws ReflectiveOperationException {
+    return HOLDER.getConstructor(Connection.class).newInstance(connection);
+  }
+
+  /** Returns the holder that the source has had on this thread. */
+  static Object replaceHolder(DataSource source, Object holder) {
+    Object previous = call(STATE, "unbindResource", source);
+    call(STATE, "bindResource", source, holder);
+    return previous;
+  }
+
   /** Observes an undecided transaction. The second action learns whether it has committed. */
   static void onCompletion(Runnable beforeCommit, Consumer<Boolean> ended) {
     listen(0, Map.of(
@@ -129,6 +147,11 @@ final class Spring {
   /** The action comes before every other listener, so that it can still refuse by throwing. */
   static void onSuspension(Runnable action) {
     listen(Integer.MIN_VALUE, Map.of("suspend", arguments -> action.run()));
+  }
+
+  /** Spring announces savepoints since version 6.2. */
+  static void onSavepoint(Runnable action) {
+    listen(0, Map.of("savepoint", arguments -> action.run()));
   }
 
   private static void listen(int order, Map<String, Consumer<Object[]>> actions) {

@@ -1,22 +1,61 @@
 package oncegate;
 
+import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Callable;
 import java.util.stream.Stream;
 
 /** Watches the work of a step in a Spring transaction for what will not commit with the step. */
 final class SpringWatch implements AutoCloseable {
   private static final String SEPARATE = "the work suspends its transaction, as REQUIRES_NEW does,"
       + " so a crash repeats what it writes there; join the step, or move that into a call";
+  private static final String NESTED = "a NESTED transaction loses its isolation level; make the"
+      + " step SERIALIZABLE, or use Connection.setSavepoint";
+  private static final String JOINED = "a TransactionTemplate or @Transactional method that joins"
+      + " the step loses its isolation level; use the Spring Boot starter, or an adapter whose"
+      + " template has a level and whose manager has setValidateExistingTransaction(true), or"
+      + " choose SERIALIZABLE with Attempt.isolation";
 
   private final RunningStep step;
   private boolean hasEnded;
   private boolean hasSuspended;
   private JournalException refusal;
+  /** Spring's own holder of the step's connection, while no transaction may join the step. */
+  private Object hiddenHolder;
 
   SpringWatch(RunningStep step) {
     this.step = step;
     Spring.onSuspension(this::suspending);
+  }
+
+  /** Spring ignores the level of a transaction that joins another, and tells no listener of it. */
+  void guardIsolation(Connection connection) throws ReflectiveOperationException {
+    TransactionAdapter adapter = step.journal.adapter();
+    if (Spring.isSerializable() || adapter != null && adapter.isStrict()) {
+      return;
+    }
+    if (step.journal.managerProbe.validates()) {
+      Spring.onSavepoint(() -> refuseOrWarn("isolation", NESTED));
+    } else if (adapter == null && step.options.isolation() != null) {
+      // A manager now suspends the step instead of joining it, and listeners do learn of that.
+      hiddenHolder = replaceHolder(Spring.plainHolder(connection));
+    } else {
+      refuseOrWarn("isolation", JOINED);
+    }
+  }
+
+  /** A call may use REQUIRES_NEW, for which the manager must find the step's transaction. */
+  Object duringCall(Callable<?> work) throws Exception {
+    if (hiddenHolder == null) {
+      return work.call();
+    }
+    Object plain = replaceHolder(hiddenHolder);
+    try {
+      return work.call();
+    } finally {
+      replaceHolder(plain);
+    }
   }
 
   /** Reviews work that has returned, and tells whether the step's connection saw all it did. */
@@ -47,6 +86,13 @@ final class SpringWatch implements AutoCloseable {
   @Override
   public void close() {
     hasEnded = true;
+    if (hiddenHolder != null) {
+      replaceHolder(hiddenHolder);
+    }
+  }
+
+  private Object replaceHolder(Object holder) {
+    return Spring.replaceHolder(step.journal.transactionPool().source(), holder);
   }
 
   private void suspending() {
@@ -54,6 +100,10 @@ final class SpringWatch implements AutoCloseable {
     boolean isInCall = step.progress.currentStep() != step;
     if (hasEnded || isInCall) {
       return;
+    }
+    if (hiddenHolder != null) {
+      refusal = new JournalException("step " + step.name + ": " + JOINED);
+      throw refusal;
     }
     if (adapter == null) {
       checkSuspension();
@@ -64,8 +114,12 @@ final class SpringWatch implements AutoCloseable {
 
   private void checkSuspension() {
     hasSuspended = true;
+    refuseOrWarn("requires-new", SEPARATE);
+  }
+
+  private void refuseOrWarn(String code, String problem) {
     try {
-      step.refuseOrWarn("requires-new", SEPARATE);
+      step.refuseOrWarn(code, problem);
     } catch (JournalException error) {
       refusal = error;
       throw error;

@@ -56,6 +56,7 @@ class TransactionStep extends RunningStep {
     boolean mayUnshare = isShared && !isStrict();
     Connections.Loan loan = journal.transactionPool().request(journal.adapter() == null);
     try (loan) {
+      journal.managerProbe.runOnce(journal.adapter());
       adapter().transact(connection -> enter(loan, connection));
     } catch (Abort abort) {
       if (mayUnshare && Session.isAborted(abort.reason)) {
@@ -105,16 +106,7 @@ class TransactionStep extends RunningStep {
   }
 
   /** Throws if the transaction that has begun cannot serve the step. */
-  void checkTransaction() {
-    // Spring ignores the level of a transaction that joins another, and tells no listener of it.
-    boolean hasUnseenSettings =
-        watch != null && (journal.adapter() == null || !journal.adapter().isStrict());
-    if (hasUnseenSettings && options.isolation() == null && !Spring.hasIsolation()) {
-      refuseOrWarn("isolation", "a TransactionTemplate or @Transactional method that joins the step"
-          + " loses its isolation level; state the level with Attempt.isolation or on the"
-          + " adapter's template, or use the Spring Boot starter, which checks it");
-    }
-  }
+  void checkTransaction() {}
 
   /** Throws if work that has returned must not commit. */
   void checkReturned() {}
@@ -228,6 +220,9 @@ class TransactionStep extends RunningStep {
       session.checkInTransaction();
       checkTransaction();
       open(session);
+      if (watch != null) {
+        watch.guardIsolation(connection);
+      }
       result = perform(session);
     } catch (Exception error) {
       throw new Abort(error);

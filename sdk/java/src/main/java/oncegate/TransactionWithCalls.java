@@ -76,7 +76,6 @@ final class TransactionWithCalls extends TransactionStep {
       throw new JournalException("step " + name + ": its calls need a pool that transactions cannot"
           + " exhaust; use new Journal(journalPool, applicationPool)");
     }
-    super.checkTransaction();
   }
 
   @Override

@@ -97,9 +97,10 @@ final class SpringTransactions implements TransactionAdapter {
 
   /** A manager shows its subclass no settings of a transaction that is only a savepoint. */
   static void checkSavepoint() {
-    if (TransactionSynchronizationManager.getCurrentTransactionIsolationLevel() == null) {
-      throw new IllegalTransactionStateException(
-          "a NESTED transaction gets the isolation level of its step; " + REMEDY);
+    Integer level = TransactionSynchronizationManager.getCurrentTransactionIsolationLevel();
+    if (!Objects.equals(level, Connection.TRANSACTION_SERIALIZABLE)) {
+      throw new IllegalTransactionStateException("a NESTED transaction loses its isolation level;"
+          + " make the step SERIALIZABLE, or use Connection.setSavepoint");
     }
   }
 
