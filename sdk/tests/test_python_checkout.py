@@ -111,6 +111,16 @@ def test_a_caught_duplicate_hides_no_charge(
     assert shop.charge.call_count == 1
 
 
+def test_a_call_that_writes_in_the_transaction_stays_open(shop: Any) -> None:
+    shop.charge.side_effect = lambda *_, **__: str(shop.Basket.objects.update(cents=1200))
+    assert marker(post("plain")) == "incomplete"
+
+    shop.charge.side_effect = None
+    assert post("plain").status_code == 201
+    first, second = shop.charge.call_args_list
+    assert first == second
+
+
 def test_rejections_without_a_charge_are_final(shop: Any) -> None:
     shop.charge.side_effect = [stripe.CardError("Declined.", None, None)]
     for _ in range(2):

@@ -125,6 +125,18 @@ def test_a_shared_task_runs_no_call_in_the_context_of_its_starter(
     assert not charges
 
 
+def test_a_call_that_another_request_may_have_made_is_not_replayed(journal: Journal) -> None:
+    def handle() -> str | None:
+        attempt = journal.begin(HEADER)
+        queue = contextvars.copy_context()
+        queue.run(pay)  # The queue runs another request's job first.
+        with pytest.raises(JournalError, match="another request"):
+            queue.run(pay)
+        return attempt.finish(500)
+
+    assert contextvars.Context().run(handle) == blocked("charge")
+
+
 def test_a_nested_call_is_refused_in_the_context_of_another_attempt(journal: Journal) -> None:
     def checkout(_: object) -> None:
         other.run(attempt.call, "charge", pytest.fail, payload=1)
@@ -143,6 +155,25 @@ def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) ->
     attempt = journal.begin(HEADER)
     with pytest.raises(JournalError, match="copy_context"):
         attempt.transaction("checkout", checkout, with_calls=True)
+
+
+@pytest.mark.parametrize("is_sql", [False, True])
+def test_a_call_cannot_write_in_its_session(url: str, is_sql: bool) -> None:
+    def charge(db: orm.Session, _: str) -> None:
+        if is_sql:
+            db.connection().exec_driver_sql(INSERT)
+        else:
+            db.add(Payment(id=1))
+
+    def checkout(db: orm.Session) -> None:
+        attempt.call("charge", partial(charge, db), payload=1)
+
+    engine = create_engine(url.replace(":", "+psycopg:", 1))
+    attempt = Journal(orm.sessionmaker(engine)).begin(HEADER)
+    with pytest.raises(JournalError, match="write after the call"):
+        attempt.transaction("checkout", checkout, with_calls=True)
+    assert attempt.finish(201) == "incomplete"
+    engine.dispose()
 
 
 def test_a_session_is_flushed_before_a_call_and_cannot_commit(url: str) -> None:

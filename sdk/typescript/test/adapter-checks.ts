@@ -210,6 +210,16 @@ async function rollbackKeepsTheCalls(library: Library): Promise<void> {
   await assert.rejects(checkout("COMMIT"), /must not end/);
   assert.equal(await rowsOf(row), 0);
   assert.deepEqual([await checkout("SELECT 1"), charges, await rowsOf(row)], ["complete", 1, 1]);
+
+  // A replay of this call would lose its write, so it is never recorded.
+  const other = newHeader();
+  for (let round = 0; round < 2; round++) {
+    const attempt = await begin(library, other);
+    const work = (db: unknown): Promise<unknown> =>
+      attempt.call("charge", async () => void (await library.insert(db, newRow())), { payload: 1 });
+    const saved = attempt.transaction("checkout", work, { withCalls: true });
+    await assert.rejects(saved, /write after the call/);
+  }
 }
 
 async function isolationIsTheHandlers(library: Library): Promise<void> {

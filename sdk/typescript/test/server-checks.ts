@@ -329,6 +329,19 @@ test("a request that is still running lends its context to no other", async (con
   assert.equal((await send(origin, "/declared", {})).body, "charge 1");
 });
 
+test("a call that another request may have made is not replayed", async (context) => {
+  const app = express().post("/payments", async (_, res) => {
+    await journal.begin(res);
+    const queue = new AsyncResource("queue");
+    await queue.runInAsyncScope(charge); // The queue runs another request's task first.
+    res.send(await queue.runInAsyncScope(charge));
+  });
+  const origin = await listen(context, withJournal(http.createServer(app), { routes }));
+
+  const { marker } = await send(origin, `${PREFIX}/payments`, required());
+  assert.equal(marker, `blocked; step="charge"; ${pin}`);
+});
+
 test("an attempt that is passed to a queue keeps a call inside its transaction", async () => {
   const queue = new AsyncResource("queue");
   const header = newHeader();

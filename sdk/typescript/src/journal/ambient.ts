@@ -34,7 +34,10 @@ export function unrecorded<T>(task: () => T): T {
 export function findAttempt<C>(): Attempt<C> | undefined {
   const scope = runningScope();
   if (scope && !scope.isShared) {
-    if (scope.attempt instanceof Attempt) return scope.attempt as Attempt<C>;
+    if (scope.attempt instanceof Attempt) {
+      scope.attempt.noteAmbientUse();
+      return scope.attempt as Attempt<C>;
+    }
     if (scope.header !== undefined) {
       throw new JournalError(
         "this request has a journal, but no attempt; await journal.begin before currentAttempt",

@@ -53,6 +53,8 @@ export class Attempt<C = Connection> {
   readonly #thrown = new Map<string, unknown>();
   /** The running work of the transactions with calls. */
   readonly #enclosing = new Set<Work>();
+  /** `currentAttempt` has returned this attempt, perhaps to another request's task. */
+  #isAmbient = false;
 
   /** @internal */
   constructor(settings: Settings<C>, header?: string) {
@@ -161,6 +163,11 @@ export class Attempt<C = Connection> {
     this.#progress.review(status, status >= 400);
   }
 
+  /** @internal */
+  noteAmbientUse(): void {
+    this.#isAmbient = true;
+  }
+
   async #step<T>(wanted: Step, perform: Perform): Promise<T> {
     const progress = this.#progress;
     const { activity, recorder, report, own } = progress;
@@ -210,9 +217,7 @@ export class Attempt<C = Connection> {
     }
 
     checkStep(wanted);
-    if (progress.report.reached.has(name)) {
-      throw new JournalError(`the step name "${name}" is used twice`);
-    }
+    if (progress.report.reached.has(name)) throw this.#usedTwice(name);
     const outer = this.#workAround(wanted);
     const step = outer ? nest(wanted, outer) : wanted;
 
@@ -221,6 +226,16 @@ export class Attempt<C = Connection> {
     progress.startsOver = false;
     const errorClasses = [...(step.errorClasses ?? []), ...(this.#settings.errorClasses ?? [])];
     return { ...step, errorClasses };
+  }
+
+  #usedTwice(name: string): JournalError {
+    const problem = `the step name "${name}" is used twice`;
+    // A resend would replay the first use. Only a nested call's payload shows whose that was.
+    const isNested = [...this.#enclosing].some((work) => work.calls.has(name));
+    if (!this.#isAmbient || !this.#progress.recorder || isNested) return new JournalError(problem);
+
+    const advice = "a queue may have run it for another request; wrap tasks in AsyncResource.bind";
+    return blocked("changed", `${problem}, so ${advice}`, name);
   }
 
   #workAround({ name, payload }: Step): Work | undefined {
@@ -280,9 +295,11 @@ export class Attempt<C = Connection> {
       const isUnsent = cause instanceof NothingSent && !isConsumed(cause);
       if (isUnsent && step.kind === "call_once") await recorder?.withdraw(step);
       if (!isFinal(cause, step)) throw cause;
+      work.checkCallWrites(recorder !== undefined);
       const error = encodeError(cause, step, report.warn);
       return recorder?.fail(step, error) ?? { error };
     }
+    work.checkCallWrites(recorder !== undefined);
     return recorder?.record(step, result) ?? { result };
   }
 

@@ -3,7 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 
 import { ambient, isRequired, type Scope } from "../scope.js";
-import type { Work } from "./work.js";
+import { isWrite, type Work } from "./work.js";
 
 const storage = new AsyncLocalStorage<{ scope?: Scope; work?: Work }>();
 let hasRequiredScopes = false;
@@ -71,7 +71,8 @@ export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
 }
 
 /** Adapters call this before each statement in a transaction, which `handle` identifies. */
-export function checkStatement(handle: unknown, text: unknown): void {
+export function checkStatement(handle: unknown, text: unknown, isKnownWrite = false): void {
   const work = originatingWork();
   (work?.step.parent ?? work)?.checkStatement(handle, text);
+  if (work?.step.parent?.uses(handle)) work.hasWrittenInParent ||= isKnownWrite || isWrite(text);
 }

@@ -11,6 +11,8 @@ export class Work {
   hasEnded = false;
   /** The work has done something that its transaction's counters do not show. */
   hasOutsideEffect = false;
+  /** This call's work has written in the transaction around it. */
+  hasWrittenInParent = false;
   /** The step fails with this, even if the work catches it. */
   violation?: JournalError;
   /** The states of the calls that this transaction's work has reached. */
@@ -60,10 +62,29 @@ export class Work {
     if (this.step.withCalls && typeof text === "string" && CONTROL.test(text)) this.refuseToEnd();
   }
 
+  uses(handle: unknown): boolean {
+    return handle === this.#handle;
+  }
+
+  /** Keeps a call open if a replay would skip writes that a rollback can undo. */
+  checkCallWrites(isRecorded: boolean): void {
+    if (!this.hasWrittenInParent) return;
+    const message =
+      `the call "${this.step.name}" writes in the step's transaction, which a recorded call does ` +
+      "not do again after a rollback; write after the call, from its result";
+    if (isRecorded) throw new JournalError(message);
+    this.warn("unsaved-changes", message);
+  }
+
   refuseToEnd(): never {
     this.violation = endedByWork(this.step.name);
     throw this.violation;
   }
+}
+
+export function isWrite(statement: unknown): boolean {
+  const write = /^\s*(insert|update|delete|merge|replace)\b/i;
+  return typeof statement === "string" && write.test(statement);
 }
 
 export function transactionEnded(): JournalError {

@@ -40,6 +40,7 @@ def _attempt_of(current: Slot | Scope) -> Any:
     if isinstance(current, Slot) and current.is_manual and (current.marker or not current.header):
         return _Unrecorded()
     if current.core:
+        current.core.is_ambient = True
         return AsyncAttempt(current.core) if current.core.is_async else Attempt(current.core)
 
     if isinstance(current, Slot) and current.header is not None:

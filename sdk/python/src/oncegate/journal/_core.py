@@ -38,6 +38,8 @@ class Core:
         self.is_async, self.is_recorded = pool.is_async, header is not None
         self.failure: BaseException | None = None
         self.marker: str | None = None
+        self.is_ambient = False
+        """Whether `current_attempt` has returned this attempt, perhaps to another request's job."""
         self.report = Report(has_details)
         self._pool, self._text, self._idle = pool, header, idle
         self._store: Store | None = None
@@ -225,7 +227,7 @@ class Core:
                     f"without spaces, double quotes or backslashes: {name!r}"
                 )
             if name in self._visited:
-                raise JournalError(f"step {name!r} is used twice; in a loop, add the index to it")
+                raise self._used_twice(name)
             if scope_of(self) and self._running and not may_nest:
                 raise JournalError(
                     f"step {name!r} is inside another step, which a replay skips; "
@@ -240,6 +242,14 @@ class Core:
         finally:
             self._active_at = time.monotonic()
             self._running.discard(name)
+
+    def _used_twice(self, name: str) -> JournalError:
+        problem = "is used twice; in a loop, add the index to it"
+        # A resend would replay the first use. Only a nested call's payload shows whose that was.
+        if self.is_ambient and self.is_recorded and name not in self._nested.known:
+            advice = "a shared worker may have run it for another request, so pass jobs the attempt"
+            return blocked("changed", f"{problem}; otherwise {advice}", name)
+        return JournalError(f"step {name!r} {problem}")
 
     def _require_no_enclosure(self, name: str) -> None:
         """A thread without the request's context could make a nested call pass for another."""

@@ -19,7 +19,7 @@ from ._connection import Adapter, Connection, Result, entered, resolved
 from ._dialects import dialect_named
 from ._errors import JournalError
 from ._scope import warn
-from ._sessions import watching
+from ._sessions import note_own_statement, watching
 
 _IN_TRANSACTION = "the journal commits by itself, so it needs a connection outside a transaction"
 _IN_ATOMIC = (
@@ -198,6 +198,11 @@ class Sqlite(_DbApi):
             yield self._native
 
 
+def _announce(execute: Callable[..., object], text: object, *details: object) -> object:
+    note_own_statement(text)
+    return execute(text, *details)
+
+
 class Django(_DbApi):
     is_exclusive = True  # The connection belongs to one thread.
 
@@ -220,7 +225,8 @@ class Django(_DbApi):
     @asynccontextmanager
     async def working(self, native: Any) -> AsyncIterator[list[Change]]:
         callbacks = len(native.run_on_commit)
-        yield []
+        with native.execute_wrapper(_announce):
+            yield []
         if len(native.run_on_commit) > callbacks:
             warn(AFTER_COMMIT, f"uses on_commit, which a crash would skip; {_HOOK_REMEDY}")
 

@@ -31,6 +31,8 @@ class Scope:
         self.requests: dict[tuple[str, str], Iterator[int]] = {}
         self.enclosure: Enclosure | None = None
         """Is set while the step accepts calls."""
+        self.has_written = False
+        """The work has written in a step's transaction, as far as an ORM has shown."""
         self.warnings: set[str] = set()
         self.may_be_borrowed = False
         """The step has ended, and a task that it started may be working for another request."""
@@ -63,6 +65,11 @@ def next_request_key(method: str, path: str) -> str | None:
             ordinals = scope.requests.setdefault((method, path), itertools.count(1))
             return derived_key(scope.key, method, path, next(ordinals))
     return None
+
+
+def note_write() -> None:
+    if steps := _steps.get():
+        steps[-1].has_written = True
 
 
 def warn(code: str, mistake: str) -> None:

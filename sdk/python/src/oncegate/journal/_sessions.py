@@ -12,7 +12,7 @@ from weakref import WeakSet
 
 from . import _changes
 from ._changes import Change
-from ._scope import warn
+from ._scope import note_write, warn
 
 REMEDY = "write through the session or connection that the step's function receives"
 FOREIGN = "foreign-session"
@@ -35,6 +35,11 @@ class _Watch:
         return not before or any(before.get(k) is not v for k, v in vars(instance).items())
 
 
+def note_own_statement(text: object) -> None:
+    if isinstance(text, str) and _WRITE.match(text):
+        note_write()
+
+
 def listen() -> None:
     if "sqlalchemy.orm" in sys.modules:
         _listen()
@@ -48,13 +53,20 @@ def _listen() -> None:
         if not is_joined and (sessions := _sessions.get()) is not None:
             sessions.add(session)
 
+    def note_addition(session: Any, _: object) -> None:
+        if (watch := _watch.get()) and watch.own is not None and session.bind is watch.own:
+            note_write()
+
     def note_flush(_: object, connection: Any, instance: object) -> None:
         _changes.note_flush(library.orm.object_session(instance), connection, instance)
         if (watch := _watch.get()) and connection is not watch.own and watch.has_changed(instance):
             watch.changes.append(_changes.on_connection(connection))
 
     def note_statement(connection: Any, cursor: object, text: str, *_: object) -> None:
-        if (watch := _watch.get()) and connection is not watch.own and _WRITE.match(text):
+        watch = _watch.get()
+        if watch and connection is watch.own:
+            note_own_statement(text)
+        elif watch and _WRITE.match(text):
             is_flush = any(getattr(it, "_flushing", False) for it in _sessions.get() or ())
             if not is_flush:
                 watch.changes.append(_changes.on_connection(connection))
@@ -64,6 +76,7 @@ def _listen() -> None:
         return
     for name in ("after_transaction_create", "after_attach"):
         library.event.listen(library.orm.Session, name, note_session)
+    library.event.listen(library.orm.Session, "transient_to_pending", note_addition)
     for name in ("before_insert", "before_update", "before_delete"):
         library.event.listen(library.orm.Mapper, name, note_flush)
     library.event.listen(library.engine.Engine, "after_cursor_execute", note_statement)

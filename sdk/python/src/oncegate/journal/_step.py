@@ -111,13 +111,27 @@ class Work:
         except Exception as error:
             if not self._is_final(error):
                 raise
+            self._require_no_write()
             return await self._fail(error, key)
+        self._require_no_write()
         self._interruption.reach("inside", self.name)
         require_definite(self.name, result, bool(self._store and self._store.header.required))
         text = self._encode(result)
         if not self._store:
             return Step(self.kind, text, 0, key)
         return await self._store.record(self.name, text)
+
+    def _require_no_write(self) -> None:
+        """Keep a call open if a replay would skip writes that a rollback can undo."""
+        if not (self.nesting and self._scope.has_written):
+            return
+        mistake = (
+            "writes in the transaction around it, which a recorded call does not do again after "
+            "a rollback; write after the call, from its result"
+        )
+        if self._store:
+            raise JournalError(f"step {self.name!r} {mistake}")
+        warn("unsaved-changes", mistake)
 
     def _derived_key(self) -> str | None:
         if not self._store:

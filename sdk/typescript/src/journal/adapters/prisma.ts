@@ -55,7 +55,8 @@ export function prismaAdapter<T extends Statements>(
     progress: observe(prisma, (count) => {
       intercept(prisma, "_request", async (proceed, [request]) => {
         const { action, args, transaction } = request as Request;
-        if (transaction) checkStatement(transaction.id, textOf([args].flat()[0]));
+        const text = textOf([args].flat()[0]);
+        if (transaction) checkStatement(transaction.id, text, WRITE.test(action));
         else if (WRITE.test(action)) checkStrayWrite();
         const result = await proceed();
         count();

@@ -5,6 +5,8 @@ import { checkStatement } from "../context.js";
 import type { Dialect } from "../dialect.js";
 import { transactionEnded } from "../work.js";
 
+export { isWrite } from "../work.js";
+
 type Method = (...args: unknown[]) => unknown;
 
 const STATEMENT_METHODS: unknown[] = ["query", "execute", "unsafe", "file", "savepoint", "begin"];
@@ -26,11 +28,6 @@ export function dialectOf(name: unknown): Dialect {
 export function checkRoot(isRoot: unknown, expected: string): void {
   if (isRoot) return;
   throw new TypeError(`this adapter takes ${expected}, and not a connection or a transaction`);
-}
-
-export function isWrite(statement: unknown): boolean {
-  const write = /^\s*(insert|update|delete|merge|replace)\b/i;
-  return typeof statement === "string" && write.test(statement);
 }
 
 /** Returns the SQL in a driver's first argument: text or options. */
