@@ -115,6 +115,7 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
 
     let coverage = request.coverage();
     request.refuse_escaping_parameter(coverage)?;
+    request.refuse_disguised_slash(coverage)?;
     let (coverage, unread) = match (request.extent(coverage), &facts.body) {
         (None, _) => (coverage, request.misspelled_route(coverage)),
         (Some(extent), None) => return Ok(Decision::NeedBody(extent)),

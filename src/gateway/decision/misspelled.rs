@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use super::{Coverage, EntryPoint, Reason, Routed};
-use crate::config::{OperationSettings, Route};
+use crate::config::{Isolate, OperationSettings, RequestPath, Route};
 use crate::problem::Problem;
 use crate::service::field_key::UnreadKey;
 use crate::service::naming::key::brings_key;
@@ -28,6 +28,44 @@ impl Routed<'_> {
         let loses_protection = coverage != Coverage::Protected || settings.separates_callers();
         if has_key && loses_protection && !settings.is_exempt && self.enforces(settings) {
             return Err(Problem::invalid("this operation's path must have no \";\" parameter"));
+        }
+        Ok(())
+    }
+
+    /// Rejects `/v1%2Fpay` and `/v1\pay` if they would lack the protection of `/v1/pay`. WSGI and
+    /// ASGI servers decode a path before it is routed, and JavaScript's `URL` reads `\` as `/`.
+    /// Other APIs take both for part of a segment, so the paths cannot share records.
+    pub(super) fn refuse_disguised_slash(&self, coverage: Coverage) -> Result<(), Problem> {
+        let Self { entry, policy, route, head, path } = *self;
+        if !path.contains(['%', '\\']) || entry == EntryPoint::Middleware {
+            return Ok(());
+        }
+        let plain_path = path.replace("%2F", "/").replace("%2f", "/").replace('\\', "/");
+        if plain_path == path {
+            return Ok(());
+        }
+        let plain = policy.matching_in(route.service, &head.method, &plain_path);
+        let settings = plain.settings;
+        if plain.name == route.name || settings.is_exempt || !self.enforces(settings) {
+            return Ok(());
+        }
+
+        // `/files/a%2Fb` belongs to `/files/{name}`, even if a catch-all would match `/files/a/b`.
+        let precedence = |operation: &OperationSettings, path: &str| {
+            let path = RequestPath::new(path);
+            let routes = operation.routes().filter(|listed| listed.may_be_of(&head.method, &path));
+            routes.map(Route::precedence).max()
+        };
+        let is_more_specific = precedence(settings, &plain_path) > precedence(route.settings, path);
+
+        let reads_fields = !(settings.keys.client.is_empty() && settings.keys.natural.is_empty());
+        let may_have_key = reads_fields || brings_key(&head.headers, &settings.headers);
+        let loses_protection =
+            coverage != Coverage::Protected || protects_more(settings, route.settings);
+        if is_more_specific && may_have_key && loses_protection {
+            return Err(Problem::invalid(
+                "this operation's path must have plain slashes, not \"%2F\" or backslashes",
+            ));
         }
         Ok(())
     }
@@ -59,6 +97,14 @@ impl Routed<'_> {
         });
         similar.max_by_key(|unread| unread.is_refused)
     }
+}
+
+/// Whether a request for `intended` could run twice under `actual`, or get another's response.
+fn protects_more(intended: &OperationSettings, actual: &OperationSettings) -> bool {
+    (intended.money && !actual.money)
+        || (intended.isolate == Isolate::Credential && actual.isolate != Isolate::Credential)
+        || intended.scope_by.iter().any(|source| !actual.scope_by.contains(source))
+        || (!intended.keys.natural.is_empty() && intended.keys.natural != actual.keys.natural)
 }
 
 /// The segments of `path` that are not empty, without their `;` parameters.

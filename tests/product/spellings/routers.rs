@@ -112,6 +112,47 @@ fn path_parameter_does_not_escape_an_operation() {
 }
 
 #[test]
+fn disguised_slash_does_not_escape_an_operation() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = listing(&[
+            "match = 'POST /open/{*rest}'; protect = false",
+            "match = 'POST /open/orders/new'",
+            "match = 'POST /v1/isolated'; isolate = 'credential'",
+            "match = 'POST /v1/accounts'; scope_by = ['header:Account']",
+            "match = 'POST /v1/pay'; money = true",
+            "match = 'POST /v1/events'; natural_key = ['/id']",
+            "match = 'POST /v1/carts'",
+            "match = 'POST /files/{*rest}'; isolate = 'credential'",
+            "match = 'POST /files/{name}'; protect = false",
+            "match = 'POST /repos/{name}'; isolate = 'credential'",
+            "match = 'POST /repos/{name}/forks'; isolate = 'credential'",
+        ]);
+        let cluster = &start(1, &policy, &upstream).await;
+
+        for path in [
+            "/open/orders%2Fnew",
+            "/v1%2fisolated",
+            "/v1/isolated%2F",
+            "/v1\\isolated",
+            "/v1%2Faccounts",
+            "/v1%2Fpay",
+        ] {
+            let refusal = post(cluster, "k", path).await;
+            assert_eq!(refusal.json()["code"], "invalid-request", "{path}");
+        }
+        let keyless = deliver(cluster, "/v1%2Fevents", ("accept", "*/*")).await;
+        assert_eq!(keyless.json()["code"], "invalid-request");
+        assert_eq!(upstream.ledger().len(), 0);
+
+        // These lose no protection, or have the slash in the value of a parameter.
+        for path in ["/v1%2Fcarts", "/open/a%2Fb", "/files/a%2Fb", "/repos/a%2Fforks", "/a%2Fb"] {
+            assert_eq!(post(cluster, "k", path).await.status, 201, "{path}");
+        }
+    });
+}
+
+#[test]
 #[ignore = "needs Express"]
 fn express_runs_an_order_once_under_all_its_spellings() {
     run(async {
