@@ -41,6 +41,10 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between status requests with `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How many more requests `--wait` makes for the health of new replicas. Nodes report theirs once
+/// a second.
+const HEALTH_POLLS_MAX: usize = 6;
+
 #[derive(Debug, Args)]
 pub(super) struct ClusterArgs {
     #[command(subcommand)]
@@ -343,6 +347,10 @@ fn conclude(
         }
         let is_done = view.as_ref().is_some_and(&done);
         if is_done || wait.wait.is_none() {
+            let status = match wait.wait {
+                Some(longest) => await_health(api, status, longest.saturating_sub(begin.elapsed())),
+                None => status,
+            };
             match api.json {
                 true => println!("{status}"),
                 false => println!("{subject} {}", if is_done { ended } else { begun }),
@@ -361,6 +369,30 @@ fn conclude(
         #[expect(clippy::disallowed_methods, reason = "polls a remote API")]
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Returns the status once the replicas of a completed change count as healthy. The wait is short
+/// and cannot fail, because a shard may be under-replicated for an unrelated reason.
+fn await_health(api: &ApiArgs, mut status: Value, timeout: Duration) -> Value {
+    let begin = Instant::now();
+    for _ in 0..HEALTH_POLLS_MAX {
+        let is_pending = decode(&status).is_ok_and(|view: ClusterView<'_>| {
+            view.nodes.iter().all(|node| node.connected)
+                && view.healing.is_some_and(|healing| !healing.under_replicated.is_empty())
+        });
+        let left = timeout.saturating_sub(begin.elapsed() + POLL_INTERVAL);
+        if !is_pending || left.is_zero() {
+            break;
+        }
+
+        #[expect(clippy::disallowed_methods, reason = "polls a remote API")]
+        std::thread::sleep(POLL_INTERVAL);
+        match api.get_within("/v1/admin/cluster", &Map::new(), left.min(POLL_TIMEOUT)) {
+            Ok(newer) => status = newer,
+            Err(_) => break,
+        }
+    }
+    status
 }
 
 fn status(args: &StatusArgs) -> Result<(), CliError> {

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use axum::Router;
+use axum::routing::{get, post};
 use http::Method;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use crate::leadership::cluster_command;
 use crate::support::cluster::Setup;
@@ -169,5 +173,40 @@ fn joins_and_backups_work_after_every_configured_peer_has_left() {
         assert!(order.deliver(cluster.gateway(2)).await.is_replay());
         let said = cluster.cli("cluster backup copy --config 3.toml").await.unwrap();
         assert!(said.contains("1 record"), "{said}");
+    });
+}
+
+#[test]
+fn waiting_command_outlasts_stale_health_reports_but_not_a_lasting_fault() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = policy(&["a"], &admin("ops", "operator"));
+        let cluster = Setup::single(policy, upstream.address).start().await;
+        let (_, healthy, _) = cluster_command(cluster.api(0), "ops", "status --json").await;
+        let healthy: Value = serde_json::from_str(&healthy).unwrap();
+
+        for (faulty_reports, expected) in [(2, json!([])), (usize::MAX, json!([0]))] {
+            let polls = Arc::new(AtomicUsize::new(0));
+            let mut status = healthy.clone();
+            let report = move || async move {
+                if polls.fetch_add(1, Ordering::SeqCst) < faulty_reports {
+                    status["healing"]["under_replicated"] = json!([0]);
+                }
+                status.to_string()
+            };
+            let routes = Router::new()
+                .route("/healthz", get(r#"{"status":"alive"}"#))
+                .route("/v1/admin/cluster", get(report))
+                .route("/v1/admin/cluster/add-node", post("{}"));
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let api = listener.local_addr().unwrap();
+            tokio::spawn(axum::serve(listener, routes).into_future());
+
+            let add = "add-node --id 1 --addr 127.0.0.1:1 --region r --wait 1h --json";
+            let (code, output, error) = cluster_command(api, "ops", add).await;
+            assert_eq!(code, Some(0), "{error}");
+            let last: Value = serde_json::from_str(&output).unwrap();
+            assert_eq!(last["healing"]["under_replicated"], expected);
+        }
     });
 }
