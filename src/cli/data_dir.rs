@@ -121,14 +121,15 @@ impl DataDir {
     }
 }
 
-/// Refuses to create a directory whose path was meant for a shell to expand, as `~/oncegate` in an
-/// environment file is. It would be an empty store, and probably not on the intended disk.
+/// Refuses to create a directory whose path was meant for a shell or systemd to expand, as
+/// `~/oncegate` or `%S/oncegate` in an environment file is. It would be an empty store, and
+/// probably not on the intended disk.
 pub(super) fn refuse_unexpanded(path: &Path) -> Result<(), CliError> {
     let is_unexpanded = |folder: &Path| {
-        folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with(['~', '$']))
+        folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with(['~', '$', '%']))
     };
     match path.ancestors().any(|folder| is_unexpanded(folder) && !folder.exists()) {
-        true => Err(failed(path)("only a shell expands \"~\" and \"$\"; write the full path")),
+        true => Err(failed(path)("\"~\", \"$\" and \"%\" are not expanded; write the full path")),
         false => Ok(()),
     }
 }

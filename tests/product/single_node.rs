@@ -268,6 +268,7 @@ fn wrong_options_are_named() {
             ("--data-dir volume --config 1.toml", "cannot be used with"),
             ("--data-dir ~/oncegate", "write the full path"),
             ("--data-dir $HOME/oncegate", "write the full path"),
+            ("--data-dir %h/oncegate", "write the full path"),
             ("--node-id 2", "--join"),
             ("--advertise 127.0.0.1:1", "ONCEGATE_SECRET"),
             ("--set gateway.answer_from=proxy", "answers_from"),
