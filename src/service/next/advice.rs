@@ -131,7 +131,8 @@ fn blocked(steps: &Steps) -> &'static str {
         "changed" => {
             "This attempt gave a recorded call another payload, such as a new price or an ID from \
              a sequence. Restore the data that the first attempt saw and resume, or undo the call \
-             yourself and abandon the request."
+             yourself and abandon the request. If the application logs that the step was used \
+             twice, the call may belong to another request: ask the provider before you resume."
         }
         "effects" => {
             "The transaction failed for good after one of its calls had taken effect, and was \
