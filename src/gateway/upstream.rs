@@ -6,6 +6,7 @@ mod balancer;
 mod dial;
 mod failures;
 mod frames;
+mod free_worker;
 mod health;
 mod health_check;
 mod http2;

@@ -221,6 +221,11 @@ impl Upstream {
         Ok(connection)
     }
 
+    /// When a request that must connect by `deadline` stops waiting outside the accept queue.
+    pub(super) fn send_by(&self, deadline: Instant) -> Instant {
+        deadline - (self.pool.timeouts.connect - self.accept_wait)
+    }
+
     async fn connect(
         &self,
         replica: &Arc<Replica>,
@@ -233,8 +238,11 @@ impl Upstream {
         let result = match idle {
             Some(connection) => Ok(connection),
             // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
+            None if self.should_probe(replica) => {
+                Box::pin(self.open_behind_probe(replica, self.send_by(deadline), deadline)).await
+            }
             None => {
-                let send_by = deadline - (self.pool.timeouts.connect - self.accept_wait);
+                let send_by = self.send_by(deadline);
                 Box::pin(self.pool.open_accepted(replica, self.kind, send_by, deadline)).await
             }
         };

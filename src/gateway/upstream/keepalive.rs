@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The silence after which the first probe or ping is sent. gRPC always accepts a ping after data.
-pub(super) const SILENCE: Duration = Duration::from_secs(20);
+const SILENCE: Duration = Duration::from_secs(20);
 
 /// Linux gives up after nine unanswered probes by default.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

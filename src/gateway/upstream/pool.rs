@@ -20,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Server;
+use super::free_worker::Probe;
 use super::health::InFlight;
 use super::replica::Replica;
 use super::reply::Reply;
@@ -46,13 +47,14 @@ const READY_WAIT: Duration = Duration::from_millis(100);
 /// The connections to all replicas of all upstreams.
 pub(super) struct Pool {
     pub(super) timeouts: UpstreamTimeouts,
-    clock: BootClock,
+    pub(super) clock: BootClock,
     idle: Mutex<IdleList>,
     /// One permit per connection in use. Requests queue here before they look for an idle
     /// connection, so a waiting request reuses the connection that the previous one returned.
     checkouts: Arc<Semaphore>,
     /// One permit per open socket, whether it is in use, idle or still closing.
     sockets: Arc<Semaphore>,
+    sockets_max: usize,
     /// One permit per WebSocket tunnel.
     pub(super) tunnels: Arc<Semaphore>,
 }
@@ -77,6 +79,8 @@ pub(crate) struct Connection {
     watch: Arc<SendGuard>,
     /// The server's address, unless a handshake has shown that the server serves the connection.
     unverified_peer: Option<SocketAddr>,
+    /// The connection before this one in the accept queue, while the request must wait for it.
+    pub(super) probe: Option<Box<Probe>>,
     /// Whether it has been idle, so that the server may have closed it.
     pooled: bool,
     /// How long it may stay idle after the current response.
@@ -118,7 +122,20 @@ impl Pool {
     ) -> Self {
         let [checkouts, sockets, tunnels] =
             [connections, connections, tunnels].map(|permits| Arc::new(Semaphore::new(permits)));
-        Self { timeouts, clock, idle: Mutex::default(), checkouts, sockets, tunnels }
+        Self {
+            timeouts,
+            clock,
+            idle: Mutex::default(),
+            checkouts,
+            sockets,
+            sockets_max: connections,
+            tunnels,
+        }
+    }
+
+    /// Whether more than half of the sockets are free.
+    pub(super) fn has_spare_sockets(&self) -> bool {
+        self.sockets.available_permits() > self.sockets_max.div_ceil(2)
     }
 
     pub(super) async fn checkout_permit(
@@ -209,6 +226,7 @@ impl Pool {
             replica: Arc::clone(replica),
             watch,
             unverified_peer,
+            probe: None,
             pooled: false,
             keep_alive: Duration::ZERO,
             socket,
@@ -271,6 +289,7 @@ impl Pool {
         // Released only after the connection is in the pool, where the next request finds it.
         let _checkout = connection.checkout.take();
         connection.pooled = true;
+        connection.probe = None;
         let mut idle = self.idle();
         if idle.entries.len() >= IDLE_MAX {
             idle.entries.pop_front();
@@ -311,9 +330,19 @@ impl Connection {
         mut self,
         upstream: &Upstream,
         mut request: Request<Body>,
-        limit: Option<Duration>,
+        mut limit: Option<Duration>,
     ) -> Result<Response<Reply>, SendError> {
         let in_flight = self.request.take().expect("the connection is checked out");
+        if let (Some(_), Some(limit)) = (&self.probe, &mut limit) {
+            self = match Box::pin(upstream.wait_for_worker(self, limit)).await {
+                Ok(connection) => Self { pooled: true, ..connection },
+                Err(error) => {
+                    let request = Some(Box::new(request));
+                    let source = axum::Error::new(error);
+                    return Err(SendError::Unsent { request, pooled: true, source });
+                }
+            };
+        }
         let (target, host) = (request.uri().clone(), request.headers().get(HOST).cloned());
         self.replica.rewrite.request(&mut request);
         self.watch.arm(limit);
@@ -322,7 +351,10 @@ impl Connection {
             request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("te"));
         }
-        let Failure { source, fault } = match self.exchange(request, limit.is_some()).await {
+        if limit.is_some() && self.peer_if(Server::Gunicorn).is_some() {
+            self.watch.reset_if_abandoned();
+        }
+        let Failure { source, fault } = match self.sender.send(request).await {
             Ok(mut response) => {
                 self.watch.on_response();
                 self.replica.backlog.observe(&response);
@@ -361,18 +393,6 @@ impl Connection {
             request.headers_mut().extend(host.map(|host| (HOST, host)));
         }
         Err(SendError::Unsent { request, pooled, source })
-    }
-
-    async fn exchange(
-        &mut self,
-        request: Request<Body>,
-        is_protected: bool,
-    ) -> Result<Response<Body>, Failure> {
-        let Some(address) = self.peer_if(Server::Gunicorn).filter(|_| is_protected) else {
-            return self.sender.send(request).await;
-        };
-        let Self { replica, sender, watch, .. } = self;
-        Box::pin(replica.backlog.send_to_gunicorn(sender, watch, address, request)).await
     }
 
     /// Whether its replica has responded lately, and has not failed since.

@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use super::backlog::Backlog;
 use super::dial::{ConnectError, race};
+use super::free_worker::ProbePacing;
 use super::health::Health;
 use super::keepalive::enable_probes;
 use super::pool::Pool;
@@ -39,6 +40,7 @@ pub(super) struct Replica {
     pub(super) health: Arc<Health>,
     pub(super) versions: Versions,
     pub(super) backlog: Backlog,
+    pub(super) probes: ProbePacing,
 }
 
 impl Replica {
@@ -59,6 +61,7 @@ impl Replica {
             health: Health::new(service.to_owned(), url.to_string()),
             versions: Versions::new(settings.version),
             backlog: Backlog::default(),
+            probes: ProbePacing::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use http::Version;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 
 use super::frames::{OutgoingFrames, server_version};
 use crate::net::tls::Socket;
@@ -50,20 +49,8 @@ pub(super) struct SendGuard {
     unanswered: AtomicU64,
     /// The version that the server's first bytes show, once it has sent any.
     greeting: OnceLock<Option<Version>>,
-    expectation: Mutex<Expectation>,
-    expectation_ended: Notify,
-}
-
-/// What has become of a request's `Expect: 100-continue`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Expectation {
-    /// The request has none, or the server began with another response.
-    #[default]
-    None,
-    Pending,
-    Continued,
-    /// The connection was reset before any byte arrived.
-    Reset,
+    /// Whether closing the socket resets the connection; see [`SendGuard::reset_if_abandoned`].
+    resets: AtomicBool,
 }
 
 impl GuardedSocket {
@@ -79,8 +66,7 @@ impl GuardedSocket {
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
-            expectation: Mutex::default(),
-            expectation_ended: Notify::new(),
+            resets: AtomicBool::new(false),
         });
         let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
         (Self { socket, watch: watch.clone(), frames }, watch)
@@ -97,28 +83,20 @@ impl GuardedSocket {
         if !self.watch.may_write() {
             return Err(too_late());
         }
-        if self.watch.expectation() == Expectation::Pending {
-            // If this process gives up or dies before a long body has left, the server must find
-            // a reset. After a normal close, gunicorn would run the handler with a truncated body.
+        if self.watch.resets.load(Ordering::Relaxed) {
             self.tcp().set_linger(Some(Duration::ZERO))?;
         }
         Ok(())
     }
 
-    /// Ends a pending expectation with the result of a read.
-    fn after_read(&self, read: Result<&[u8], io::ErrorKind>) -> io::Result<()> {
-        let mut expectation = self.watch.lock_expectation();
-        *expectation = match read {
-            _ if *expectation != Expectation::Pending => return Ok(()),
-            Err(io::ErrorKind::ConnectionReset) => Expectation::Reset,
-            Ok([]) | Err(_) => return Ok(()),
-            Ok(bytes) if bytes.starts_with(b"HTTP/1.1 100 ") => Expectation::Continued,
-            Ok(_) => Expectation::None,
-        };
-        self.watch.expectation_ended.notify_one();
-        match read.map(|_| self.tcp().set_linger(None)) {
+    /// Lets the connection close normally, now that the server has begun to respond.
+    fn after_read(&self) -> io::Result<()> {
+        if !self.watch.resets.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        match self.tcp().set_linger(None) {
             // macOS refuses options once the peer has reset the socket. What was read still counts.
-            Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
+            Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
             _ => Ok(()),
         }
     }
@@ -148,24 +126,10 @@ impl SendGuard {
         self.touched.store(false, Ordering::Release);
     }
 
-    /// Notes that the request about to be sent has `Expect: 100-continue`.
-    pub(super) fn expect_continue(&self) {
-        *self.lock_expectation() = Expectation::Pending;
-    }
-
-    pub(super) fn expectation(&self) -> Expectation {
-        *self.lock_expectation()
-    }
-
-    /// Waits until the server has sent anything since [`Self::expect_continue`].
-    pub(super) async fn first_bytes(&self) {
-        while matches!(self.expectation(), Expectation::Pending | Expectation::Reset) {
-            self.expectation_ended.notified().await;
-        }
-    }
-
-    fn lock_expectation(&self) -> MutexGuard<'_, Expectation> {
-        self.expectation.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Makes the server find a reset if this process gives up or dies before the next response.
+    /// After a normal close, gunicorn would run the handler with as much of the body as has left.
+    pub(super) fn reset_if_abandoned(&self) {
+        self.resets.store(true, Ordering::Relaxed);
     }
 
     /// Records that the response head has arrived, which lifts the read limit.
@@ -226,10 +190,10 @@ impl AsyncRead for GuardedSocket {
         if read.is_pending() && !self.watch.touched() && self.is_closed() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        let read = ready!(read).map(|()| &buffer.filled()[before..]);
-        self.after_read(read.as_ref().copied().map_err(io::Error::kind))?;
-        let bytes = read?;
+        ready!(read)?;
+        let bytes = &buffer.filled()[before..];
         if !bytes.is_empty() {
+            self.after_read()?;
             self.watch.greeting.get_or_init(|| server_version(bytes));
         }
         // HTTP/2 discards interim responses, and acknowledges an upload for as long as it lasts.
@@ -278,7 +242,7 @@ impl AsyncWrite for GuardedSocket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.watch.expectation() == Expectation::Pending {
+        if self.watch.resets.load(Ordering::Relaxed) {
             // Dropping the socket resets it; see `before_write`.
             return Poll::Ready(Ok(()));
         }
@@ -340,8 +304,7 @@ mod tests {
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
-            expectation: Mutex::default(),
-            expectation_ended: Notify::new(),
+            resets: AtomicBool::new(false),
         }
     }
 
