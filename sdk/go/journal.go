@@ -38,6 +38,8 @@ type JournalRecord struct {
 	began, since int64
 	// starts has the attempt that last started each step.
 	starts map[string]string
+	// writes has the names of the rows of kindWrites, which are no steps.
+	writes []string
 }
 
 // StepRecord is a step that has started.
@@ -195,7 +197,9 @@ func (r *JournalRecord) read(ctx context.Context, db session) error {
 		if step.Kind == kindCall {
 			step.ProviderKey = providerKey(r.key, r.began, step.Name)
 		}
-		if name.Valid {
+		if step.Kind == kindWrites {
+			r.writes = append(r.writes, step.Name)
+		} else if name.Valid {
 			r.Steps, r.starts[step.Name] = append(r.Steps, step), start.String
 		}
 		hasDetails = hasDetails || step.Kind == kindKeyedCall || step.Kind == kindFailed

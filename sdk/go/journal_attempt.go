@@ -57,6 +57,8 @@ type progress struct {
 	hasRaisedFinalError atomic.Bool
 	// hasOverlapped is set once two steps have run side by side.
 	hasOverlapped atomic.Bool
+	// ownWrites has the names of the rows of kindWrites that this attempt has inserted.
+	ownWrites sync.Map
 
 	mu      sync.Mutex
 	visited map[string]bool

@@ -113,6 +113,9 @@ func callProvider[T any](
 	result, err := perform(ctx, s, work)
 	if err == nil {
 		if result != nil && s.request != nil {
+			if err := s.recordWrites(ctx); err != nil {
+				return outcome{}, err
+			}
 			result, err = s.storeResult(ctx, result)
 		}
 		return outcome{result: result}, cmp.Or(s.unrecordable, err)

@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 )
 
@@ -55,7 +54,7 @@ func (s *step) loadCalls(ctx context.Context) error {
 		return db.each(ctx, sqlNested, s.parameters(nil), func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if _, isKnown := s.nested[name]; !isKnown {
+			if _, isKnown := s.nested[name]; !isKnown && call.digest != kindWrites {
 				s.nested[name] = call
 			}
 		}, &name, &call.parent, &call.digest)
@@ -182,32 +181,4 @@ func (s *step) allowRetry() {
 		r.Step = ""
 		r.errorReport = errorReport{}
 	})
-}
-
-// listenerKey gives the adapters a step's noteStatement. They repeat this unnamed type, because
-// this module is used under two paths, and so cannot import an internal package.
-type listenerKey = struct{ OncegateStatementListener bool }
-
-var writePattern = regexp.MustCompile(`(?i)(^|[();]|\*/|\n)\s*(insert|update|delete|merge)\s`)
-
-// noteStatement needs the stack, because the step's own work may write while a call is running.
-func (s *step) noteStatement(text string) {
-	if s.workingCalls.Load() > 0 && writePattern.MatchString(text) &&
-		currentStack().has(nestedWorkFrame) {
-		s.hasCallWritten.Store(true)
-	}
-}
-
-// checkCallWrites keeps a call open if a replay would skip writes that a rollback can undo.
-func (s *step) checkCallWrites() error {
-	const problem = "a call's work writes in the step's transaction, which a recorded call does " +
-		"not do again after a rollback; write after the call, from its result"
-	switch {
-	case s.parent == nil || !s.parent.hasCallWritten.Load():
-	case s.request == nil:
-		s.warnOnce(problem)
-	default:
-		return errorf(ErrJournal, "step %q: %s", s.name, problem)
-	}
-	return nil
 }

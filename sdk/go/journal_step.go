@@ -45,8 +45,10 @@ type step struct {
 
 	// workingCalls counts this step's calls whose work is running.
 	workingCalls atomic.Int64
-	// hasCallWritten is set if such work has written in this step's transaction.
-	hasCallWritten atomic.Bool
+	// callWrites counts the writes of such work in this step's transaction.
+	callWrites atomic.Int64
+	// hasWritten is set if this call's work has written in its parent's transaction.
+	hasWritten bool
 	// parent and nesting are set for a call inside a transaction step.
 	parent  *step
 	nesting nestedCall
@@ -81,6 +83,9 @@ func runStep[T any](
 	defer stop()
 
 	err := s.visit(ctx)
+	if err == nil {
+		err = s.checkNoWriteLost()
+	}
 	if err == nil && !s.stored.isKnown() {
 		if err = s.checkResultType(reflect.TypeFor[T](), s.known == nil); err == nil {
 			s.stored, err = execute(ctx)
@@ -188,9 +193,6 @@ func perform[T any](
 		return nil, errInjected
 	}
 	s.doWork(ctx, func(ctx context.Context) { value, err = work(ctx) })
-	if refusal := s.checkCallWrites(); refusal != nil {
-		return nil, refusal
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -235,9 +237,7 @@ func (s *step) doWork(ctx context.Context, work func(context.Context)) {
 		case s.kind == kindTransaction && s.db != nil:
 			s.watchWrites(func() { work(ctx) })
 		case s.parent != nil:
-			s.parent.workingCalls.Add(1)
-			defer s.parent.workingCalls.Add(-1)
-			asNestedWork(func() { work(ctx) })
+			s.watchCall(func() { work(ctx) })
 		default:
 			work(ctx)
 		}

@@ -254,7 +254,6 @@ def test_a_mistake_is_refused_before_any_effect(order, trial, advice):
     ("trial", "status", "expected", "text", "purchases"),
     [
         ("late-entity", 500, 'blocked; step="save"', "", 0),
-        ("changing-call", 500, "incomplete", "", 0),
         ("unavailable", 500, "incomplete", "", 0),
         ("isolation", 200, "complete", "serializable", 0),
         ("annotated-isolation", 200, "complete", "serializable", 0),
@@ -275,6 +274,18 @@ def test_every_attempt_has_the_same_outcome(order, trial, status, expected, text
         assert order.verdict(f"/trials/{trial}") == (status, expected)
         assert text in order.response.text
     assert order.effects() == (0, purchases, 0)
+
+
+def test_a_call_that_changes_an_entity_saves_it_once(order):
+    for _ in range(2):
+        assert order.verdict("/trials/changing-call") == (200, "complete")
+    assert order.effects() == (0, 0, 1)
+
+
+def test_a_call_whose_entities_were_rolled_back_blocks(order):
+    crashed = order.attempt("/trials/changing-call", '; interrupt=inside; at="save"')
+    assert crashed["warnings"] == ["unsaved-changes"]
+    assert order.verdict("/trials/changing-call") == (500, 'blocked; step="charge/writes"')
 
 
 def test_unsaved_changes_are_refused_on_replay_too(order):

@@ -111,14 +111,50 @@ def test_a_caught_duplicate_hides_no_charge(
     assert shop.charge.call_count == 1
 
 
-def test_a_call_that_writes_in_the_transaction_stays_open(shop: Any) -> None:
-    shop.charge.side_effect = lambda *_, **__: str(shop.Basket.objects.update(cents=1200))
-    assert marker(post("plain")) == "incomplete"
+def charge_and_write(shop: Any, declines: bool = False) -> None:
+    def charge(*_: object, **__: object) -> str:
+        shop.Basket.objects.create(id=2, cents=0)
+        if declines:
+            raise stripe.CardError("Declined.", None, None)
+        return "pi_1"
 
-    shop.charge.side_effect = None
-    assert post("plain").status_code == 201
-    first, second = shop.charge.call_args_list
-    assert first == second
+    shop.charge.side_effect = charge
+
+
+@pytest.mark.parametrize("status", [201, 402])
+def test_a_call_that_writes_only_warns(
+    shop: Any, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("oncegate.journal._verify.IS_ENABLED", True)
+    charge_and_write(shop, declines=status == 402)
+    first = post("plain", f"{HEADER}; verify")
+    assert (first.status_code, decoded(marker(first))["warnings"]) == (status, ["unsaved-changes"])
+
+    resent = post("plain")
+    assert (resent.status_code, marker(resent)) == (status, "complete")
+    assert shop.charge.call_count == 1
+    assert shop.Basket.objects.filter(id=2).exists() == (status == 201)
+
+
+def test_a_call_whose_write_was_rolled_back_blocks(shop: Any) -> None:
+    charge_and_write(shop)
+    shop.after_order.side_effect = [RuntimeError, DEFAULT]
+    assert marker(post("plain")) == "incomplete"
+    assert reason("plain") == "skipped"
+    assert (shop.charge.call_count, shop.Order.objects.count()) == (1, 0)
+
+
+def test_a_call_that_has_written_can_be_refunded(shop: Any) -> None:
+    def refund() -> None:
+        current_attempt().call("refund", str, payload=1)
+        current_attempt().start_over()
+        raise Http404
+
+    charge_and_write(shop)
+    shop.after_order.side_effect = refund
+    response = post("plain")
+    assert (response.status_code, marker(response)) == (404, "complete; start-over")
+    assert post("plain").status_code == 404
 
 
 def test_rejections_without_a_charge_are_final(shop: Any) -> None:

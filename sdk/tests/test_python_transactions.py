@@ -157,22 +157,65 @@ def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) ->
         attempt.transaction("checkout", checkout, with_calls=True)
 
 
-@pytest.mark.parametrize("is_sql", [False, True])
-def test_a_call_cannot_write_in_its_session(url: str, is_sql: bool) -> None:
+@pytest.mark.parametrize("write", ["sql", "add", "update", "delete"])
+def test_a_replay_blocks_if_the_call_wrote_in_its_session(url: str, write: str) -> None:
     def charge(db: orm.Session, _: str) -> None:
-        if is_sql:
+        if write == "sql":
             db.connection().exec_driver_sql(INSERT)
-        else:
+        elif write == "add":
             db.add(Payment(id=1))
+        elif write == "update":
+            db.get_one(Payment, 2).id = 3
+        else:
+            db.delete(db.get_one(Payment, 2))
 
     def checkout(db: orm.Session) -> None:
-        attempt.call("charge", partial(charge, db), payload=1)
+        db.add(Payment(id=2))
+        attempt.call("quote", lambda _: db.get_one(Payment, 2).id, payload=1)
+        attempt.call("c" * 121, partial(charge, db), payload=1)
+        raise ZeroDivisionError
 
     engine = create_engine(url.replace(":", "+psycopg:", 1))
     attempt = Journal(orm.sessionmaker(engine)).begin(HEADER)
-    with pytest.raises(JournalError, match="write after the call"):
+    with pytest.raises(ZeroDivisionError):
         attempt.transaction("checkout", checkout, with_calls=True)
-    assert attempt.finish(201) == "incomplete"
+    with pytest.raises(JournalError, match="was rolled back"):
+        attempt.transaction("checkout", checkout, with_calls=True)
+    digest = "66cbc65f4fad75190163b4c769082992e9b29c552b23417c0755733337ec04ed"
+    assert attempt.finish(201) == blocked(f"{'c' * 56}~{digest}/writes")
+    engine.dispose()
+
+
+@pytest.mark.parametrize("second_run", ["writes", "reads", "declines"])
+def test_an_open_call_that_has_written_runs_again(url: str, second_run: str) -> None:
+    def charge(db: orm.Session, behaviour: str, _: str) -> None:
+        if behaviour == "declines":
+            raise FinalError("declined")
+        if behaviour == "writes":
+            db.add(Payment(id=1))
+
+    def checkout(behaviour: str, db: orm.Session) -> None:
+        attempt.call("charge", partial(charge, db, behaviour), payload=1)
+
+    def crash(db: orm.Session) -> None:
+        checkout("writes", db)
+        raise ZeroDivisionError
+
+    engine = create_engine(url.replace(":", "+psycopg:", 1))
+    journal = Journal(orm.sessionmaker(engine))
+    attempt = journal.begin(HEADER)
+    with pytest.raises(ZeroDivisionError):
+        attempt.transaction("checkout", crash, with_calls=True)
+    # The process has died between the row for the write and the call's result.
+    query(url, "UPDATE oncegate_steps SET result = NULL WHERE name = 'charge'")
+
+    declines = second_run == "declines"
+    for _ in range(2):
+        attempt = journal.begin(HEADER)
+        with pytest.raises(FinalError) if declines else nullcontext():
+            attempt.transaction("checkout", partial(checkout, second_run), with_calls=True)
+        assert attempt.finish(409 if declines else 201) == "complete"
+    assert len(query(url, "SELECT id FROM payments")) == int(second_run == "writes")
     engine.dispose()
 
 

@@ -221,22 +221,40 @@ func TestGORMStepHasTheApplicationsIsolationLevel(t *testing.T) {
 	expect(t, level, "serializable")
 }
 
-func TestGORMCallThatWritesInItsTransactionStaysOpen(t *testing.T) {
-	j, db := newBookings(t, "written_in_calls")
-	calls := 0
-	for _, writes := range []bool{true, false} {
-		err := book(must(begin(t, j)).WithCalls(), db, func(tx *gorm.DB) error {
-			charge := func(_ context.Context, seat int, _ string) (string, error) {
-				calls++
-				if writes {
-					tx.Create(&booking{Seat: seat})
+func TestGORMCallThatWritesBlocksOnlyAfterARollback(t *testing.T) {
+	const digest = "66cbc65f4fad75190163b4c769082992e9b29c552b23417c0755733337ec04ed"
+	name := strings.Repeat("c", 121)
+	for _, test := range []struct {
+		fate                 string
+		callError, stepError error
+		status               int
+		marker, seats        string
+	}{
+		{"commits", nil, nil, 201, "complete", "[1]"},
+		{"declines", &oncegate.FinalError{Type: "Declined"}, nil, 409, "complete", "[]"},
+		{"crashes", nil, io.EOF, 500, `blocked; step="` + name[:56] + "~" + digest + `/writes"`,
+			"[]"},
+	} {
+		t.Run(test.fate, func(t *testing.T) {
+			j, db := newBookings(t, "call_"+test.fate)
+			calls := 0
+			work := func(tx *gorm.DB) error {
+				charge := func(_ context.Context, seat int, _ string) (int, error) {
+					calls++
+					return seat, cmp.Or(tx.Create(&booking{Seat: seat}).Error, test.callError)
 				}
-				return seatsIn(tx), nil
+				_, err := oncegate.CallWith(tx.Statement.Context, name, charge, 1)
+				return cmp.Or(err, test.stepError)
 			}
-			_, err := oncegate.CallWith(tx.Statement.Context, "charge", charge, 1)
-			return err
+			err := book(must(begin(t, j)).WithCalls(), db, work)
+			expect(t, errors.Is(err, cmp.Or(test.callError, test.stepError)), true)
+
+			resent := must(begin(t, j))
+			err = book(resent.WithCalls(), db, work)
+			expect(t, strings.Contains(fmt.Sprint(err), "was rolled back"), test.stepError != nil)
+			expect(t, resent.Finish(test.status), test.marker)
+			expect(t, calls, 1)
+			expect(t, seatsIn(db), test.seats)
 		})
-		expect(t, err != nil, writes)
 	}
-	expect(t, fmt.Sprint(calls, seatsIn(db)), "2[]")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -97,15 +98,20 @@ func TestPGXStepRunsAgainAfterAConflictWithOneCharge(t *testing.T) {
 	expect(t, number(j.DB, "SELECT remaining FROM vouchers"), 3)
 }
 
-func TestPGXCallCannotWriteInItsTransaction(t *testing.T) {
+func TestPGXRetryBlocksIfACallHasWritten(t *testing.T) {
 	j, pool := newPGX(t)
 	attempt := must(begin(t, j))
-	_, _ = oncepgx.Transaction(background, attempt.WithCalls(), "save", pool,
-		func(ctx context.Context, tx pgx.Tx) (bool, error) {
-			charge := func(ctx context.Context, id, _ string) (bool, error) {
-				return must(tx.Exec(ctx, payment{id, ""}.statement())).Insert(), nil
-			}
-			return oncegate.CallWith(ctx, "charge", charge, "inside")
-		})
-	expect(t, attempt.Finish(201), "incomplete")
+	errConflict := errors.New("conflict")
+	work := func(ctx context.Context, tx pgx.Tx) (bool, error) {
+		charge := func(ctx context.Context, id, _ string) (bool, error) {
+			return must(tx.Exec(ctx, payment{id, ""}.statement())).Insert(), nil
+		}
+		_, err := oncegate.CallWith(ctx, "charge", charge, "inside")
+		return false, cmp.Or(err, errConflict)
+	}
+	for _, wanted := range []error{errConflict, oncegate.ErrBlocked} {
+		_, err := oncepgx.Transaction(background, attempt.WithCalls(), "save", pool, work)
+		expect(t, errors.Is(err, wanted), true)
+	}
+	expect(t, attempt.Finish(201), `blocked; step="charge/writes"`)
 }

@@ -26,6 +26,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DuplicateKeyException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
@@ -409,6 +410,42 @@ final class DatabaseTest {
     journal.beginHeader(header).withCalls().isolation(Connection.TRANSACTION_SERIALIZABLE)
         .transaction("save", int.class, connection -> nested.execute(status -> save(null)));
     assertEquals(1, rows());
+  }
+
+  @Test
+  void aCallThatWritesBlocksOnlyAfterARollback() throws Exception {
+    Journal journal = new Journal(Database.pool(1), db.dataSource);
+    Attempt crashed = journal.beginHeader(header + "; verify; interrupt=inside; at=\"save\"");
+    assertFails("interrupted", () -> writeInCall(crashed, false));
+    Attempt resent = journal.beginHeader(header);
+    assertFails("was rolled back", () -> writeInCall(resent, false));
+    String digest = "66cbc65f4fad75190163b4c769082992e9b29c552b23417c0755733337ec04ed";
+    String marker = "blocked; step=\"%s~%s/writes\"".formatted("c".repeat(56), digest);
+    assertEquals(Optional.of(marker), resent.finish(500));
+
+    for (int round = 0; round < 2; round++) {
+      Attempt paid = journal.beginHeader(header.replace(id, id + "-paid"));
+      writeInCall(paid, false);
+      assertEquals(Optional.of("complete"), paid.finish(201));
+
+      Attempt declined = journal.beginHeader(header.replace(id, id + "-declined"));
+      assertThrows(FinalException.class, () -> writeInCall(declined, true));
+      assertEquals(Optional.of("complete"), declined.finish(409));
+    }
+    assertEquals(List.of(3, 1), List.of(runs.get(), rows()));
+  }
+
+  private void writeInCall(Attempt attempt, boolean declines) {
+    Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
+    declared.transaction("save", int.class,
+        connection -> attempt.payload(1).call("c".repeat(121), int.class, key -> {
+          var jdbc = new JdbcTemplate(new SingleConnectionDataSource(connection, true));
+          jdbc.update(Database.INSERT, id, "call " + runs.incrementAndGet());
+          if (declines) {
+            throw new FinalException("Declined", "declined", null);
+          }
+          return 0;
+        }));
   }
 
   private int saveSerializably(Connection connection) {

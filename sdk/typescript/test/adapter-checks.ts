@@ -5,6 +5,7 @@ import { randomUUID } from "node:crypto";
 import { after, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { FinalError } from "oncegate";
 import * as oncegate from "oncegate/journal";
 import { type Attempt, isConstraintViolation, Journal, JournalError } from "oncegate/journal";
 
@@ -210,15 +211,41 @@ async function rollbackKeepsTheCalls(library: Library): Promise<void> {
   await assert.rejects(checkout("COMMIT"), /must not end/);
   assert.equal(await rowsOf(row), 0);
   assert.deepEqual([await checkout("SELECT 1"), charges, await rowsOf(row)], ["complete", 1, 1]);
+}
 
-  // A replay of this call would lose its write, so it is never recorded.
-  const other = newHeader();
-  for (let round = 0; round < 2; round++) {
-    const attempt = await begin(library, other);
-    const work = (db: unknown): Promise<unknown> =>
-      attempt.call("charge", async () => void (await library.insert(db, newRow())), { payload: 1 });
-    const saved = attempt.transaction("checkout", work, { withCalls: true });
-    await assert.rejects(saved, /write after the call/);
+async function onlyALostWriteBlocks(library: Library): Promise<void> {
+  const digest = "66cbc65f4fad75190163b4c769082992e9b29c552b23417c0755733337ec04ed";
+  const cases = [
+    { fate: "commits", error: /^$/, marker: "complete" },
+    { fate: "declines", error: /declined/, marker: "complete" },
+    {
+      fate: "crashes",
+      error: /was rolled back/,
+      marker: `blocked; step="${"c".repeat(56)}~${digest}/writes"`,
+    },
+  ];
+  for (const { fate, error, marker } of cases) {
+    const header = newHeader();
+    const row = newRow();
+    let charges = 0;
+    const work = async (db: unknown): Promise<string> => {
+      const charge = async (): Promise<void> => {
+        charges++;
+        await library.insert(db, row);
+        if (fate === "declines") throw new FinalError("declined");
+      };
+      await oncegate.currentAttempt().call("c".repeat(121), charge, { payload: 1 });
+      if (fate === "crashes") throw new RangeError();
+      return "";
+    };
+    const checkout = (attempt: Attempt<unknown>): Promise<string> =>
+      attempt.transaction("checkout", work, { withCalls: true }).catch(String);
+
+    await checkout(await begin(library, header));
+    const resent = await begin(library, header);
+    assert.match(await checkout(resent), error);
+    assert.equal(await resent.finish(fate === "declines" ? 409 : 201), marker);
+    assert.deepEqual([charges, await rowsOf(row)], [1, fate === "commits" ? 1 : 0]);
   }
 }
 
@@ -276,6 +303,7 @@ const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
   [moreRequestsThanConnectionsFinish, []],
   [deadlockCommitsNothing, unlessMysql],
   [rollbackKeepsTheCalls, []],
+  [onlyALostWriteBlocks, []],
   [isolationIsTheHandlers, ["pg"]],
   [prismaTimeoutRollsBack, names.filter((name) => !isMysql || name !== "prisma")],
   [sessionsAreRestored, unlessMysql],

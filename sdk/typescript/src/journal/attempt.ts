@@ -261,7 +261,10 @@ export class Attempt<C = Connection> {
       await this.#awaitTurn(recorder, step);
       found = await recorder.adopt(step);
     }
-    if (typeof found === "object") return found;
+    if (typeof found === "object") {
+      recorder.checkNoWriteLost(step, found);
+      return found;
+    }
     if (found !== "repeat" && step.kind !== "transaction") await recorder.start(step);
     return perform(step);
   }
@@ -295,11 +298,10 @@ export class Attempt<C = Connection> {
       const isUnsent = cause instanceof NothingSent && !isConsumed(cause);
       if (isUnsent && step.kind === "call_once") await recorder?.withdraw(step);
       if (!isFinal(cause, step)) throw cause;
-      work.checkCallWrites(recorder !== undefined);
       const error = encodeError(cause, step, report.warn);
       return recorder?.fail(step, error) ?? { error };
     }
-    work.checkCallWrites(recorder !== undefined);
+    if (work.hasWrittenInParent) await recorder?.recordWrites(step);
     return recorder?.record(step, result) ?? { result };
   }
 

@@ -74,5 +74,5 @@ export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
 export function checkStatement(handle: unknown, text: unknown, isKnownWrite = false): void {
   const work = originatingWork();
   (work?.step.parent ?? work)?.checkStatement(handle, text);
-  if (work?.step.parent?.uses(handle)) work.hasWrittenInParent ||= isKnownWrite || isWrite(text);
+  if (work?.step.parent?.uses(handle) && (isKnownWrite || isWrite(text))) work.noteWriteInParent();
 }

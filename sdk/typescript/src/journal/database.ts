@@ -31,6 +31,8 @@ export interface StoredStep {
 }
 
 export interface Loaded {
+  /** The rows which show that a call has written in its transaction. They are no steps. */
+  writes?: string[];
   holder: string | null;
   state: "open" | "finished" | "closed";
   began: bigint;
@@ -136,13 +138,18 @@ export class Database<C> {
     const found = hasDetails ? await this.rows<Details>(sql.DETAILS, { key, began }) : [];
     const details = new Map(found.map((it) => [it.name, it]));
     const steps: Loaded["steps"] = new Map();
+    const writes: string[] = [];
     for (const { name, kind, result, agems, startedby } of rows) {
       if (name === null) continue;
+      if ((kind as string) === "writes") {
+        writes.push(name);
+        continue;
+      }
       const { providerkey, error } = details.get(name) ?? {};
       const rest = { sentKey: providerkey ?? undefined, error: error ?? undefined };
       steps.set(name, { kind, result, ageMs: Number(agems), startedBy: startedby, ...rest });
     }
-    return { holder, state, began, since: BigInt(since), digest, steps };
+    return { holder, state, began, since: BigInt(since), digest, steps, writes };
   }
 
   /**

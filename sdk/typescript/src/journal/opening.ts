@@ -5,7 +5,7 @@ import { blocked, type JournalError, SupersededError, WrongDatabaseError } from 
 import type { Identity } from "./header.js";
 import * as sql from "./statements.js";
 
-export interface Opened extends Pick<Loaded, "state" | "began" | "steps"> {
+export interface Opened extends Pick<Loaded, "state" | "began" | "steps" | "writes"> {
   /** This attempt has inserted the journal's row. */
   isCreated?: boolean;
 }

@@ -7,7 +7,7 @@ import { type Decision, type Identity, providerKey } from "./header.js";
 import type { Opened } from "./opening.js";
 import { isMissingColumn } from "./sqlstate.js";
 import * as sql from "./statements.js";
-import type { Outcome, Step } from "./step.js";
+import { type Outcome, type Step, writesName } from "./step.js";
 
 /** How an open step goes on: by its call alone, or from its start. */
 type Resumption = Outcome | "repeat" | "forgotten";
@@ -20,6 +20,7 @@ interface Nesting {
 
 /** The tables of 0.4.0 lack this column. */
 const ADOPT_WITHOUT_KEY = sql.ADOPT.replace(/, :?provider_key/g, "");
+const RECORD_WRITES = withParent(sql.FENCE.replace("'transaction'", "'writes'"));
 
 function outcomeOf(step?: StoredStep): Outcome | undefined {
   if (typeof step?.result === "string") return { result: step.result };
@@ -32,6 +33,7 @@ export class Recorder {
   /** What became of the operator's decision. */
   verdict?: "applied" | "stale" | "refused";
   readonly #unvisited: Set<string>;
+  readonly #writes: Set<string>;
   readonly #nested = new Map<string, Nesting>();
 
   /** `journal` has only the steps of earlier attempts. */
@@ -42,6 +44,7 @@ export class Recorder {
     readonly journal: Opened,
   ) {
     this.#unvisited = new Set(journal.steps.keys());
+    this.#writes = new Set(journal.writes);
     this.rows = new Map(journal.steps);
   }
 
@@ -96,6 +99,7 @@ export class Recorder {
 
     const outcome = outcomeOf(this.rows.get(name));
     if (outcome && this.own.decision?.name === name) this.verdict = "stale";
+    if (outcome) this.checkNoWriteLost(step, outcome);
     if (outcome && step.withCalls) {
       for (const call of this.#callsOf(name)) this.#unvisited.delete(call);
     }
@@ -163,6 +167,23 @@ export class Recorder {
     const undo = step.kind === "call_once" ? sql.WITHDRAW : undefined;
     asHolder(await this.#pool(step).count(startOf(step), this.valuesOf(step), undo));
     this.note(step, {});
+  }
+
+  /** This must precede the result of a call that has written, so that no replay can miss it. */
+  async recordWrites(step: Step): Promise<void> {
+    const name = writesName(step.name);
+    if (this.#writes.has(name)) return;
+    asHolder(await this.#count(step, RECORD_WRITES, { name, result: "null", payload: "writes" }));
+    this.#writes.add(name);
+  }
+
+  /** Throws if a call's work, which this outcome replaces, wrote in an earlier transaction. */
+  checkNoWriteLost(step: Step, replayed: Outcome): void {
+    if (!step.parent || !("result" in replayed)) return;
+    const name = writesName(step.name);
+    if (!this.#writes.has(name)) return;
+    const loss = `the write of the call "${step.name}" was rolled back`;
+    throw blocked("skipped", `${loss}, and a recorded call does not run again`, name);
   }
 
   /** Returns the first result to be recorded. */

@@ -8,6 +8,9 @@ import { encodeSorted } from "./values.js";
 import type { Work } from "./work.js";
 
 const PROVIDER_KEY = /^[ -~]{1,255}$/;
+// Only a shortened name has all 128 characters, so it cannot equal one that is whole.
+const MAX_WHOLE_NAME = 120;
+const KEPT_OF_NAME = 56;
 const ISOLATION_LEVELS = ["read committed", "repeatable read", "serializable"] as const;
 
 export interface StepOptions {
@@ -77,6 +80,13 @@ export function checkStep(step: Step): void {
     throw new JournalError(`the isolation of "${name}" must be ${ISOLATION_LEVELS.join(", or ")}`);
   }
   checkRules(step);
+}
+
+/** Names the row which shows that a call has written in its transaction. */
+export function writesName(call: string): string {
+  if (call.length <= MAX_WHOLE_NAME) return `${call}/writes`;
+  const digest = createHash("sha256").update(call).digest("hex");
+  return `${call.slice(0, KEPT_OF_NAME)}~${digest}/writes`;
 }
 
 /** Returns the step as a call of `outer`, the work of this attempt from which it was reached. */

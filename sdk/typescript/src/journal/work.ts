@@ -66,13 +66,11 @@ export class Work {
     return handle === this.#handle;
   }
 
-  /** Keeps a call open if a replay would skip writes that a rollback can undo. */
-  checkCallWrites(isRecorded: boolean): void {
-    if (!this.hasWrittenInParent) return;
+  noteWriteInParent(): void {
+    this.hasWrittenInParent = true;
     const message =
-      `the call "${this.step.name}" writes in the step's transaction, which a recorded call does ` +
-      "not do again after a rollback; write after the call, from its result";
-    if (isRecorded) throw new JournalError(message);
+      `the call "${this.step.name}" writes in the step's transaction, so a rollback would block ` +
+      "the request; write after the call, from its result";
     this.warn("unsaved-changes", message);
   }
 

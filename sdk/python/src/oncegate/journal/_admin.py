@@ -44,13 +44,22 @@ class Entry:
     steps: dict[str, Step]
 
 
-async def load(connect: Connect, key: str) -> Entry | None:
+@dataclass(frozen=True)
+class Loaded(Entry):
+    writes: frozenset[str] = frozenset()
+    """The rows which show that a call has written in its transaction. They are no steps."""
+
+
+async def load(connect: Connect, key: str) -> Loaded | None:
     if not (rows := (await run_alone(connect, "load", {"key": key})).rows):
         return None
     holder, state, began, since, digest = rows[0][:5]
     steps = {}
+    writes = set()
     for *_, name, kind, result, age, started_by in rows:
-        if name is not None:
+        if kind == "writes":
+            writes.add(name)
+        elif name is not None:
             sent = provider_key(key, began, name) if kind == "call" else None
             steps[name] = Step(kind, result, age, sent, started_by=started_by)
     if detailed := {name for name, it in steps.items() if it.kind in ("keyed_call", "failed")}:
@@ -58,17 +67,20 @@ async def load(connect: Connect, key: str) -> Entry | None:
         for name, sent, error in details.rows:
             if name in detailed:
                 steps[name] = replace(steps[name], provider_key=sent, error=error)
-    return Entry(key, holder, state, began, since, digest, steps)
+    return Loaded(key, holder, state, began, since, digest, steps, frozenset(writes))
 
 
 async def inspect(connect: Connect, key: str) -> Entry | None:
     """To the application, a transaction that wrote nothing is a transaction like any other."""
     entry = await load(connect, key)
-    if entry is not None:
-        for name, step in entry.steps.items():
-            if step.kind == "read":
-                entry.steps[name] = replace(step, kind="transaction")
-    return entry
+    if entry is None:
+        return None
+    for name, step in entry.steps.items():
+        if step.kind == "read":
+            entry.steps[name] = replace(step, kind="transaction")
+    return Entry(
+        key, entry.holder, entry.state, entry.began, entry.since, entry.digest, entry.steps
+    )
 
 
 async def identify(connect: Connect) -> str:

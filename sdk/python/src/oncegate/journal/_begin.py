@@ -1,6 +1,6 @@
 """Makes an attempt the holder of its request's journal, or says why it cannot be."""
 
-from ._admin import Entry
+from ._admin import Loaded
 from ._errors import BlockedError, SupersededError, WrongDatabaseError, blocked
 from ._header import Header
 from ._store import SUPERSEDED, Store
@@ -31,16 +31,16 @@ async def _write_new(store: Store, statement: str) -> bool:
     return bool((await store.run(statement)).changed)
 
 
-async def _create(store: Store) -> Entry | None:
+async def _create(store: Store) -> Loaded | None:
     if not await _write_new(store, "create"):
         return None
     store.is_created = True
     header = store.header
     began = header.since if header.began is None else header.began
-    return Entry(header.key, store.id, "open", began, header.since, header.digest, {})
+    return Loaded(header.key, store.id, "open", began, header.since, header.digest, {})
 
 
-async def _continue(store: Store) -> Entry:
+async def _continue(store: Store) -> Loaded:
     header = store.header
     expected = await _expected_steps(store)
     if header.released:
@@ -73,7 +73,7 @@ async def _expected_steps(store: Store) -> set[str]:
     return set() if is_reopened else set(store.header.open)
 
 
-def _lacks_results(header: Header, entry: Entry | None) -> bool:
+def _lacks_results(header: Header, entry: Loaded | None) -> bool:
     if not entry or (entry.since < header.since and entry.state == "finished"):
         return True
     results = sum(step.result is not None for step in entry.steps.values())

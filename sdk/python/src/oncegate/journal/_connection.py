@@ -82,6 +82,9 @@ class Connection(ABC):
         """Surrounds the application's part of a transaction, and lists what it leaves elsewhere."""
         return watching(None)
 
+    def has_unflushed(self, native: Any) -> bool:
+        return False
+
     async def flush(self, native: Any) -> None:
         """Send what an ORM has held back, so that a constraint fails before the next call."""
         return

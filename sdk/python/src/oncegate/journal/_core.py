@@ -25,6 +25,7 @@ from ._sessions import REMEDY
 from ._step import Options, Work
 from ._store import Store
 from ._transaction import Transaction, TransactionWithCalls
+from ._writes import require_none_lost
 
 # Takes the place of a status for a worker that ends with a final error.
 FINAL_ERROR = -1
@@ -83,6 +84,7 @@ class Core:
                 self.report.reached[name] = kind
                 self._reached[name] = work = self._work(kind, scope, function, options)
                 if enclosure:
+                    work.parent = enclosure
                     work.nesting = enclosure.admit(name, options.payload)
                 if self._store:
                     step = await self._run(self._store, work)
@@ -291,6 +293,8 @@ class Core:
         if isinstance(work, TransactionWithCalls):
             await self._nested.load(store)
         step = await resume(store, work, self.is_async) or await self._start(store, work)
+        if work.parent and step.result and not work.has_called:
+            require_none_lost(store, work.name)
         self._visited.update(self._nested.inside(work.name))
         if step.result and work.left:
             self.deferred.add(work.name, step.result, work.left)

@@ -137,6 +137,8 @@ def _vary(name: str, text: str, variation: str) -> str:
             return re.sub("(SELECT :key,|began [=<]) :since", r"\1 :began", text)
         case "keyless":  # The oldest tables lack this column.
             return re.sub(", :?provider_key", "", text)
+        case "writes":
+            return text.replace("'transaction'", "'writes'")
         case "nested":
             text = text.replace(") SELECT", ", parent, payload) SELECT", 1)
             return text.replace(" FROM", ", :parent, :payload FROM", 1)

@@ -19,7 +19,7 @@ from ._connection import Adapter, Connection, Result, entered, resolved
 from ._dialects import dialect_named
 from ._errors import JournalError
 from ._scope import warn
-from ._sessions import note_own_statement, watching
+from ._sessions import note_own_statement, unflushed, watching
 
 _IN_TRANSACTION = "the journal commits by itself, so it needs a connection outside a transaction"
 _IN_ATOMIC = (
@@ -373,6 +373,9 @@ class SqlAlchemy(Connection):
     async def flush(self, native: Any) -> None:
         if self._sessions:
             await resolved(native.flush())
+
+    def has_unflushed(self, native: Any) -> bool:
+        return bool(self._sessions and unflushed(native))
 
 
 def _has_commit_listener(session: Any) -> bool:

@@ -36,6 +36,8 @@ class Enclosure:
         self.name = name
         self.starts_over = False
         self.flush: Callable[[], Awaitable[None]] | None = None
+        self.has_unflushed: Callable[[], bool] = lambda: False
+        self._writers: set[str] = set()
         self.detour: Callable[[], AbstractContextManager[None]] = nullcontext
         """Keeps a call's statements away from the transaction's connection."""
         self._calls = calls
@@ -55,6 +57,9 @@ class Enclosure:
         try:
             async with self._flushing.take():
                 if self.flush:
+                    # The flush would hide the changes of calls that are still running.
+                    if self.has_unflushed():
+                        self._writers.update(self._reached.intersection(self.unsettled))
                     await self.flush()
         except Exception:  # This is an error of the transaction's own work.
             self.unsettled.remove(name)
@@ -63,6 +68,10 @@ class Enclosure:
         with self.detour():
             yield
         self.unsettled.remove(name)
+
+    def is_changed_by(self, call: str) -> bool:
+        """Whether an ORM's objects have changed since the flush before this call."""
+        return call in self._writers or self.has_unflushed()
 
     def admit(self, name: str, payload: object) -> dict[str, str]:
         """Return the columns that tie a call to this transaction and to its payload."""

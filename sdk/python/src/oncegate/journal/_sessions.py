@@ -53,10 +53,6 @@ def _listen() -> None:
         if not is_joined and (sessions := _sessions.get()) is not None:
             sessions.add(session)
 
-    def note_addition(session: Any, _: object) -> None:
-        if (watch := _watch.get()) and watch.own is not None and session.bind is watch.own:
-            note_write()
-
     def note_flush(_: object, connection: Any, instance: object) -> None:
         _changes.note_flush(library.orm.object_session(instance), connection, instance)
         if (watch := _watch.get()) and connection is not watch.own and watch.has_changed(instance):
@@ -76,7 +72,6 @@ def _listen() -> None:
         return
     for name in ("after_transaction_create", "after_attach"):
         library.event.listen(library.orm.Session, name, note_session)
-    library.event.listen(library.orm.Session, "transient_to_pending", note_addition)
     for name in ("before_insert", "before_update", "before_delete"):
         library.event.listen(library.orm.Mapper, name, note_flush)
     library.event.listen(library.engine.Engine, "after_cursor_execute", note_statement)
@@ -112,9 +107,10 @@ async def watching(own: object) -> AsyncIterator[list[Change]]:
         warn(FOREIGN, f"wrote in another transaction, which a crash would repeat; {REMEDY}")
 
 
+def unflushed(session: Any) -> list[object]:
+    return [*session.new, *session.deleted, *filter(session.is_modified, session.dirty)]
+
+
 def _pending() -> list[tuple[Any, object]]:
-    return [
-        (session, it)
-        for session in list(_sessions.get() or ())
-        for it in (*session.new, *session.deleted, *filter(session.is_modified, session.dirty))
-    ]
+    sessions = list(_sessions.get() or ())
+    return [(session, instance) for session in sessions for instance in unflushed(session)]

@@ -11,12 +11,13 @@ from typing import Any
 from .._errors import NothingSent
 from .._recovery import log
 from .._serializer import Inferred, Serializer
-from . import _final
+from . import _final, _writes
 from ._admin import Kind, Step
 from ._changes import Change
 from ._connection import Connection, resolved
 from ._errors import JournalError, MigrationError, UnrecordableError
 from ._header import provider_key
+from ._nested import Enclosure
 from ._pools import Pool
 from ._scope import Scope, warn
 from ._store import Store
@@ -61,8 +62,10 @@ class Work:
         self.name, self.key, self.rule = name, key, _final.Rule(options.final_on)
         self.needs_columns = bool(key or self.rule.is_given)
         """Whether the step must fail before its work if the table is from before those options."""
+        self.parent: Enclosure | None = None
         self.nesting: dict[str, str] = {}
         """The `parent` and `payload` of a call inside a transaction."""
+        self.has_called = False
         self.left: list[Change] = []
         """What a transaction left uncommitted in other sessions. Its result is then deferred."""
         self._pool, self._store, self._function = pool, store, function
@@ -102,6 +105,7 @@ class Work:
 
     async def call(self, key: str | None) -> Step:
         self._scope.key = key
+        self.has_called = True
         try:
             result = await (self._invoke() if self.kind == "call_once" else self._invoke(key))
         except NothingSent as error:
@@ -111,27 +115,24 @@ class Work:
         except Exception as error:
             if not self._is_final(error):
                 raise
-            self._require_no_write()
+            self._warn_of_writes()
             return await self._fail(error, key)
-        self._require_no_write()
+        has_written = self._warn_of_writes()
         self._interruption.reach("inside", self.name)
         require_definite(self.name, result, bool(self._store and self._store.header.required))
         text = self._encode(result)
         if not self._store:
             return Step(self.kind, text, 0, key)
+        if has_written:
+            await _writes.record(self._store, self.name, self.nesting["parent"])
         return await self._store.record(self.name, text)
 
-    def _require_no_write(self) -> None:
-        """Keep a call open if a replay would skip writes that a rollback can undo."""
-        if not (self.nesting and self._scope.has_written):
-            return
-        mistake = (
-            "writes in the transaction around it, which a recorded call does not do again after "
-            "a rollback; write after the call, from its result"
-        )
-        if self._store:
-            raise JournalError(f"step {self.name!r} {mistake}")
-        warn("unsaved-changes", mistake)
+    def _warn_of_writes(self) -> bool:
+        """Return whether the call's work has written in the transaction around it."""
+        if self.parent and (self._scope.has_written or self.parent.is_changed_by(self.name)):
+            warn("unsaved-changes", _writes.WARNING)
+            return True
+        return False
 
     def _derived_key(self) -> str | None:
         if not self._store:

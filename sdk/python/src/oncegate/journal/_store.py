@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 
-from ._admin import Entry, Kind, Step, identify, load
+from ._admin import Entry, Kind, Loaded, Step, identify, load
 from ._connection import Connection, Result, pause
 from ._errors import JournalError, MigrationError, SupersededError
 from ._header import Header
@@ -51,6 +51,7 @@ class Store:
         self.loaded: list[str] = []
         self.rows: dict[str, Step] = {}
         """What this attempt knows to be committed, for its report."""
+        self.writes: set[str] = set()
         self.verdict: str | None = None
         """What became of the operator's decision."""
 
@@ -68,7 +69,8 @@ class Store:
         finally:
             _detour.reset(token)
 
-    def note_begin(self, entry: Entry) -> None:
+    def note_begin(self, entry: Loaded) -> None:
+        self.writes.update(entry.writes)
         self.entry = entry
         self.values["began"] = self.entry.began
         self.rows, self.loaded = dict(self.entry.steps), list(self.entry.steps)
@@ -91,7 +93,7 @@ class Store:
     async def identify(self) -> str:
         return await identify(self._pool)
 
-    async def load(self) -> Entry | None:
+    async def load(self) -> Loaded | None:
         return await load(self._pool, self.header.key)
 
     async def reload(self) -> dict[str, Step]:

@@ -226,6 +226,7 @@ class TransactionWithCalls(Transaction):
 
     async def _work(self, on: Connection, native: Any) -> object:
         self._enclosure.flush = partial(on.flush, native)
+        self._enclosure.has_unflushed = partial(on.has_unflushed, native)
         try:
             result = await self._invoke(native)
         finally:

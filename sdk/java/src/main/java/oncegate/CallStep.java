@@ -15,6 +15,7 @@ final class CallStep extends RunningStep {
   private final String ownKey;
   private final Work<String, ?, ?> work;
   private boolean hasSentStart;
+  private boolean hasWritten;
 
   CallStep(
       Attempt attempt, String name, String kind, Type type, String key, Work<String, ?, ?> work) {
@@ -64,27 +65,20 @@ final class CallStep extends RunningStep {
       report.started(name, recorder.attempt(), key);
     }
 
-    // Hibernate takes some converted fields for changed even just after a flush.
-    boolean watchesEntities = parent != null && !Jpa.hasUnsavedChanges();
     Object value;
     try {
-      value = invoke(work, key);
+      value = parent == null ? invoke(work, key) : invokeInParent(key);
     } catch (Exception error) {
       return judge(error, key);
     }
     crashAt("inside");
     Temporary.statusOf(value).ifPresent(this::checkIsResult);
-    if (parent != null && Jpa.hasUnsavedChanges()) {
-      String problem = "the call's work changes entities, which a recorded call does not do again"
-          + " after a rollback; change them after the call, from its result";
-      if (watchesEntities && recorder != null) {
-        throw new JournalException("step " + name + ": " + problem);
-      }
-      warn("unsaved-changes", problem);
-    }
 
     String result = encode(value);
     if (result != null && recorder != null) {
+      if (hasWritten) {
+        progress.callWrites.record(this);
+      }
       result = recorder.storeResult(name, result);
     }
     if (unrecordable != null) {
@@ -92,6 +86,35 @@ final class CallStep extends RunningStep {
       throw unrecordable;
     }
     return new StoredOutcome(result, null);
+  }
+
+  /** Learns of a statement that the work prepares on its transaction's connection. */
+  void notePrepared(String statement) {
+    hasWritten |= CallWrites.isWrite(statement);
+  }
+
+  private Object invokeInParent(String key) throws Exception {
+    // Hibernate takes some converted fields for changed even just after a flush.
+    boolean wasClean = !Jpa.hasUnsavedChanges();
+    try {
+      return invoke(work, key);
+    } finally {
+      boolean isDirty = mayHaveUnsavedChanges();
+      hasWritten |= wasClean && isDirty;
+      if (hasWritten || isDirty) {
+        warn("unsaved-changes", "the call's work writes in the step's transaction, which a recorded"
+            + " call does not do again after a rollback; write after the call, from its result");
+      }
+    }
+  }
+
+  /** A session that the work has broken must not cost the call its outcome. */
+  private static boolean mayHaveUnsavedChanges() {
+    try {
+      return Jpa.hasUnsavedChanges();
+    } catch (RuntimeException broken) {
+      return true;
+    }
   }
 
   private StoredOutcome judge(Exception error, String key) throws Exception {

@@ -2,6 +2,7 @@ package oncegate;
 
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import oncegate.JournalException.Blocked;
 import oncegate.JournalException.Superseded;
 import oncegate.JournalException.WrongDatabase;
@@ -85,7 +86,7 @@ final class Opening {
     if (!hasCreated) {
       return Optional.empty();
     }
-    return Optional.of(new StoredJournal((String) own.get("attempt"), "open",
+    return Optional.of(new StoredJournal(Set.of(), (String) own.get("attempt"), "open",
         (Long) own.get("began"), request.since(), request.digest(), Map.of(), Map.of(), Map.of()));
   }
 

@@ -26,6 +26,7 @@ final class Progress {
 
   final Report report = new Report();
   final Ledger ledger = new Ledger();
+  final CallWrites callWrites = new CallWrites();
   /** Null if the request has no journal, as the recorder then is. */
   private final String header;
   private final Set<String> visited = new HashSet<>();
@@ -68,6 +69,7 @@ final class Progress {
 
     StoredJournal journal = recorder.journal();
     report.began(journal);
+    callWrites.loaded(journal.writes());
     journal.steps().forEach((name, step) ->
         ledger.put(name, step.kind(), Ledger.Nesting.NONE, journal.outcome(name)));
   }

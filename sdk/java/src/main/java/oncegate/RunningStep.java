@@ -92,6 +92,9 @@ abstract class RunningStep {
       }
       ledger.put(name, storedKind, nesting, outcome);
       report.ended(name, awaitsOuterCommit ? new StoredOutcome(null, outcome.error()) : outcome);
+      if (isReplayed && parent != null && outcome.result() != null) {
+        progress.callWrites.checkNoneLost(name);
+      }
       crashAt("after");
       if (outcome.result() == null) {
         refusal = rebuild(outcome.error());

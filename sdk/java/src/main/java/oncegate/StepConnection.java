@@ -18,13 +18,13 @@ import java.util.stream.Stream;
 /** The connection that a step's work gets. A statement after the work would commit by itself. */
 final class StepConnection implements InvocationHandler, AutoCloseable {
   private final Connection target;
-  private final boolean refusesToEnd;
+  private final RunningStep step;
   private final Set<Statement> statements = Collections.newSetFromMap(new WeakHashMap<>());
   private volatile boolean hasEnded;
 
-  StepConnection(Connection target, boolean refusesToEnd) {
+  StepConnection(Connection target, RunningStep step) {
     this.target = target;
-    this.refusesToEnd = refusesToEnd;
+    this.step = step;
   }
 
   /** The handle keeps the driver's interfaces, to which the work may cast it. */
@@ -44,9 +44,13 @@ final class StepConnection implements InvocationHandler, AutoCloseable {
       return method.getName().equals("equals") ? proxy == arguments[0] : method.invoke(target);
     }
     checkNotEnded();
-    if (refusesToEnd && endsTransaction(method.getName(), arguments)) {
+    if (step.options.hasCalls() && endsTransaction(method.getName(), arguments)) {
       throw new JournalException("the work of a step must not call " + method.getName()
           + "; return to commit, or throw to roll back");
+    }
+    if (step.options.hasCalls() && method.getName().equals("prepareStatement")
+        && step.progress.currentStep() instanceof CallStep call) {
+      call.notePrepared((String) arguments[0]);
     }
     try {
       Object result = method.invoke(target, arguments);

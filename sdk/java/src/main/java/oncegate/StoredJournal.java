@@ -4,13 +4,16 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import oncegate.Journal.Step;
 
-/** A journal's row, and its steps in the order in which they started. */
+/** A journal's row, its {@link CallWrites}, and its steps in the order in which they started. */
 record StoredJournal(
+    Set<String> writes,
     String holder,
     String state,
     long began,
@@ -23,12 +26,16 @@ record StoredJournal(
   static Optional<StoredJournal> load(Session session, String key) {
     Map<String, Step> steps = new LinkedHashMap<>();
     Map<String, String> starts = new HashMap<>();
+    Set<String> writes = new HashSet<>();
     return session.query(Statements.LOAD, Map.of("key", key), row -> {
-      if (row.getString("name") != null) {
+      if (CallWrites.KIND.equals(row.getString("kind"))) {
+        writes.add(row.getString("name"));
+      } else if (row.getString("name") != null) {
         steps.put(row.getString("name"), step(key, row));
         starts.put(row.getString("name"), row.getString("started_by"));
       }
       return new StoredJournal(
+          writes,
           row.getString("holder"),
           row.getString("state"),
           row.getLong("began"),

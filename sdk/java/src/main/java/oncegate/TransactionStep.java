@@ -274,7 +274,7 @@ class TransactionStep extends RunningStep {
   private String perform(Session session) throws Exception {
     List<?> earlierListeners = watch == null ? List.of() : Spring.listeners();
     Object value;
-    try (StepConnection connection = new StepConnection(session.connection(), options.hasCalls())) {
+    try (StepConnection connection = new StepConnection(session.connection(), this)) {
       value = invoke(work, connection.handle());
       if (watch != null) {
         Jpa.flush();
