@@ -88,7 +88,9 @@ fn blocked(steps: &Steps) -> &'static str {
         }
         "skipped" => {
             "The handler no longer reaches this recorded step. Restore the code or data that \
-             leads to it and resume, or undo the step yourself and abandon the request."
+             leads to it and resume, or undo the step yourself and abandon the request. A name \
+             that ends in /writes means that a rollback has lost what that call saved, which \
+             resuming cannot restore."
         }
         "new" => {
             "An earlier attempt ended the request without this step. Finish or undo its steps \
