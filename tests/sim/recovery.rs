@@ -111,22 +111,15 @@ fn roles(world: &World) -> Option<(usize, [usize; 2])> {
 fn late_acknowledgement_does_not_extend_local_replays() {
     for seed in seeds() {
         assert!(!on_simulated_time(replays_in_isolation(seed, PAUSE)), "seed {seed}");
+        assert!(on_simulated_time(replays_in_isolation(seed, LATE)), "the control of seed {seed}");
     }
-    // The control. After a short pause, a local replay is allowed but not promised.
-    let replays = seeds().filter(|seed| on_simulated_time(replays_in_isolation(*seed, LATE)));
-    assert!(2 * replays.count() > seeds().count(), "the scenario rarely reaches a local replay");
 }
 
 /// Whether a leader that is cut off replays a key, just after it has read acknowledgements that
 /// were sent before a `pause`.
 async fn replays_in_isolation(seed: u64, pause: Duration) -> bool {
     let (world, users) = led_by_first_node(seed).await;
-    let name = Name { tenant: "acme", key: "plain-replayed".to_owned() };
-    for attempt in (1..).step_by(4).take(20) {
-        if let ClientResult::Replay { .. } = users.send_request(0, name.clone(), 0, attempt).await {
-            break;
-        }
-    }
+    let name = completed_key(&users).await;
 
     for follower in 1..FIRST {
         world.network.delay(id(follower), id(0), LATE..=LATE);
@@ -142,6 +135,18 @@ async fn replays_in_isolation(seed: u64, pause: Duration) -> bool {
 
     sleep(Duration::from_millis(20)).await;
     matches!(users.send_request(0, name, 0, 101).await, ClientResult::Replay { .. })
+}
+
+/// Tries new keys until one replays, because the simulated API leaves some indeterminate.
+async fn completed_key(users: &Users) -> Name {
+    for number in 0..20 {
+        let name = Name { tenant: "acme", key: format!("plain-replayed-{number}") };
+        users.send_request(0, name.clone(), 0, 1).await;
+        if let ClientResult::Replay { .. } = users.send_request(0, name.clone(), 0, 5).await {
+            return name;
+        }
+    }
+    panic!("no key has completed");
 }
 
 async fn led_by_first_node(seed: u64) -> (World, Users) {
