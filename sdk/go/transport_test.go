@@ -30,7 +30,7 @@ func TestSilentConnectionsAreNotReused(t *testing.T) {
 			opening.Wait()
 		} else if _, isSilent := silent.Load(r.RemoteAddr); isSilent {
 			<-r.Context().Done()
-			return
+			panic(http.ErrAbortHandler) // A return would send a 200, which can beat the timeout.
 		}
 		_, _ = io.WriteString(w, `{"state": "completed"}`)
 	}
