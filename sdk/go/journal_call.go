@@ -105,6 +105,10 @@ func callProvider[T any](
 	ctx, stop := s.callContext(ctx)
 	defer stop()
 
+	before, err := s.countersBeforeCall(ctx)
+	if err != nil {
+		return outcome{}, err
+	}
 	if err := s.startCall(ctx); err != nil {
 		return outcome{}, err
 	}
@@ -113,6 +117,9 @@ func callProvider[T any](
 	result, err := perform(ctx, s, work)
 	if err == nil {
 		if result != nil && s.request != nil {
+			if err := s.compareCounters(ctx, before); err != nil {
+				return outcome{}, err
+			}
 			if err := s.recordWrites(ctx); err != nil {
 				return outcome{}, err
 			}

@@ -12,6 +12,7 @@ import (
 // PostgreSQL's error codes.
 const (
 	divisionByZero       = "22012"
+	inFailedTransaction  = "25P02"
 	serializationFailure = "40001"
 	undefinedColumn      = "42703"
 )

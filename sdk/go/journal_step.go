@@ -47,6 +47,8 @@ type step struct {
 	workingCalls atomic.Int64
 	// callWrites counts the writes of such work in this step's transaction.
 	callWrites atomic.Int64
+	// unobserved is this step's transaction, unless an adapter announces its statements.
+	unobserved *session
 	// hasWritten is set if this call's work has written in its parent's transaction.
 	hasWritten bool
 	// parent and nesting are set for a call inside a transaction step.
@@ -230,7 +232,7 @@ func (s *step) doWork(ctx context.Context, work func(context.Context)) {
 	ctx = context.WithValue(ctx, stepKey{}, s)
 	ctx = context.WithValue(ctx, ambientKey{}, s.slot)
 	if s.kind == kindTransaction {
-		ctx = context.WithValue(ctx, listenerKey{}, s.noteStatement)
+		ctx = context.WithValue(ctx, listenerKey{}, s.listen)
 	}
 	asWork(func() {
 		switch {

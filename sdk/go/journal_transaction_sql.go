@@ -31,9 +31,12 @@ func Transaction[T any](
 		if err != nil {
 			return err
 		}
-		return p.transact(ctx, t.txOptions, func(conn *sql.Conn, tx *sql.Tx) error {
+		lifetime, stop := t.lifetime(ctx)
+		defer stop()
+		return p.transact(lifetime, t.txOptions, func(conn *sql.Conn, tx *sql.Tx) error {
 			carrier := &sqlConnection{t: t, db: session{p, tx}, conn: conn, tx: tx}
 			defer carrier.close(ctx)
+			t.unobserved = &carrier.db
 			return t.execute(ctx, carrier, func() ([]byte, error) {
 				return perform(ctx, t.step, func(ctx context.Context) (T, error) {
 					return work(ctx, tx)
@@ -41,6 +44,15 @@ func Transaction[T any](
 			})
 		})
 	})
+}
+
+// lifetime returns the context at whose end database/sql rolls back. A transaction must last as
+// long as its calls, whose results are recorded only after its counters have been read.
+func (t *transaction) lifetime(ctx context.Context) (context.Context, func()) {
+	if t.hasCalls() && t.request != nil && ctx.Err() == nil {
+		return t.callContext(ctx)
+	}
+	return ctx, func() {}
 }
 
 func (t *transaction) choosePool() (*pool, error) {

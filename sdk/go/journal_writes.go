@@ -13,11 +13,17 @@ import (
 // kindWrites is the kind and the payload of the row which shows that a call has written.
 const kindWrites = "writes"
 
-// listenerKey gives the adapters a step's noteStatement. They repeat this unnamed type, because
+// listenerKey gives the adapters a step's listen method. They repeat this unnamed type, because
 // this module is used under two paths, and so cannot import an internal package.
 type listenerKey = struct{ OncegateStatementListener bool }
 
 var writePattern = regexp.MustCompile(`(?i)(^|[();]|\*/|\n)\s*(insert|update|delete|merge)\s`)
+
+// listen returns the function to which an adapter announces every statement of the step.
+func (s *step) listen() func(string) {
+	s.unobserved = nil
+	return s.noteStatement
+}
 
 // noteStatement needs the stack, because the step's own work may write while a call is running.
 func (s *step) noteStatement(text string) {
@@ -34,11 +40,15 @@ func (s *step) watchCall(work func()) {
 	before := s.parent.callWrites.Load()
 	asNestedWork(work)
 
-	s.hasWritten = s.parent.callWrites.Load() > before
-	if s.hasWritten {
-		s.warn("unsaved-changes", "a call's work writes in the step's transaction, so a rollback "+
-			"would block the request; write after the call, from its result")
+	if s.parent.callWrites.Load() > before {
+		s.noteWrite()
 	}
+}
+
+func (s *step) noteWrite() {
+	s.hasWritten = true
+	s.warn("unsaved-changes", "a call's work writes in the step's transaction, so a rollback "+
+		"would block the request; write after the call, from its result")
 }
 
 func writesName(call string) string {

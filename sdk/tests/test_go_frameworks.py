@@ -41,7 +41,9 @@ def test_readme_functions_are_those_of_the_tests() -> None:
     assert functions and [text for text in functions if text not in sources] == []
 
 
-@pytest.mark.parametrize(("adapter", "expected"), [("", [14, 10]), ("pgx", [10, 8])])
+@pytest.mark.parametrize(
+    ("adapter", "expected"), [("", [14, 12]), ("gorm", [14, 10]), ("pgx", [10, 8])]
+)
 def test_round_trips_of_a_payment(
     databases: Servers, control: Control, adapter: str, expected: list[int]
 ) -> None:

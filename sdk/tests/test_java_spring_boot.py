@@ -276,16 +276,21 @@ def test_every_attempt_has_the_same_outcome(order, trial, status, expected, text
     assert order.effects() == (0, purchases, 0)
 
 
-def test_a_call_that_changes_an_entity_saves_it_once(order):
+WRITING_CALLS = ["/trials/changing-call", "/trials/flushing-call", "/trials/template-call"]
+
+
+@pytest.mark.parametrize("path", WRITING_CALLS)
+def test_a_call_that_writes_saves_once(order, path):
     for _ in range(2):
-        assert order.verdict("/trials/changing-call") == (200, "complete")
+        assert order.verdict(path) == (200, "complete")
     assert order.effects() == (0, 0, 1)
 
 
-def test_a_call_whose_entities_were_rolled_back_blocks(order):
-    crashed = order.attempt("/trials/changing-call", '; interrupt=inside; at="save"')
+@pytest.mark.parametrize("path", WRITING_CALLS)
+def test_a_call_whose_write_was_rolled_back_blocks(order, path):
+    crashed = order.attempt(path, '; interrupt=inside; at="save"')
     assert crashed["warnings"] == ["unsaved-changes"]
-    assert order.verdict("/trials/changing-call") == (500, 'blocked; step="charge/writes"')
+    assert order.verdict(path) == (500, 'blocked; step="charge/writes"')
 
 
 def test_unsaved_changes_are_refused_on_replay_too(order):
@@ -298,7 +303,7 @@ def test_an_after_commit_listener_runs_with_a_warning(order):
     assert order.effects() == (0, 1, 0)
 
 
-@pytest.mark.parametrize(("trial", "expected"), [("three-steps", 10), ("one-step", 8)])
+@pytest.mark.parametrize(("trial", "expected"), [("three-steps", 10), ("one-step", 10)])
 def test_round_trips_of_a_payment(shop, trial, expected):
     counts = []
     for order in [Order(shop) for _ in range(6)]:  # The pool tests a connection that was idle.

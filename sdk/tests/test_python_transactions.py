@@ -7,6 +7,7 @@ from decimal import Decimal
 from functools import partial
 from typing import Any
 
+import asyncpg
 import httpx
 import psycopg
 import pytest
@@ -15,6 +16,7 @@ from journal_harness import HEADER, background, blocked
 from oncegate import FinalError, asgi, wsgi
 from oncegate.journal import AsyncJournal, Journal, JournalError, current_attempt
 from psycopg_pool import ConnectionPool
+from pymysql.cursors import SSCursor
 from sqlalchemy import create_engine, orm
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -157,11 +159,13 @@ def test_a_nested_call_needs_the_context_of_its_transaction(journal: Journal) ->
         attempt.transaction("checkout", checkout, with_calls=True)
 
 
-@pytest.mark.parametrize("write", ["sql", "add", "update", "delete"])
+@pytest.mark.parametrize("write", ["sql", "with", "add", "update", "delete"])
 def test_a_replay_blocks_if_the_call_wrote_in_its_session(url: str, write: str) -> None:
     def charge(db: orm.Session, _: str) -> None:
         if write == "sql":
             db.connection().exec_driver_sql(INSERT)
+        elif write == "with":
+            db.connection().exec_driver_sql(f"WITH saved AS ({INSERT}) SELECT 1")
         elif write == "add":
             db.add(Payment(id=1))
         elif write == "update":
@@ -184,6 +188,76 @@ def test_a_replay_blocks_if_the_call_wrote_in_its_session(url: str, write: str) 
     digest = "66cbc65f4fad75190163b4c769082992e9b29c552b23417c0755733337ec04ed"
     assert attempt.finish(201) == blocked(f"{'c' * 56}~{digest}/writes")
     engine.dispose()
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql", "mariadb"], indirect=True)
+def test_a_replay_blocks_if_the_call_wrote_through_a_plain_driver(journal: Journal) -> None:
+    def checkout(db: Any) -> None:
+        def send(text: str, _: str) -> None:
+            db.cursor().execute(text)
+
+        db.cursor().execute(INSERT)
+        attempt.call("quote", partial(send, "SELECT DISTINCT id FROM payments"), payload=1)
+        attempt.call("charge", partial(send, INSERT), payload=1)
+        raise ZeroDivisionError
+
+    for error in (ZeroDivisionError, JournalError):
+        attempt = journal.begin(HEADER)
+        with pytest.raises(error):
+            attempt.transaction("checkout", checkout, with_calls=True)
+    assert attempt.finish(500) == blocked("charge/writes")
+
+
+def test_asyncpg_shows_a_calls_write_and_still_allows_concurrent_calls(url: str) -> None:
+    async def checkout(db: Any) -> None:
+        call = partial(current_attempt().call, payload=1)
+        await asyncio.gather(call("tax", str), call("quote", str), db.execute(INSERT))
+        await call("charge", lambda _: db.execute(INSERT))
+        raise ZeroDivisionError
+
+    async def main() -> str | None:
+        async with asyncpg.create_pool(url, min_size=0) as pool:
+            for error in (ZeroDivisionError, JournalError):
+                attempt = await AsyncJournal(pool).begin(HEADER)
+                with pytest.raises(error):
+                    await attempt.transaction("checkout", checkout, with_calls=True)
+            return await attempt.finish(500)
+
+    assert asyncio.run(main()) == blocked("charge/writes")
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql"], indirect=True)
+def test_calls_leave_a_streamed_result_whole(journal: Journal, url: str) -> None:
+    def pay_all(db: Any) -> list[str]:
+        text = "SELECT 'a' UNION ALL SELECT 'b'"
+        if url.startswith("mysql"):
+            rows = db.cursor(SSCursor)
+            rows.execute(text)
+        else:
+            rows = db.cursor().stream(text)
+        return [current_attempt().call(name, str, key=name, payload=1) for (name,) in rows]
+
+    assert journal.begin(HEADER).transaction("batch", pay_all, with_calls=True) == ["a", "b"]
+
+
+def test_a_call_runs_again_under_its_key_if_its_transaction_broke(
+    journal: Journal, url: str
+) -> None:
+    keys = []
+
+    def charge(db: Any, key: str) -> None:
+        keys.append(key)
+        db.execute(INSERT)
+        if len(keys) == 1:
+            query(url, f"SELECT pg_terminate_backend({db.info.backend_pid}, 60000)")
+
+    def checkout(db: Any) -> None:
+        current_attempt().call("charge", partial(charge, db), payload=1, final_on=Exception)
+
+    with pytest.raises((JournalError, psycopg.Error)):
+        journal.begin(HEADER).transaction("checkout", checkout, with_calls=True)
+    journal.begin(HEADER).transaction("checkout", checkout, with_calls=True)
+    assert (keys, query(url, "TABLE payments")) == ([keys[0]] * 2, [(1,)])
 
 
 @pytest.mark.parametrize("second_run", ["writes", "reads", "declines"])
@@ -252,8 +326,11 @@ def test_a_session_is_flushed_before_a_call_and_cannot_commit(url: str) -> None:
 
 
 def test_a_refund_and_start_over_let_the_step_fail(journal: Journal) -> None:
-    def checkout(_: object) -> None:
-        current_attempt().call("refund", str, payload=pay())
+    def checkout(db: Any) -> None:
+        charge = pay()
+        with pytest.raises(psycopg.Error):  # The transaction takes no statement after this one.
+            db.execute("SELECT 1 / 0")
+        current_attempt().call("refund", str, payload=charge)
         current_attempt().start_over()
         raise FinalError("sold out")
 
@@ -348,8 +425,9 @@ def one_step(attempt: Any) -> None:
     attempt.transaction("checkout", checkout, with_calls=True)
 
 
-@pytest.mark.parametrize("payment", [three_steps, one_step])
-def test_a_payment_takes_ten_round_trips_with_psycopg(url: str, payment: Any) -> None:
+# A call inside a transaction reads the database's counters before and after its work.
+@pytest.mark.parametrize(("payment", "expected"), [(three_steps, 10), (one_step, 12)])
+def test_round_trips_of_a_payment_with_psycopg(url: str, payment: Any, expected: int) -> None:
     settings = {"min_size": 2, "kwargs": {"autocommit": True}}
     with closing(Relay()) as relay, ConnectionPool(relay.in_front_of(url), **settings) as pool:
         pool.wait()
@@ -362,7 +440,7 @@ def test_a_payment_takes_ten_round_trips_with_psycopg(url: str, payment: Any) ->
             payment(attempt)
             assert attempt.finish(201) == f"complete; {pin}"
             counts.append(relay.round_trips - before)
-    assert min(counts) == 10, counts
+    assert min(counts) == expected, counts
 
 
 def test_sqlalchemy_names_no_statement_of_asyncpg_behind_a_pooler(

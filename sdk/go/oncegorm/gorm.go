@@ -14,7 +14,7 @@ import (
 	"oncegate"
 )
 
-// listenerKey has the function that tells a step of each statement of its work.
+// listenerKey has a function that returns the step's listener for the statements of its work.
 type listenerKey = struct{ OncegateStatementListener bool }
 
 // Transaction is [oncegate.Transaction] in the pool of db, which [OpenJournal] must have been
@@ -36,7 +36,7 @@ func Transaction[T any](
 	return oncegate.Transaction(ctx, attempt.WithDB(pool, chosen), name,
 		func(ctx context.Context, tx *sql.Tx) (T, error) {
 			step := &stepPool{ConnPool: tx, isolation: chosen.Isolation}
-			step.announce = ctx.Value(listenerKey{}).(func(string))
+			step.announce = ctx.Value(listenerKey{}).(func() func(string))()
 			handle := db.Session(&gorm.Session{Context: ctx, SkipDefaultTransaction: true})
 			handle.Config.ConnPool = step
 			handle.Statement.ConnPool = step

@@ -31,7 +31,7 @@ func NewJournal(pool *pgxpool.Pool) *oncegate.Journal {
 	return &oncegate.Journal{DB: db}
 }
 
-// listenerKey has the function that tells a step of each statement of its work.
+// listenerKey has a function that returns the step's listener for the statements of its work.
 type listenerKey = struct{ OncegateStatementListener bool }
 
 // Transaction is [oncegate.Transaction] in the application's pool, at an optional isolation level.
@@ -51,7 +51,7 @@ func Transaction[T any](
 	return oncegate.PipelinedTransaction(ctx, attempt, name, begin, acquire,
 		func(ctx context.Context, p pipeline) (T, error) {
 			tx := &stepTx{conn: p.conn.Conn()}
-			tx.announce = ctx.Value(listenerKey{}).(func(string))
+			tx.announce = ctx.Value(listenerKey{}).(func() func(string))()
 			defer tx.close(ctx)
 			result, err := work(ctx, tx)
 			if err == nil && tx.wasMisused.Load() {

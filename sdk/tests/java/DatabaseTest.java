@@ -435,6 +435,24 @@ final class DatabaseTest {
     assertEquals(List.of(3, 1), List.of(runs.get(), rows()));
   }
 
+  @Test
+  void theDatabaseShowsAWriteThatWasPreparedBeforeTheCall() throws Exception {
+    Journal journal = new Journal(Database.pool(1), db.dataSource);
+    for (String problem : List.of("interrupted", "the call charge was rolled back")) {
+      Attempt attempt = journal.beginHeader(header + "; verify; interrupt=inside; at=\"save\"");
+      Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
+      Executable checkout = () -> declared.transaction("save", int.class, connection -> {
+        var insert = connection.prepareStatement(Database.INSERT);
+        insert.setString(1, id);
+        insert.setString(2, "call");
+        attempt.payload(1).call("quote", int.class, key -> rows());
+        return attempt.payload(1).call("charge", int.class, key -> insert.executeUpdate());
+      });
+      String message = assertThrows(JournalException.class, checkout).getMessage();
+      assertTrue(message.contains(problem), message);
+    }
+  }
+
   private void writeInCall(Attempt attempt, boolean declines) {
     Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
     declared.transaction("save", int.class,

@@ -36,6 +36,10 @@ class Services {
     return isolation();
   }
 
+  public int reserveWithSql(String basket) {
+    return jdbc.update("UPDATE basket SET stock = stock - 1 WHERE id = ?", basket);
+  }
+
   public String isolation() {
     return jdbc.queryForObject("SHOW transaction_isolation", String.class);
   }

@@ -76,6 +76,14 @@ class Trials {
             baskets.findById(id).orElseThrow().reserve();
             return key;
           }));
+      case "flushing-call" -> save(attempt.withCalls(),
+          () -> attempt.payload(id).call("charge", String.class, key -> {
+            baskets.findById(id).orElseThrow().reserve();
+            baskets.flush();
+            return key;
+          }));
+      case "template-call" -> save(attempt.withCalls(),
+          () -> attempt.payload(id).call("charge", int.class, key -> services.reserveWithSql(id)));
       case "unsaved" -> {
         baskets.findById(id).orElseThrow().reserve();
         yield save(attempt, () -> 0);

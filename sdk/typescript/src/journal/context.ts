@@ -3,7 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 
 import { ambient, isRequired, type Scope } from "../scope.js";
-import { isWrite, type Work } from "./work.js";
+import { hasWrite, type Work } from "./work.js";
 
 const storage = new AsyncLocalStorage<{ scope?: Scope; work?: Work }>();
 let hasRequiredScopes = false;
@@ -74,5 +74,5 @@ export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
 export function checkStatement(handle: unknown, text: unknown, isKnownWrite = false): void {
   const work = originatingWork();
   (work?.step.parent ?? work)?.checkStatement(handle, text);
-  if (work?.step.parent?.uses(handle) && (isKnownWrite || isWrite(text))) work.noteWriteInParent();
+  if (work?.step.parent?.uses(handle) && (isKnownWrite || hasWrite(text))) work.noteWriteInParent();
 }

@@ -85,6 +85,12 @@ export function isWrite(statement: unknown): boolean {
   return typeof statement === "string" && write.test(statement);
 }
 
+/** This also finds a write after a comment, after another statement, or in a `WITH` clause. */
+export function hasWrite(text: unknown): boolean {
+  const inner = /([();\n]|\*\/)[ \t]*(insert|update|delete|merge)\s/i;
+  return isWrite(text) || (typeof text === "string" && inner.test(text));
+}
+
 export function transactionEnded(): JournalError {
   return new JournalError("the step's transaction has ended, so it takes no more statements");
 }

@@ -82,6 +82,10 @@ class Connection(ABC):
         """Surrounds the application's part of a transaction, and lists what it leaves elsewhere."""
         return watching(None)
 
+    def hides_writes(self) -> bool:
+        """Whether the application could now send a statement that the journal would not see."""
+        return False
+
     def has_unflushed(self, native: Any) -> bool:
         return False
 

@@ -30,6 +30,11 @@ _POSTGRESQL = {
         SELECT (SELECT count(*) FROM unmarked), (SELECT kind FROM fenced)
     """,
     "table": "SELECT 1 WHERE to_regclass(:name) IS NOT NULL",
+    "counters": """
+        SELECT 'oncegate_rows', sum(pg_stat_get_xact_tuples_inserted(oid)
+            + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid))
+        FROM pg_catalog.pg_class WHERE relkind = 'r' HAVING current_setting('track_counts') = 'on'
+    """,
 }
 _MYSQL = {
     "create": STATEMENTS["create"]
@@ -59,6 +64,11 @@ _MYSQL = {
     "restore_locks": "SET SESSION lock_wait_timeout = @oncegate_lock",
     "limit": "SET @oncegate_wait = @@SESSION.wait_timeout, SESSION wait_timeout = :idle_seconds",
     "restore_limit": "SET SESSION wait_timeout = @oncegate_wait",
+    "counters": """
+        SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select',
+            'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi',
+            'Com_replace', 'Com_replace_select', 'Com_load')
+    """,
 }
 _SQLITE = {
     "columns": "SELECT name FROM pragma_table_info('oncegate_steps')",

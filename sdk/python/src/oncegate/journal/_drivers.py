@@ -149,6 +149,10 @@ class Psycopg(_DbApi):
         await self._opening.aclose()
         return await super()._read(cursor)
 
+    def hides_writes(self) -> bool:
+        # The status is ACTIVE during a streamed result, behind which a statement would wait.
+        return bool(self._native.info.transaction_status.name == "INTRANS")
+
     def _is_in_transaction(self) -> bool:
         return self._native.info.transaction_status.name in ("INTRANS", "INERROR")
 
@@ -172,6 +176,10 @@ class MySql(_DbApi):
         manual = _setting(self._native.autocommit, self._native.get_autocommit(), False)
         async with manual, self._committing():
             yield self._native
+
+    def hides_writes(self) -> bool:
+        # A statement would discard the rest of a streamed result, which nothing public shows.
+        return not getattr(getattr(self._native, "_result", None), "unbuffered_active", False)
 
 
 class Sqlite(_DbApi):
@@ -276,6 +284,9 @@ class Asyncpg(Connection):
     async def transaction(self) -> AsyncIterator[Any]:
         async with self._native.transaction():
             yield self._native
+
+    def hides_writes(self) -> bool:
+        return True
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from ._admin import Step
 from ._connection import Turns
 from ._errors import JournalError, blocked
 from ._store import Store
+from ._writes import Counters
 
 
 class NestedCalls:
@@ -37,6 +38,7 @@ class Enclosure:
         self.starts_over = False
         self.flush: Callable[[], Awaitable[None]] | None = None
         self.has_unflushed: Callable[[], bool] = lambda: False
+        self.counters: Counters | None = None
         self._writers: set[str] = set()
         self.detour: Callable[[], AbstractContextManager[None]] = nullcontext
         """Keeps a call's statements away from the transaction's connection."""

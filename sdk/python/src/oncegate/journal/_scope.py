@@ -32,7 +32,7 @@ class Scope:
         self.enclosure: Enclosure | None = None
         """Is set while the step accepts calls."""
         self.has_written = False
-        """The work has written in a step's transaction, as far as an ORM has shown."""
+        """The work has written in a step's transaction."""
         self.warnings: set[str] = set()
         self.may_be_borrowed = False
         """The step has ended, and a task that it started may be working for another request."""

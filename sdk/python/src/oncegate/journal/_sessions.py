@@ -17,6 +17,8 @@ from ._scope import note_write, warn
 REMEDY = "write through the session or connection that the step's function receives"
 FOREIGN = "foreign-session"
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
+# A write after a comment, after another statement, or in a WITH clause.
+_INNER_WRITE = re.compile(r"([();\n]|\*/)[ \t]*(INSERT|UPDATE|DELETE|MERGE)\s", re.IGNORECASE)
 # The sessions that this request has used.
 _sessions: ContextVar[WeakSet[Any] | None] = ContextVar("oncegate_sessions", default=None)
 _watch: ContextVar["_Watch | None"] = ContextVar("oncegate_watch", default=None)
@@ -36,7 +38,7 @@ class _Watch:
 
 
 def note_own_statement(text: object) -> None:
-    if isinstance(text, str) and _WRITE.match(text):
+    if isinstance(text, str) and (_WRITE.match(text) or _INNER_WRITE.search(text)):
         note_write()
 
 

@@ -106,6 +106,8 @@ class Work:
     async def call(self, key: str | None) -> Step:
         self._scope.key = key
         self.has_called = True
+        counters = self.parent.counters if self.parent else None
+        before = await counters.before_call() if counters else None
         try:
             result = await (self._invoke() if self.kind == "call_once" else self._invoke(key))
         except NothingSent as error:
@@ -117,6 +119,8 @@ class Work:
                 raise
             self._warn_of_writes()
             return await self._fail(error, key)
+        if counters and before and await counters.have_changed(before):
+            self._scope.has_written = True
         has_written = self._warn_of_writes()
         self._interruption.reach("inside", self.name)
         require_definite(self.name, result, bool(self._store and self._store.header.required))

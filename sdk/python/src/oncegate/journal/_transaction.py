@@ -15,6 +15,7 @@ from ._schema import COMMIT_CONSTRAINT
 from ._sessions import FOREIGN
 from ._step import Work
 from ._store import SUPERSEDED, Store
+from ._writes import Counters
 
 _SHARED = "with_calls needs two connections, but the journal's source lent the same one twice"
 
@@ -227,6 +228,8 @@ class TransactionWithCalls(Transaction):
     async def _work(self, on: Connection, native: Any) -> object:
         self._enclosure.flush = partial(on.flush, native)
         self._enclosure.has_unflushed = partial(on.has_unflushed, native)
+        if self._store:
+            self._enclosure.counters = Counters(on, self._pool.is_async)
         try:
             result = await self._invoke(native)
         finally:

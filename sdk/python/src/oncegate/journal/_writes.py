@@ -1,8 +1,11 @@
 """A call's writes in the transaction around it, which a rollback undoes and a replay skips."""
 
+import asyncio
 import hashlib
+import threading
 
-from ._errors import blocked
+from ._connection import Connection, Result
+from ._errors import JournalError, blocked
 from ._store import Store
 
 WARNING = (
@@ -12,6 +15,31 @@ WARNING = (
 # Only a shortened name has all 128 characters, so it cannot equal one that is whole.
 _MAX_WHOLE = 120
 _KEPT = 56
+
+
+class Counters:
+    """Asks the database whether a call has written, for drivers whose statements are unseen."""
+
+    def __init__(self, on: Connection, is_async: bool) -> None:
+        self._on = on
+        self._current = asyncio.current_task if is_async else threading.current_thread
+        self._owner = self._current()
+
+    async def before_call(self) -> Result | None:
+        # On another thread or task, the query could collide with those of the transaction's work.
+        if self._current() is not self._owner or not self._on.hides_writes():
+            return None
+        try:
+            return await self._on.run("counters", {})
+        except Exception:
+            return None  # A failed transaction takes no write, and the call may be its refund.
+
+    async def have_changed(self, before: Result) -> bool:
+        try:
+            after = await self._on.run("counters", {})
+        except Exception as error:
+            raise JournalError("the transaction failed during a call, which stays open") from error
+        return not after.rows or after.rows != before.rows
 
 
 def _row_name(call: str) -> str:

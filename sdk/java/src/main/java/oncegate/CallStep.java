@@ -3,6 +3,7 @@ package oncegate;
 import java.lang.reflect.Type;
 import java.util.Map;
 import java.util.UUID;
+import java.util.function.BooleanSupplier;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -65,11 +66,17 @@ final class CallStep extends RunningStep {
       report.started(name, recorder.attempt(), key);
     }
 
+    boolean isCounted = parent != null && recorder != null;
+    BooleanSupplier hasCountedWrites = isCounted ? parent.counters.watch() : () -> false;
     Object value;
     try {
       value = parent == null ? invoke(work, key) : invokeInParent(key);
     } catch (Exception error) {
       return judge(error, key);
+    }
+    if (hasCountedWrites.getAsBoolean()) {
+      hasWritten = true;
+      warnOfWrites();
     }
     crashAt("inside");
     Temporary.statusOf(value).ifPresent(this::checkIsResult);
@@ -102,10 +109,14 @@ final class CallStep extends RunningStep {
       boolean isDirty = mayHaveUnsavedChanges();
       hasWritten |= wasClean && isDirty;
       if (hasWritten || isDirty) {
-        warn("unsaved-changes", "the call's work writes in the step's transaction, which a recorded"
-            + " call does not do again after a rollback; write after the call, from its result");
+        warnOfWrites();
       }
     }
+  }
+
+  private void warnOfWrites() {
+    warn("unsaved-changes", "the call's work writes in the step's transaction, which a recorded"
+        + " call does not do again after a rollback; write after the call, from its result");
   }
 
   /** A session that the work has broken must not cost the call its outcome. */

@@ -18,6 +18,8 @@ final class TransactionWithCalls extends TransactionStep {
   private static final Duration IDLE_TIMEOUT = Duration.ofMinutes(2);
   private static final String COMMIT_CONSTRAINT = "oncegate_step_must_not_commit";
 
+  /** Null if the request has no journal. */
+  WriteCounters counters;
   private boolean isMySql;
 
   TransactionWithCalls(Attempt attempt, String name, Type type, Work<Connection, ?, ?> work) {
@@ -53,6 +55,7 @@ final class TransactionWithCalls extends TransactionStep {
   @Override
   void start(Session session, List<String> statements, Map<String, Object> values) {
     isMySql = session.isMySql();
+    counters = new WriteCounters(session);
     statements.add(Statements.MARK);
     if (session.runAll(statements, withMark(values)).get(statements.size() - 1) == 0) {
       throw committed();
