@@ -307,7 +307,7 @@ impl Resender {
         let is_first = !journal.is_continued || self.is_untried;
         self.is_untried = is_first && self.attempt.detour.is_some();
         self.is_paid = is_first || self.attempt.detour.is_some();
-        if cause.is_crash() && self.progress().and_then(Progress::marker).is_none() {
+        if cause.is_crash() && !self.progress().is_some_and(Progress::is_from_library) {
             operation.note_crash(journal.key);
             (self.crashes, self.attempt.has_crashed) = (self.crashes.saturating_add(1), true);
             self.attempt.is_excused = is_at_fault == Some(false) && self.crashes <= EXCUSED_MAX;

@@ -173,6 +173,11 @@ impl Progress {
         }
     }
 
+    /// Whether a journal library has marked the response, which shows that its process lives.
+    pub(crate) const fn is_from_library(&self) -> bool {
+        self.marker().is_some() || matches!(self, Self::Missed(miss) if miss.ran_nothing())
+    }
+
     /// Whether sending the same bytes again may finish the request.
     pub const fn invites_resend(&self) -> bool {
         match self {

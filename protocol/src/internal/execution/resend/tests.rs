@@ -20,6 +20,8 @@ enum Api {
     SucceedsAfter(u64),
     /// Responds without a marker, with this status and `Retry-After`.
     Fails(u16, u64),
+    /// Responds with this status, and this marker of a required journal.
+    Misses(u16, &'static str),
     /// Breaks this and every other running attempt.
     Crashes,
     Freezes,
@@ -158,6 +160,14 @@ impl World {
             }
             (Action::Send, Api::Fails(status, wait)) => {
                 response(status, Disposition::Unknown, wait)
+            }
+            (Action::Send, Api::Misses(status, marker)) => {
+                let expected = Expectation { database: Some("a".into()), ..Expectation::default() };
+                Input::Response {
+                    response: Upstream::Answered { status, disposition: Disposition::Unknown },
+                    progress: expected.read(status, Some(marker), None),
+                    retry_after: Millis::ZERO,
+                }
             }
             (Action::Send, Api::Freezes) => Input::Frozen,
             (Action::Send, _) => {
@@ -329,5 +339,18 @@ fn unmarked_500_is_resent_after_each_marker_until_the_third() {
         let world = run(Some(true), &clients, api);
         assert_eq!(world.sends_of(0).len(), sends);
         assert!(matches!(world.answers[0], (0, ..3000, ClientResponse::OutcomeUnknown(_))));
+    }
+}
+
+#[test]
+fn status_502_is_no_crash_if_the_library_has_marked_it() {
+    for marker in
+        ["wrong-database; database=\"b\"", "incomplete; unstarted", "not-begun", "refused"]
+    {
+        let [with_502, with_503] =
+            [502, 503].map(|status| run(Some(true), &[(0, 0)], |_, _| Api::Misses(status, marker)));
+        assert!(with_503.sends.len() > 3, "{marker}");
+        assert_eq!(with_502.sends, with_503.sends, "{marker}");
+        assert_eq!(with_502.answers, with_503.answers, "{marker}");
     }
 }
