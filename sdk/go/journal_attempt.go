@@ -150,7 +150,9 @@ func (a *Attempt) finish(status int) (string, error) {
 	switch {
 	case a.failure != nil:
 		// The gateway discards this response, which may be the handler's only report of the error.
-		if isFirst && details(a.failure).Kind == ErrJournal {
+		// A wrong database is routine, because a gateway learns the database's identity from it.
+		isRoutine := errors.As(a.failure, new(*wrongDatabase))
+		if isFirst && details(a.failure).Kind == ErrJournal && !isRoutine {
 			a.journal.log().Warn("oncegate: a journal was not finished", "error", a.failure)
 		}
 	case a.running > 0:

@@ -276,3 +276,12 @@ func TestCommitOfAnUnknownDriverIsConfirmed(t *testing.T) {
 	expect(t, strings.Contains(fmt.Sprint(err), "has rolled back"), true)
 	expect(t, attempt.Finish(201), "incomplete")
 }
+
+func TestTellingTheGatewayItsDatabaseLogsNothing(t *testing.T) {
+	j := newJournal(t, 1)
+	var log strings.Builder
+	j.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	refused, _ := begin(t, j, "; required")
+	expect(t, strings.HasPrefix(refused.Finish(500), "wrong-database"), true)
+	expect(t, log.String(), "")
+}
