@@ -28,14 +28,14 @@ function up(x) { return x == int(x) ? x : int(x) + 1 }
 function least(a, b) { return a < b ? a : b }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
-function claim(n) { return (n <= 5 ? 69 + (n - 3) * (93 - 69) / 2 : n <= 9 ? 93 + (n - 5) * (127 - 93) / 4 : 127) / 1e6 }
+function claim(n) { return (n <= 5 ? 103 + (n - 3) * (154 - 103) / 2 : n <= 9 ? 154 + (n - 5) * (232 - 154) / 4 : 232) / 1e6 }
 # The same with s shards, interpolated between the measurements with 3 and 16 shards on three nodes.
-function cost(n, s) { return claim(n) * (1 + (107 / 69 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
+function cost(n, s) { return claim(n) * (1 + (169 / 103 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
 BEGIN {
     replicas = 3
-    record = 474       # bytes on disk for a key, without its response
+    record = 560       # bytes on disk for a key, without its response
     request = 2        # the cost of a claim and its completion, in claims
-    shard = 24000      # commands a second that one shard was seen to take
+    shard = 18000      # commands a second that one shard was seen to take
     merging = 2        # disk per byte of live data, with its garbage
     size = 8 * 2 ^ 30  # bytes of records in a shard
     other = 1          # GB of a node for the Raft log
