@@ -208,6 +208,27 @@ def test_a_replay_blocks_if_the_call_wrote_through_a_plain_driver(journal: Journ
     assert attempt.finish(500) == blocked("charge/writes")
 
 
+@pytest.mark.filterwarnings("ignore:Previous unbuffered result")
+@pytest.mark.parametrize(
+    ("url", "obstacle"),
+    [("postgresql", "pipeline"), ("postgresql", "track_counts"), ("mysql", "stream")],
+    indirect=["url"],
+)
+def test_a_call_without_counters_may_have_written(journal: Journal, obstacle: str) -> None:
+    def checkout(db: Any) -> None:
+        with db.pipeline() if obstacle == "pipeline" else nullcontext():
+            cursor = db.cursor(SSCursor) if obstacle == "stream" else db.cursor()
+            cursor.execute("SET track_counts = off" if obstacle == "track_counts" else "SELECT 1")
+            attempt.call("charge", lambda _: bool(db.cursor().execute(INSERT)), payload=1)
+        raise ZeroDivisionError
+
+    for error in (ZeroDivisionError, JournalError):
+        attempt = journal.begin(HEADER)
+        with pytest.raises(error):
+            attempt.transaction("checkout", checkout, with_calls=True)
+    assert attempt.finish(500) == blocked("charge/writes")
+
+
 def test_asyncpg_shows_a_calls_write_and_still_allows_concurrent_calls(url: str) -> None:
     async def checkout(db: Any) -> None:
         call = partial(current_attempt().call, payload=1)

@@ -453,6 +453,28 @@ final class DatabaseTest {
     }
   }
 
+  @Test
+  void aStreamedResultDoesNotHideACallsWrite() throws Exception {
+    Journal journal = new Journal(Database.pool(1), db.dataSource);
+    for (String problem : List.of("interrupted", "the call charge was rolled back")) {
+      Attempt attempt = journal.beginHeader(header + "; verify; interrupt=inside; at=\"save\"");
+      Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
+      Executable checkout = () -> declared.transaction("save", int.class, connection -> {
+        // While Connector/J streams, it refuses the query for the counters.
+        boolean isConnectorJ = connection.getMetaData().getDriverName().startsWith("MySQL");
+        var statement = connection.createStatement();
+        statement.setFetchSize(isConnectorJ ? Integer.MIN_VALUE : 1);
+        var stream = statement.executeQuery("SELECT 1");
+        return attempt.payload(1).call("charge", int.class, key -> {
+          stream.close();
+          return statement.executeUpdate("INSERT INTO payments VALUES ('streamed', '')");
+        });
+      });
+      String message = assertThrows(JournalException.class, checkout).getMessage();
+      assertTrue(message.contains(problem), message);
+    }
+  }
+
   private void writeInCall(Attempt attempt, boolean declines) {
     Attempt declared = attempt.withCalls().isolation(Connection.TRANSACTION_READ_COMMITTED);
     declared.transaction("save", int.class,

@@ -52,6 +52,8 @@ class Connection(ABC):
     placeholder = "%s"
     session: object = None
     """The driver's own connection, if it is known."""
+    hides_writes = False
+    """Whether only the database's counters show the application's writes."""
     is_exclusive = False
     """Whether no other statement can come between two consecutive ones of the journal.
 
@@ -82,8 +84,8 @@ class Connection(ABC):
         """Surrounds the application's part of a transaction, and lists what it leaves elsewhere."""
         return watching(None)
 
-    def hides_writes(self) -> bool:
-        """Whether the application could now send a statement that the journal would not see."""
+    def is_busy(self) -> bool:
+        """Whether a statement would disturb a result that the application has yet to read."""
         return False
 
     def has_unflushed(self, native: Any) -> bool:

@@ -89,6 +89,7 @@ class Psycopg(_DbApi):
     """Sends BEGIN and COMMIT together with the journal's statements, in psycopg's pipeline mode."""
 
     dialect = "postgresql"
+    hides_writes = True
 
     def __init__(self, native: Any) -> None:
         super().__init__(native)
@@ -149,9 +150,8 @@ class Psycopg(_DbApi):
         await self._opening.aclose()
         return await super()._read(cursor)
 
-    def hides_writes(self) -> bool:
-        # The status is ACTIVE during a streamed result, behind which a statement would wait.
-        return bool(self._native.info.transaction_status.name == "INTRANS")
+    def is_busy(self) -> bool:
+        return bool(self._native.info.transaction_status.name == "ACTIVE")
 
     def _is_in_transaction(self) -> bool:
         return self._native.info.transaction_status.name in ("INTRANS", "INERROR")
@@ -159,6 +159,7 @@ class Psycopg(_DbApi):
 
 class MySql(_DbApi):
     dialect = "mysql"
+    hides_writes = True
 
     def __init__(self, native: Any) -> None:
         super().__init__(native)
@@ -177,9 +178,9 @@ class MySql(_DbApi):
         async with manual, self._committing():
             yield self._native
 
-    def hides_writes(self) -> bool:
+    def is_busy(self) -> bool:
         # A statement would discard the rest of a streamed result, which nothing public shows.
-        return not getattr(getattr(self._native, "_result", None), "unbuffered_active", False)
+        return getattr(getattr(self._native, "_result", None), "unbuffered_active", False)
 
 
 class Sqlite(_DbApi):
@@ -255,6 +256,7 @@ async def _is_behind_pooler(session: Any) -> bool:
 
 class Asyncpg(Connection):
     dialect, placeholder = "postgresql", "${}"
+    hides_writes = True
     is_exclusive = True  # It refuses a statement while another one runs, and has no queue.
 
     def __init__(self, native: Any) -> None:
@@ -284,9 +286,6 @@ class Asyncpg(Connection):
     async def transaction(self) -> AsyncIterator[Any]:
         async with self._native.transaction():
             yield self._native
-
-    def hides_writes(self) -> bool:
-        return True
 
 
 @contextmanager

@@ -119,7 +119,7 @@ class Work:
                 raise
             self._warn_of_writes()
             return await self._fail(error, key)
-        if counters and before and await counters.have_changed(before):
+        if counters and before and await counters.may_have_changed(before):
             self._scope.has_written = True
         has_written = self._warn_of_writes()
         self._interruption.reach("inside", self.name)

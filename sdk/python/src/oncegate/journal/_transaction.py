@@ -228,7 +228,7 @@ class TransactionWithCalls(Transaction):
     async def _work(self, on: Connection, native: Any) -> object:
         self._enclosure.flush = partial(on.flush, native)
         self._enclosure.has_unflushed = partial(on.has_unflushed, native)
-        if self._store:
+        if self._store and on.hides_writes:
             self._enclosure.counters = Counters(on, self._pool.is_async)
         try:
             result = await self._invoke(native)

@@ -15,6 +15,8 @@ WARNING = (
 # Only a shortened name has all 128 characters, so it cannot equal one that is whole.
 _MAX_WHOLE = 120
 _KEPT = 56
+_IN_FAILED_TRANSACTION = "25P02"
+_UNKNOWN = Result(0, [])
 
 
 class Counters:
@@ -27,19 +29,23 @@ class Counters:
 
     async def before_call(self) -> Result | None:
         # On another thread or task, the query could collide with those of the transaction's work.
-        if self._current() is not self._owner or not self._on.hides_writes():
+        if self._current() is not self._owner:
             return None
         try:
-            return await self._on.run("counters", {})
-        except Exception:
-            return None  # A failed transaction takes no write, and the call may be its refund.
+            return await self._read()
+        except Exception as error:
+            # A failed transaction takes no write, and the call may be its refund.
+            return None if getattr(error, "sqlstate", None) == _IN_FAILED_TRANSACTION else _UNKNOWN
 
-    async def have_changed(self, before: Result) -> bool:
+    async def may_have_changed(self, before: Result) -> bool:
         try:
-            after = await self._on.run("counters", {})
+            after = await self._read()
         except Exception as error:
             raise JournalError("the transaction failed during a call, which stays open") from error
         return not after.rows or after.rows != before.rows
+
+    async def _read(self) -> Result:
+        return _UNKNOWN if self._on.is_busy() else await self._on.run("counters", {})
 
 
 def _row_name(call: str) -> str:

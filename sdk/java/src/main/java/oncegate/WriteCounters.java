@@ -1,5 +1,6 @@
 package oncegate;
 
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.function.BooleanSupplier;
@@ -34,7 +35,17 @@ final class WriteCounters {
       List<String> before = read();
       return () -> before.isEmpty() || !before.equals(read());
     } catch (JournalException failed) {
-      return () -> false; // A failed transaction takes no write, and the call may be its refund.
+      // A failed transaction takes no write, and the call may be its refund.
+      boolean mayWrite = !Session.isAborted(failed) && !isClosed();
+      return () -> mayWrite;
+    }
+  }
+
+  private boolean isClosed() {
+    try {
+      return session.connection().isClosed();
+    } catch (SQLException unknown) {
+      return false;
     }
   }
 
