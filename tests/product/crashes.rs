@@ -204,6 +204,9 @@ fn claim_survives_a_leader_crash_before_the_reply() {
                 let typed = response.status == 201 || !response.code().is_empty();
                 assert!(typed && response.status != 409, "409 by itself: {response:?}");
             }
+            // A starting node refuses requests at once, and every key is retried below. The pause
+            // keeps the number of keys small however quickly they are refused.
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
         for node in 0..3 {
             if cluster.nodes[node].runs() {

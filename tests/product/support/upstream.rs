@@ -76,7 +76,7 @@ impl Upstream {
 
     /// How often `key` was executed.
     pub(crate) fn executions(&self, key: &str) -> usize {
-        self.ledger().iter().filter(|execution| execution.key == key).count()
+        self.ledger.lock().unwrap().iter().filter(|execution| execution.key == key).count()
     }
 
     /// The number of read-only requests received.
