@@ -10,6 +10,7 @@ from typing import Any
 import asyncpg
 import httpx
 import psycopg
+import pymysql
 import pytest
 from databases import Relay, Servers, connect, query
 from journal_harness import HEADER, background, blocked
@@ -279,6 +280,43 @@ def test_a_call_runs_again_under_its_key_if_its_transaction_broke(
         journal.begin(HEADER).transaction("checkout", checkout, with_calls=True)
     journal.begin(HEADER).transaction("checkout", checkout, with_calls=True)
     assert (keys, query(url, "TABLE payments")) == ([keys[0]] * 2, [(1,)])
+
+
+@pytest.mark.parametrize("url", ["postgresql", "mysql"], indirect=True)
+def test_a_call_is_recorded_if_the_connection_was_lost_before(journal: Journal, url: str) -> None:
+    def checkout(db: Any) -> str:
+        return current_attempt().call_once("charge", lambda: next(charges), payload=1)
+
+    def disconnected(db: Any) -> None:
+        if url.startswith("mysql"):
+            query(url, f"KILL {db.thread_id()}")
+        else:
+            query(url, f"SELECT pg_terminate_backend({db.info.backend_pid}, 60000)")
+        checkout(db)
+
+    charges = iter(["first", "second"])
+    with pytest.raises((JournalError, psycopg.Error, pymysql.Error)):
+        journal.begin(HEADER).transaction("checkout", disconnected, with_calls=True)
+    assert journal.begin(HEADER).transaction("checkout", checkout, with_calls=True) == "first"
+    assert list(charges) == ["second"]
+
+
+def test_asyncpg_records_a_call_if_the_connection_was_lost_before(url: str) -> None:
+    async def checkout(db: Any) -> None:
+        query(url, f"SELECT pg_terminate_backend({db.get_server_pid()}, 60000)")
+        results.append(await current_attempt().call_once("charge", partial(next, ids), payload=1))
+
+    async def main() -> None:
+        async with asyncpg.create_pool(url, min_size=0) as pool:
+            for _ in range(2):
+                attempt = await AsyncJournal(pool).begin(HEADER)
+                with pytest.raises((JournalError, asyncpg.InterfaceError)):
+                    await attempt.transaction("checkout", checkout, with_calls=True)
+
+    ids = iter(["first", "second"])
+    results: list[str] = []
+    asyncio.run(main())
+    assert results == ["first", "first"]
 
 
 @pytest.mark.parametrize("second_run", ["writes", "reads", "declines"])

@@ -88,6 +88,10 @@ class Connection(ABC):
         """Whether a statement would disturb a result that the application has yet to read."""
         return False
 
+    def is_closed(self) -> bool:
+        """Whether the driver knows that the connection has ended."""
+        return False
+
     def has_unflushed(self, native: Any) -> bool:
         return False
 

@@ -153,6 +153,9 @@ class Psycopg(_DbApi):
     def is_busy(self) -> bool:
         return bool(self._native.info.transaction_status.name == "ACTIVE")
 
+    def is_closed(self) -> bool:
+        return bool(self._native.closed)
+
     def _is_in_transaction(self) -> bool:
         return self._native.info.transaction_status.name in ("INTRANS", "INERROR")
 
@@ -181,6 +184,9 @@ class MySql(_DbApi):
     def is_busy(self) -> bool:
         # A statement would discard the rest of a streamed result, which nothing public shows.
         return getattr(getattr(self._native, "_result", None), "unbuffered_active", False)
+
+    def is_closed(self) -> bool:
+        return not self._native.open
 
 
 class Sqlite(_DbApi):
@@ -286,6 +292,12 @@ class Asyncpg(Connection):
     async def transaction(self) -> AsyncIterator[Any]:
         async with self._native.transaction():
             yield self._native
+
+    def is_closed(self) -> bool:
+        try:
+            return bool(self._native.is_closed())
+        except importlib.import_module("asyncpg").InterfaceError:
+            return True  # A pool takes a lost connection back, and its proxy then refuses any use.
 
 
 @contextmanager

@@ -35,7 +35,8 @@ class Counters:
             return await self._read()
         except Exception as error:
             # A failed transaction takes no write, and the call may be its refund.
-            return None if getattr(error, "sqlstate", None) == _IN_FAILED_TRANSACTION else _UNKNOWN
+            has_failed = getattr(error, "sqlstate", None) == _IN_FAILED_TRANSACTION
+            return None if has_failed or self._on.is_closed() else _UNKNOWN
 
     async def may_have_changed(self, before: Result) -> bool:
         try:
