@@ -62,6 +62,39 @@ func TestFrameworksGenericAdaptersMarkOnlyKnownOutcomes(t *testing.T) {
 	}
 }
 
+// renamedEchoAdapter does what echo.WrapMiddleware does, without that name on the stack.
+func renamedEchoAdapter(wrap func(http.Handler) http.Handler) echo.MiddlewareFunc {
+	return func(next echo.HandlerFunc) echo.HandlerFunc {
+		return func(c *echo.Context) (err error) {
+			wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				c.SetRequest(r)
+				c.SetResponse(echo.NewResponse(w, c.Logger()))
+				err = next(c)
+			})).ServeHTTP(c.Response(), c.Request())
+			return err
+		}
+	}
+}
+
+func TestRequiredJournalFinishesOnlyASuccessBehindAnUnknownEchoAdapter(t *testing.T) {
+	needsOneDialect(t)
+	j := newJournal(t, 1)
+	required := pinTo(t, j) + "; entry=always"
+	post := serveTest(t, echoApplication(renamedEchoAdapter(j.Handler))(chargeIn(j)))
+	send := func(end string) reply {
+		return post("/"+end, "Idempotency-Journal", headerFor(t.Name()+end)+required)
+	}
+
+	expect(t, send("failed").marker, "incomplete")
+	expect(t, send("created").marker, "complete")
+	expect(t, send("silent").marker, "incomplete")
+	for must(j.Inspect(background, t.Name()+"silent")).State != "finished" {
+		time.Sleep(10 * time.Millisecond)
+	}
+	expect(t, send("silent"), reply{200, "complete", ""})
+	expect(t, must(j.Inspect(background, t.Name()+"failed")).State, "open")
+}
+
 func TestFrameworksStoreASilentSuccessThroughMiddlewareAndJournal(t *testing.T) {
 	needsCluster(t)
 	j := newJournal(t, 1)

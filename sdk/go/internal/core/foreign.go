@@ -28,7 +28,7 @@ func NoteForeignWrite(ctx context.Context) bool {
 func (s *step) watchWrites(work func()) {
 	s.isWatched.Store(true)
 	defer s.isWatched.Store(false)
-	if host.RunGuardedWork(work) {
+	if countsAsWrite(host.RunGuardedWork(work)) {
 		s.hasForeignWrite.Store(true)
 	}
 }

@@ -50,7 +50,7 @@ type Goroutines interface {
 	RunNestedWork(work func())
 	// RunGuardedWork does work that may write only in its transaction, and reports whether it has
 	// tried to write elsewhere.
-	RunGuardedWork(work func()) (hasStrayed bool)
+	RunGuardedWork(work func()) (strayed Answer)
 	// Place describes what this goroutine is doing.
 	Place() Place
 }
@@ -93,7 +93,8 @@ func mayHaveLostRequest(owns Answer) bool {
 	return owns == No || owns == Unknown && servesJournals.Load()
 }
 
-// countsAsWrite decides on Wrote. A replay would silently drop a write that was overlooked.
+// countsAsWrite decides on Wrote and RunGuardedWork. A replay would silently drop a write that was
+// overlooked, or repeat it.
 func countsAsWrite(wrote Answer) bool { return wrote != No }
 
 // countsAsTimeout decides on TimedOut. A rule that selects only timeouts overrides a doubt, and a

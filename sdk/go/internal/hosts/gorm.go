@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"reflect"
 	"regexp"
@@ -26,31 +27,49 @@ var gormTransactionFrames = []string{"gorm.io/gorm.(*DB).Transaction"}
 var (
 	refusedGoroutines sync.Map
 	refusedCount      atomic.Int64
+	// namelessRefusals counts those whose goroutine showed no name. It never decreases.
+	namelessRefusals atomic.Int64
 )
 
 // CheckOutsideStep refuses a write that a step's work makes outside its transaction.
 func CheckOutsideStep(ctx context.Context) error {
 	switch frame := CurrentStack().innermost(workFrame, borrowedWorkFrame); {
 	case frame == borrowedWorkFrame:
-		if _, isRepeated := refusedGoroutines.Swap(goroutineName(), true); !isRepeated {
-			refusedCount.Add(1)
-		}
+		noteRefusal()
 	case frame != "" || !core.NoteForeignWrite(ctx):
 		return nil
 	}
 	return core.ForeignWrite()
 }
 
+func noteRefusal() {
+	name := goroutineName()
+	if name == "" {
+		core.WarnOnce(slog.Default(), "this version of Go does not show which step has written "+
+			"outside its transaction, so the steps that run beside it fail too; upgrade oncegate")
+		namelessRefusals.Add(1)
+		return
+	}
+	if _, isRepeated := refusedGoroutines.Swap(name, true); !isRepeated {
+		refusedCount.Add(1)
+	}
+}
+
 // RunGuardedWork does work in which [CheckOutsideStep] fails.
-func (All) RunGuardedWork(work func()) (hasStrayed bool) {
+func (All) RunGuardedWork(work func()) (strayed core.Answer) {
+	namelessBefore := namelessRefusals.Load()
 	defer func() {
 		if refusedCount.Load() > 0 && refusedGoroutines.CompareAndDelete(goroutineName(), true) {
 			refusedCount.Add(-1)
-			hasStrayed = true
+			strayed = core.Yes
 		}
 	}()
 	asBorrowedWork(work)
-	return false
+
+	if namelessRefusals.Load() > namelessBefore {
+		return core.Unknown
+	}
+	return core.No
 }
 
 // ModelIn implements [core.Models].

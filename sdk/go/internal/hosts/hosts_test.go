@@ -3,9 +3,11 @@ package hosts
 // A private part of another library that has changed must give "unknown", and never a guess.
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -62,5 +64,50 @@ func TestTimeoutIsUnknownIfConnectChangesItsText(t *testing.T) {
 		"[DeadlineExceeded] too slow": core.Unknown,
 	} {
 		expect(t, connectTimedOut(errors.New(text)), want)
+	}
+}
+
+// strayBesideAnotherStep returns the answers for work that ignores the refusal of its write, and
+// for correct work that is running on another goroutine meanwhile.
+func strayBesideAnotherStep(t *testing.T) (own, other core.Answer) {
+	answers := make(chan core.Answer)
+	stray := func() { expect(t, CheckOutsideStep(context.Background()) != nil, true) }
+	other = All{}.RunGuardedWork(func() {
+		go func() { answers <- All{}.RunGuardedWork(stray) }()
+		own = <-answers
+	})
+	return own, other
+}
+
+func TestStrayWriteIsUnknownIfGoroutinesHaveNoNumber(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+
+	own, other := strayBesideAnotherStep(t)
+	expect(t, own, core.Yes)
+	expect(t, other, core.No)
+	expect(t, log.String(), "")
+
+	defer func(known *regexp.Regexp) { stackHeading = known }(stackHeading)
+	stackHeading = regexp.MustCompile(`^renamed (\d+) `)
+	own, other = strayBesideAnotherStep(t)
+	expect(t, own, core.Unknown)
+	expect(t, other, core.Unknown)
+	expect(t, strings.Contains(log.String(), "this version of Go"), true)
+	expect(t, All{}.RunGuardedWork(func() {}), core.No)
+}
+
+func TestAdapterIsUnknownIfEchoRenamesIt(t *testing.T) {
+	const known = echoModule + "/v5"
+	const future = echoModule + "/v6"
+	for stack, want := range map[[2]string]core.Answer{
+		{"main.routes", "main.main"}:                              core.No,
+		{known + ".WrapHandler.func1", known + echoServer}:        core.No,
+		{"main.main.WrapMiddleware.func1.1", known + echoServer}:  core.Yes,
+		{known + ".(*adapter).serve", known + echoServer}:         core.Unknown,
+		{future + ".WrapMiddleware.func1.1", future + echoServer}: core.Unknown,
+	} {
+		expect(t, CallStack(stack[:]).InEchoAdapter(), want)
 	}
 }

@@ -5,9 +5,9 @@ package hosts
 
 import (
 	"reflect"
+	"regexp"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 
 	"oncegate/internal/core"
@@ -108,8 +108,15 @@ func asNestedWork(work func()) { work() }
 //go:noinline
 func RunProtected(execute func()) { execute() }
 
-// goroutineName returns the number in the heading of the goroutine's stack trace. It is slow.
+var stackHeading = regexp.MustCompile(`^goroutine ([1-9]\d*) `)
+
+// goroutineName returns the number in the heading of the goroutine's stack trace, or "" if the
+// heading has another form. It is slow.
 func goroutineName() string {
 	var heading [64]byte
-	return strings.Fields(string(heading[:runtime.Stack(heading[:], false)]))[1]
+	length := runtime.Stack(heading[:], false)
+	if found := stackHeading.FindSubmatch(heading[:length]); found != nil {
+		return string(found[1])
+	}
+	return ""
 }

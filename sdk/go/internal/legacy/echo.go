@@ -5,10 +5,11 @@ package legacy
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"reflect"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +28,39 @@ func InEchoChain(log *slog.Logger, serve Layer) Layer {
 			}
 		}))
 	}
+}
+
+const errUnknownAdapter core.Doubt = "this version of echo, or an adapter of your own, does not " +
+	"show whether a handler that wrote nothing has failed; use onceecho, or wrap the whole server"
+
+// MaybeInEchoChain doubts an empty response behind what may be such an adapter. It could also be
+// that of a plain handler, which must not wait for the end of the request without need.
+func MaybeInEchoChain(log *slog.Logger, serve Layer) Layer {
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		request := r.Context()
+		serve(w, r, http.HandlerFunc(func(inner http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(inner, r)
+			late, isOurs := asLateWriter(inner)
+			if !isOurs || late.hasResponded() || isObserved(r.Context()) {
+				return
+			}
+
+			core.WarnOnce(log, errUnknownAdapter.Error())
+			if core.IsRequiredBy(r.Header.Get(core.JournalHeader)) {
+				// A doubt counts as a failure there, so a correct handler could never finish.
+				late.expectLateResponse(watchSilence(log, request, inner))
+			} else {
+				_ = core.Observe(r.Context(), func() error { return errUnknownAdapter })
+			}
+		}))
+	}
+}
+
+// isObserved reports whether an inner adapter, such as onceecho, has seen how the handler ended.
+func isObserved(request context.Context) bool {
+	return slices.ContainsFunc(core.HandlerStates(request), func(handler *core.HandlerState) bool {
+		return handler.IsObserved.Load()
+	})
 }
 
 // silence shows whether a request has ended with the server's implicit 200.
@@ -77,17 +111,28 @@ type echoResponse interface{ Before(func()) }
 
 var returnFlag = "handlerDone"
 
-func isOfHTTP1(w http.ResponseWriter) bool { return fmt.Sprintf("%T", w) == "*http.response" }
+// isOfHTTP1 needs no private name: net/http documents that its other writers cannot be hijacked.
+func isOfHTTP1(w http.ResponseWriter) bool {
+	if _, canHijack := w.(http.Hijacker); !canHijack {
+		return false
+	}
+	kind := reflect.TypeOf(w)
+	if kind.Kind() == reflect.Pointer {
+		kind = kind.Elem()
+	}
+	return strings.HasPrefix(kind.PkgPath(), "net/http")
+}
 
 // returnFlagOf finds the flag that the HTTP/1 server sets when its handler has returned, or nil.
 // The flag is private, but no public sign proves as much: after a panic in echo's error handler,
 // the server also ends the request's context and closes its body.
 func returnFlagOf(w http.ResponseWriter) *atomic.Bool {
-	if !isOfHTTP1(w) {
+	writer := reflect.Indirect(reflect.ValueOf(w))
+	if !isOfHTTP1(w) || writer.Kind() != reflect.Struct {
 		return nil
 	}
-	flag := reflect.ValueOf(w).Elem().FieldByName(returnFlag)
-	if !flag.IsValid() || flag.Type() != reflect.TypeFor[atomic.Bool]() {
+	flag := writer.FieldByName(returnFlag)
+	if !flag.CanAddr() || flag.Type() != reflect.TypeFor[atomic.Bool]() {
 		return nil
 	}
 	return (*atomic.Bool)(flag.Addr().UnsafePointer())
