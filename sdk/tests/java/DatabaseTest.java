@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import java.io.ByteArrayOutputStream;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -18,6 +19,9 @@ import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.logging.Logger;
+import java.util.logging.SimpleFormatter;
+import java.util.logging.StreamHandler;
 import oncegate.Attempt;
 import oncegate.FinalException;
 import oncegate.Journal;
@@ -33,6 +37,7 @@ import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** The journal with Spring and HikariCP. ../test_journal_go_java.py provides the database. */
@@ -138,6 +143,34 @@ final class DatabaseTest {
         it -> it.createStatement().executeUpdate("INSERT INTO rooms VALUES (1), (1)")));
     assertEquals(IS_MYSQL ? "23000" : "23505", error.getSQLState());
     assertEquals(Optional.of("complete"), attempt.finish(201));
+  }
+
+  @Test
+  void anUnknownHolderWarnsAndLetsARollbackBlock() {
+    db = new Database.Template(2);
+    var log = new ByteArrayOutputStream();
+    var handler = new StreamHandler(log, new SimpleFormatter());
+    Logger logger = Logger.getLogger("oncegate");
+    logger.addHandler(handler);
+
+    Journal journal = db.journal().idleTimeout(IDLE);
+    Attempt first = journal.beginHeader(header);
+    var source = Database.pool(1);
+    TransactionSynchronizationManager.bindResource(source, "a holder of another class");
+    try {
+      db.transactionTemplate.executeWithoutResult(status -> {
+        first.transaction("save", int.class, connection -> 0);
+        status.setRollbackOnly();
+      });
+    } finally {
+      TransactionSynchronizationManager.unbindResource(source);
+      logger.removeHandler(handler);
+      handler.flush();
+    }
+
+    assertTrue(log.toString().contains("this version of Spring"));
+    assertThrows(JournalException.Blocked.class,
+        () -> journal.beginHeader(header).transaction("save", int.class, connection -> 0));
   }
 
   @Test

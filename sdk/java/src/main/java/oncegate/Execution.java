@@ -67,7 +67,7 @@ final class Execution extends HeldExchange {
   @Override
   protected boolean denied(Denial denial) throws IOException {
     Optional<String> marker = marker();
-    boolean mayHaveEffects = !denial.precedesHandler() && !hasAttempt();
+    boolean mayHaveEffects = !hasAttempt() && denial.mayFollowEffects();
     reset();
     marker.ifPresent(value -> client.setHeader(Header.NAME, value));
     if (!mayHaveEffects) {

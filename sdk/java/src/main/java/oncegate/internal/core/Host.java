@@ -92,4 +92,9 @@ public interface Host {
   static boolean countsAsFailure(Answer failed) {
     return failed != Answer.NO;
   }
+
+  /** Decides whether a denial came before its handler. Releasing the key needs proof of that. */
+  static boolean countsAsUnstarted(Answer precedesHandler) {
+    return precedesHandler == Answer.YES;
+  }
 }

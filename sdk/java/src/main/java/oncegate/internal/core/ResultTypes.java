@@ -16,6 +16,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import oncegate.internal.core.Host.Answer;
 
 /** Finds out before a step's work whether its declared result is data. */
 final class ResultTypes {
@@ -26,6 +27,12 @@ final class ResultTypes {
 
   /** An entity can be decoded, so a handler that only reads it may be correct. */
   record Flaw(boolean isEntity, String message) {}
+
+  private interface WithoutClass {}
+
+  private static final class WithoutCreator {
+    private WithoutCreator(int first, int second) {}
+  }
 
   ResultTypes(ObjectMapper mapper) {
     this.mapper = mapper;
@@ -43,16 +50,43 @@ final class ResultTypes {
   }
 
   private Optional<String> findUndecodable(JavaType type) {
-    if (!isDecodable(type)) {
+    if (isRefused(type)) {
       return Optional.of(type.getRawClass().getName());
     }
     JavaType content =
         type.hasRawClass(Optional.class) ? type.containedType(0) : type.getContentType();
-    return Optional.ofNullable(content).filter(part -> !isDecodable(part))
+    return Optional.ofNullable(content).filter(this::isRefused)
         .map(part -> part.getRawClass().getName());
   }
 
-  private boolean isDecodable(JavaType type) {
+  /** A doubt refuses nothing, because it applies to every type and would stop every step. */
+  private boolean isRefused(JavaType type) {
+    return decodable(type) == Answer.NO;
+  }
+
+  Answer decodable(JavaType type) {
+    if (!seemsDecodable(type)) {
+      return Answer.NO;
+    }
+    if (showsUndecodableTypes()) {
+      return Answer.YES;
+    }
+    Background.warnOnce("this version of Jackson, or the journal's mapper, does not show which"
+        + " results it cannot decode, so such a result blocks its step after the work");
+    return Answer.UNKNOWN;
+  }
+
+  /** An unknown deserializer may be the application's own, so only a probe can notice a change. */
+  private boolean showsUndecodableTypes() {
+    try {
+      return !seemsDecodable(mapper.constructType(WithoutClass.class))
+          && !seemsDecodable(mapper.constructType(WithoutCreator.class));
+    } catch (RuntimeException refused) {
+      return true; // The application's modules may reject every class that they do not know.
+    }
+  }
+
+  private boolean seemsDecodable(JavaType type) {
     try {
       JsonDeserializer<?> decoder =
           ((DefaultDeserializationContext) mapper.getDeserializationContext())

@@ -23,6 +23,7 @@ import oncegate.internal.hosts.SpringCarrier;
  */
 final class OuterTransaction {
   private static final String REMEDY = SpringCarrier.REMEDY;
+  private static final String CONNECTION_HOLDER = "ConnectionHolder";
   private static final String HAS_WRITTEN = "SELECT txid_current_if_assigned() IS NOT NULL";
 
   private enum State { UNCHANGED, MAYBE_CHANGED, ABORTED }
@@ -39,9 +40,21 @@ final class OuterTransaction {
 
   /** Returns whether there is proof that a rollback would lose nothing so far. */
   static boolean isUnchanged() {
+    warnOfUnknownHolders();
     Collection<?> holders = Spring.resources().values();
     return !Spring.sourcesInUse().isEmpty()
         && holders.stream().allMatch(it -> stateOf(it) == State.UNCHANGED);
+  }
+
+  /** Any library may bind a resource, but that of a DataSource is Spring's own. */
+  private static void warnOfUnknownHolders() {
+    boolean areKnown = Spring.sourcesInUse().stream()
+        .map(Spring.resources()::get)
+        .allMatch(holder -> holder.getClass().getSimpleName().equals(CONNECTION_HOLDER));
+    if (!areKnown) {
+      Background.warnOnce("this version of Spring does not show whether a transaction around a"
+          + " step has written or is aborted; " + REMEDY);
+    }
   }
 
   static void recordAfterCommit(Step step, String result) {
@@ -73,7 +86,7 @@ final class OuterTransaction {
   private static State stateOf(Object holder) {
     try {
       boolean isUnchanged = switch (holder.getClass().getSimpleName()) {
-        case "ConnectionHolder" -> isUnchanged((Connection) call(holder, "getConnection"));
+        case CONNECTION_HOLDER -> isUnchanged((Connection) call(holder, "getConnection"));
         case "EntityManagerHolder" ->
             !(Boolean) call(call(call(holder, "getEntityManager"), "getDelegate"), "isDirty");
         default -> false;
