@@ -23,7 +23,8 @@ import (
 var (
 	background  = context.Background()
 	databaseURL = must(url.Parse(os.Getenv("DATABASE_URL")))
-	dialect     = map[string]string{"postgresql": "postgres", "mysql": "mysql"}[databaseURL.Scheme]
+	dialects    = map[string]string{"postgresql": "postgres", "mysql": "mysql"}
+	dialect     = dialects[databaseURL.Scheme]
 )
 
 func dataSource() string {

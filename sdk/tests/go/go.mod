@@ -1,4 +1,5 @@
-module driver
+// Under this path, the probes of the hosts may import the library's internal packages.
+module oncegate/driver
 
 go 1.26.0
 

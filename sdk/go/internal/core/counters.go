@@ -62,6 +62,20 @@ func (s *step) compareCounters(ctx context.Context, before counters) error {
 	return err
 }
 
+// WatchCounters shows the tests of real drivers what the counters answer for the call of ctx, from
+// now on. It returns nil where the core does not ask them.
+func WatchCounters(ctx context.Context) (wrote func() (Answer, error), err error) {
+	s := ctx.Value(stepKey{}).(*step)
+	before, err := s.countersBeforeCall(ctx)
+	if before == nil {
+		return nil, err
+	}
+	return func() (Answer, error) {
+		after, err := s.parent.unobserved.counters(ctx)
+		return after.wroteSince(before), err
+	}, nil
+}
+
 func (db session) counters(ctx context.Context) (counters, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
 	defer cancel()
