@@ -1,4 +1,5 @@
 import type { Adapter } from "../core/adapter.js";
+import { warnOfChange } from "./private.js";
 import { checkRoot, fromMysql, intercept, lend, observe, textOf } from "./shared.js";
 import { checkStrayWrite, isWrite } from "./writes.js";
 
@@ -17,11 +18,29 @@ export interface MysqlPool<C = MysqlConnection> {
 /** Takes a pool of `mysql2/promise`. A transaction step gets a `PoolConnection`. */
 export function mysql2Adapter<C extends MysqlConnection>(pool: MysqlPool<C>): Adapter<C> {
   checkRoot(typeof pool?.getConnection === "function" && pool.pool, "a pool of mysql2/promise");
+  const releases = observe(pool.pool, (count) => {
+    // The pool emits no event when it passes a connection straight to a waiting caller.
+    intercept(pool.pool, "releaseConnection", (proceed) => {
+      count();
+      return proceed();
+    });
+    for (const name of ["query", "execute"]) {
+      intercept(pool, name, (proceed, [query]) => {
+        if (isWrite(textOf(query))) checkStrayWrite();
+        return proceed();
+      });
+    }
+  });
+
   async function borrow<T>(work: (connection: C) => Promise<T>): Promise<T> {
     const connection = await pool.getConnection();
     try {
       const result = await work(connection);
       connection.release();
+      // A hook that misses the journal's own release also misses those of the application.
+      if (releases() === 0) {
+        warnOfChange("mysql2's releaseConnection", "a busy pool can exceed poolTimeoutMs");
+      }
       return result;
     } catch (error) {
       connection.destroy();
@@ -36,19 +55,7 @@ export function mysql2Adapter<C extends MysqlConnection>(pool: MysqlPool<C>): Ad
       return fromMysql(await (db ? run(db) : borrow(run)));
     },
     transaction: (work) => borrow((connection) => transact(connection, work)),
-    progress: observe(pool.pool, (count) => {
-      // The pool emits no event when it passes a connection straight to a waiting caller.
-      intercept(pool.pool, "releaseConnection", (proceed) => {
-        count();
-        return proceed();
-      });
-      for (const name of ["query", "execute"]) {
-        intercept(pool, name, (proceed, [query]) => {
-          if (isWrite(textOf(query))) checkStrayWrite();
-          return proceed();
-        });
-      }
-    }),
+    progress: releases,
   };
 }
 

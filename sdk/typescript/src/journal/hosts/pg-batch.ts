@@ -4,6 +4,7 @@ import { EventEmitter } from "node:events";
 
 import type { Replies, Statement } from "../core/adapter.js";
 import { JournalError } from "../core/errors.js";
+import { warnOfChange } from "./private.js";
 
 /** The part of the protocol that `pg` offers to custom queries, such as those of `pg-cursor`. */
 interface Wire {
@@ -14,6 +15,8 @@ interface Wire {
   execute(portal: object): void;
   sync(): void;
 }
+
+const WIRE_METHODS = ["close", "parse", "bind", "execute", "sync"] as const;
 
 export interface NamedStatement extends Statement {
   /** Empty for a statement that the session does not keep. */
@@ -30,7 +33,7 @@ export interface CustomClient {
 }
 
 export interface BatchReplies extends Replies {
-  /** A wrapper of `query` has taken the batch for ordinary text. `error` is then set. */
+  /** A wrapper has taken the batch for text, or `pg` cannot send it. `error` is then set. */
   isMisread?: boolean;
 }
 
@@ -62,12 +65,20 @@ export function sendBatch(
         if (isSubmitted) resolve({ results, error });
         else misread(error);
       },
-      submit(wire: Wire): void {
+      submit(wire: Wire): Error | undefined {
+        if (!isKnown(wire)) {
+          warnOfProtocol();
+          const error = new JournalError("pg has changed the protocol of its custom queries");
+          misread(error);
+          return error; // This makes `pg` go on to its next query.
+        }
+
         isSubmitted = true;
         wire.stream.cork?.();
         encode(wire, statements);
         wire.sync();
         wire.stream.uncork?.();
+        return undefined;
       },
       handleDataRow({ fields }: { fields: unknown[] }): void {
         rows.push(fields);
@@ -93,6 +104,14 @@ export function sendBatch(
     };
     new Promise((sent) => sent(client.query(query))).then(inspect, misread);
   });
+}
+
+export function warnOfProtocol(): void {
+  warnOfChange("pg's custom queries", "statements are sent one by one");
+}
+
+function isKnown(wire: Partial<Wire>): boolean {
+  return Boolean(wire.stream) && WIRE_METHODS.every((name) => typeof wire[name] === "function");
 }
 
 export const inOrder: Encoding = (wire, statements) => {

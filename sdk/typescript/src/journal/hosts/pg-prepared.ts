@@ -10,7 +10,9 @@ import {
   type Encoding,
   inOrder,
   sendBatch,
+  warnOfProtocol,
 } from "./pg-batch.js";
+import { warnOfChange } from "./private.js";
 
 export interface Client {
   query(text: string, values?: unknown[]): Promise<Result>;
@@ -128,13 +130,24 @@ async function probe(client: Client): Promise<Reach> {
   if (isMisread) return "text";
   if (error) throw error as Error;
 
-  const [pid] = Object.values(Object(results[0].rows[0]) as object) as unknown[];
+  const [pid] = Object.values(Object(results[0]?.rows[0]) as object) as unknown[];
+  if (pid === undefined) {
+    warnOfProtocol();
+    return "text";
+  }
   return Number(pid) === client.processID ? "direct" : "pooled";
 }
 
 /** An application's wrapper may take only text. */
 function isPg(client: Client): boolean {
-  return typeof client.processID === "number" && !Object.hasOwn(client, "query");
+  if (Object.hasOwn(client, "query")) return false;
+  if (typeof client.processID === "number") return true;
+
+  // This public method tells pg's own client from other drivers. A null ID was never sent.
+  if ("escapeIdentifier" in client && client.processID !== null) {
+    warnOfChange("pg's processID", "statements are sent one by one");
+  }
+  return false;
 }
 
 /** A name follows from its text, so two versions of this library can share a connection. */

@@ -1,4 +1,6 @@
 import type { Adapter } from "../core/adapter.js";
+import { Answer } from "../core/host.js";
+import { warnOfChange } from "./private.js";
 import { checkRoot, intercept, lend, observe } from "./shared.js";
 import { checkStrayWrite } from "./writes.js";
 
@@ -9,6 +11,8 @@ interface Statements {
 export interface Postgres<T = Statements> extends Statements {
   begin(options: string, work: (sql: T) => Promise<void>): Promise<unknown>;
 }
+
+type Reply = object[] & { state?: { pid?: number } };
 
 interface Options {
   prepare?: boolean;
@@ -98,10 +102,37 @@ class Pooler {
     }
   }
 
-  /** A pooler invents the process ID that it tells its clients. */
+  /** What is safe behind a pooler is safe anywhere, so an unknown server counts as one. */
   async #detect(): Promise<boolean> {
-    const reply = await this.sql.unsafe("SELECT pg_backend_pid()", [] as never);
-    const rows = reply as object[] & { state?: { pid?: number } };
-    return Number(Object.values(rows[0])[0]) !== rows.state?.pid;
+    let hasHook = false;
+    const options = { onexecute: () => (hasHook = true) };
+    const reply = await this.sql.unsafe("SELECT pg_backend_pid()", [] as never, options as never);
+    if (isFromPooler(reply as Reply) === Answer.No) return false;
+
+    this.#checkControls(hasHook);
+    return true;
   }
+
+  #checkControls(hasHook: boolean): void {
+    const remedy = "behind a pooler, turn off its prepared statements and pipelining yourself";
+    const { prepare, max_pipeline: depth } = this.#original;
+    if (prepare === undefined || depth === undefined) {
+      warnOfChange("postgres.js's options", remedy);
+      return;
+    }
+
+    // The option `min` came with version 4, which needs no hook. A full pipeline skips the hook.
+    const needsHook = !("min" in this.#options) && depth > 1;
+    if (needsHook && !hasHook) warnOfChange("postgres.js's onexecute", remedy);
+  }
+}
+
+/** A pooler invents the process ID that it tells its clients. */
+function isFromPooler(reply: Reply): Answer {
+  const pid = reply.state?.pid;
+  if (pid === undefined) {
+    warnOfChange("postgres.js's state.pid", "every server counts as a pooler");
+    return Answer.Unknown;
+  }
+  return Number(Object.values(reply[0])[0]) === pid ? Answer.No : Answer.Yes;
 }

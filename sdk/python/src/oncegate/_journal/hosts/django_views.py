@@ -122,9 +122,15 @@ def api_view_class(view: View) -> Any:
         return view.cls
 
     # The step would begin before the framework's permission checks.
-    if hasattr(getattr(view, "view_class", None), "permission_classes"):
+    is_api_view = hasattr(getattr(view, "view_class", None), "permission_classes")
+    if is_api_view or _is_from_viewsets(inspect.unwrap(view, stop=_is_from_viewsets)):
         warn_of_change("Django REST framework's view.cls", "decorate the view's class instead")
     return None
+
+
+def _is_from_viewsets(view: View) -> bool:
+    """A `ViewSet`'s function has no `view_class`, and its `__module__` is the application's."""
+    return getattr(view, "__globals__", {}).get("__name__") == "rest_framework.viewsets"
 
 
 def _current_enclosure() -> Enclosure:
