@@ -39,13 +39,11 @@ app.post("/payments", async (req, res) => {
     });
 
   try {
-    await attempt.transaction(
-      "reserve",
-      (tx) => tx.insert(reservations).values({ reference }).returning(),
-      { finalOn: isConstraintViolation },
+    await attempt.transaction("reserve", (tx) =>
+      tx.insert(reservations).values({ reference }).returning().catch(rejectIfTaken),
     );
   } catch (error) {
-    if (!isConstraintViolation(error)) throw error;
+    if (!(error instanceof FinalError)) throw error;
     return res.status(409).json({ error: "The order is paid, or is being paid." });
   }
 
@@ -60,14 +58,13 @@ app.post("/payments", async (req, res) => {
   }
 
   try {
-    const [payment] = await attempt.transaction(
-      "save",
-      (tx) => tx.insert(payments).values({ reference, cents, seat, charge: intent }).returning(),
-      { finalOn: isConstraintViolation },
+    const row = { reference, cents, seat, charge: intent };
+    const [payment] = await attempt.transaction("save", (tx) =>
+      tx.insert(payments).values(row).returning().catch(rejectIfTaken),
     );
     return res.status(201).json(payment);
   } catch (error) {
-    if (!isConstraintViolation(error)) throw error;
+    if (!(error instanceof FinalError)) throw error;
     await attempt.call("refund", (idempotencyKey) =>
       stripe.refunds.create({ payment_intent: intent }, { idempotencyKey }),
     );
@@ -85,6 +82,10 @@ app.get("/payments", async (req, res) => {
 
 const server = app.listen(Number(setting("PORT")), "127.0.0.1");
 withJournal(server);
+
+function rejectIfTaken(error: unknown): never {
+  throw isConstraintViolation(error) ? new FinalError("taken") : error;
+}
 
 async function charge(order: Order, key: string): Promise<string> {
   const intent = await confirm(order, key).catch((error: unknown) => {

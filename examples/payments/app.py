@@ -36,6 +36,10 @@ class Unpaid(FinalError):
     """The card was certainly not charged. `data` tells the client why."""
 
 
+class Taken(FinalError):
+    """A constraint has refused the row."""
+
+
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as db:
@@ -59,8 +63,8 @@ app.add_middleware(JournalMiddleware)
 async def pay(order: Order, request: Request) -> Receipt | JSONResponse:
     attempt = await journal.begin(request)
     try:
-        await attempt.transaction("reserve", partial(reserve, order), final_on=IntegrityError)
-    except IntegrityError:
+        await attempt.transaction("reserve", partial(reserve, order))
+    except Taken:
         raise HTTPException(409, "The order is paid, or is being paid.") from None
 
     try:
@@ -71,9 +75,8 @@ async def pay(order: Order, request: Request) -> Receipt | JSONResponse:
         return JSONResponse(error.data, 402)
 
     try:
-        work = partial(save, order, intent)
-        return await attempt.transaction("save", work, final_on=IntegrityError)
-    except IntegrityError:
+        return await attempt.transaction("save", partial(save, order, intent))
+    except Taken:
         await attempt.call("refund", partial(refund, intent))
         await attempt.transaction("free", partial(free, order))
         attempt.start_over()
@@ -87,7 +90,7 @@ async def find(reference: str, db: Annotated[AsyncSession, Depends(session)]) ->
 
 
 async def reserve(order: Order, db: AsyncSession) -> None:
-    db.add(Reservation(reference=order.reference))  # The reference is the primary key.
+    await insert(Reservation(reference=order.reference), db)  # The reference is the primary key.
 
 
 async def free(order: Order, db: AsyncSession) -> None:
@@ -96,9 +99,16 @@ async def free(order: Order, db: AsyncSession) -> None:
 
 async def save(order: Order, intent: str, db: AsyncSession) -> Receipt:
     payment = Payment(reference=order.reference, cents=order.cents, seat=order.seat, charge=intent)
-    db.add(payment)
-    await db.flush()
+    await insert(payment, db)
     return Receipt.model_validate(payment)
+
+
+async def insert(row: Base, db: AsyncSession) -> None:
+    db.add(row)
+    try:
+        await db.flush()  # Otherwise the error would come after the step's function has returned.
+    except IntegrityError as error:
+        raise Taken(row.__tablename__) from error
 
 
 async def charge(order: Order, key: str) -> str:

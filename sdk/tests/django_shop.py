@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import stripe
 from django.db import connection, models, transaction
 from django.urls import path
+from oncegate import FinalError
 from oncegate.journal import Journal
 from rest_framework import generics, serializers
 from rest_framework.request import Request
@@ -37,14 +38,20 @@ class Orders(generics.CreateAPIView):
             serializer.save()
             return serializer.data
 
+        def pay(key: str) -> str:
+            try:
+                return charge(order, key)
+            except stripe.CardError as error:
+                raise FinalError(error.user_message) from error
+
         attempt = journal.begin(request)
-        order = attempt.transaction("save", save, final_on=serializers.ValidationError)
+        order = attempt.transaction("save", save)
         try:
-            attempt.call("charge", lambda key: charge(order, key), final_on=stripe.CardError)
-        except stripe.CardError as error:
+            attempt.call("charge", pay)
+        except FinalError as decline:
             attempt.transaction("free", lambda _: Order.objects.filter(id=order["id"]).delete())
             attempt.start_over()
-            return Response({"detail": error.user_message}, status=402)
+            return Response({"detail": str(decline)}, status=402)
         attempt.call("ship", lambda key: ship.delay(order["id"], key).id)
         return Response(order, status=201)
 

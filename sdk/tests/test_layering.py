@@ -114,6 +114,18 @@ def test_every_core_has_the_same_parts(language: str) -> None:
     assert [part for part in PARTS if part not in names] == []
 
 
+def test_no_guide_or_example_gives_a_step_a_rule_that_copies_errors() -> None:
+    root = SDK.parent
+    examples = [*root.glob("examples/*/*.py"), *root.glob("examples/*/*.ts")]
+    code = {path: path.read_text() for path in examples}
+    for page in [*root.glob("docs/*.md"), *root.glob("docs/guides/*.md")]:
+        code[page] = "".join(re.findall(r"```.*?```", page.read_text(), re.DOTALL))
+
+    # A worker's `run` has an option of the same name, and keeps no journal.
+    rule = re.compile(r"^(?!client\.run).*\b(final_on|finalOn|errorClasses)\b", re.MULTILINE)
+    assert examples and [path for path, text in code.items() if rule.search(text)] == []
+
+
 @pytest.mark.parametrize(
     ("language", "floor", "line", "fault"),
     [

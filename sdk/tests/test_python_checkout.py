@@ -157,6 +157,7 @@ def test_a_call_that_has_written_can_be_refunded(shop: Any) -> None:
     assert post("plain").status_code == 404
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_rejections_without_a_charge_are_final(shop: Any) -> None:
     shop.charge.side_effect = [stripe.CardError("Declined.", None, None)]
     for _ in range(2):

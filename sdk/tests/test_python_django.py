@@ -44,6 +44,7 @@ def header(key: str) -> str:
     return HEADER.replace('"k"', f'"{key}"')
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> None:
     client = import_module("django.test").Client(raise_request_exception=False)
     order = {"reference": "resumed", "amount": "12.00"}
@@ -64,6 +65,7 @@ def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> Non
         assert response.json() == {"reference": ["order with this reference already exists."]}
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_a_decline_frees_the_order(shop: Any, header: str, monkeypatch: pytest.MonkeyPatch) -> None:
     client, order = import_module("django.test").Client(), {"reference": "poor", "amount": "1"}
     monkeypatch.setattr(shop, "charge", Mock(side_effect=[stripe.CardError("No.", None, None)]))

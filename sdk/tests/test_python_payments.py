@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import runpy
 import subprocess
 import sys
 import uuid
@@ -14,12 +15,14 @@ from types import SimpleNamespace
 from typing import Any
 
 import Adyen
+import psycopg
 import pytest
 import stripe
 from Adyen.exceptions import AdyenError
 from databases import query
 from harness import HERE, Server
 from journal_harness import HEADER, background, marker
+from oncegate import FinalError
 from oncegate.journal import Journal
 from starlette.testclient import TestClient
 
@@ -47,9 +50,10 @@ def shop(provider: Any, url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[T
     monkeypatch.setenv("DATABASE_URL", url.replace(":", "+asyncpg:", 1))
     monkeypatch.setenv("PROVIDER_URL", provider.url)
     monkeypatch.setenv("STRIPE_API_KEY", SECRET)
-    with TestClient(import_module("app").app, raise_server_exceptions=False) as client:
+    # The journal finds an error's class by its name, which an earlier test's must not share.
+    example = runpy.run_path(str(EXAMPLE / "app.py"), run_name=f"app_{uuid.uuid4().hex}")
+    with TestClient(example["app"], raise_server_exceptions=False) as client:
         yield client
-    del sys.modules["app"]
 
 
 def header(key: str) -> str:
@@ -88,6 +92,7 @@ def test_the_guide_shows_code_that_runs(guide: str) -> None:
     assert parts and [it for it in parts if it not in code] == []
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_a_second_key_cannot_pay_a_reserved_order(shop: TestClient, provider: Any) -> None:
     for provider.outage in (503, 401, 403, 409, 429):
         assert pay(shop, "first") == (500, "incomplete")
@@ -98,6 +103,7 @@ def test_a_second_key_cannot_pay_a_reserved_order(shop: TestClient, provider: An
     assert (provider.charges, provider.refunds) == ({"order": 1, "raced": 1}, {})
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_a_decline_or_a_refund_frees_the_order_once(shop: TestClient, provider: Any) -> None:
     assert pay(shop, "rival", reference="rival", seat="1A") == (201, "complete")
     for _ in range(2):  # A resend must not free the reservation of the later try.
@@ -108,6 +114,28 @@ def test_a_decline_or_a_refund_frees_the_order_once(shop: TestClient, provider: 
         assert pay(shop, "refunded", seat="1A") == (409, "complete; start-over")
         assert [pay(shop, "paid")[0], pay(shop, uuid.uuid4().hex)[0]] == [201, 409]
     assert (provider.charges["order"], provider.refunds) == (2, {"order": 1})
+
+
+@pytest.mark.usefixtures("without_legacy")
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_a_deferred_constraint_is_final_only_if_the_step_checks_it(
+    journal: Journal, url: str, is_checked: bool
+) -> None:
+    query(url, "ALTER TABLE payments ADD UNIQUE (id) INITIALLY DEFERRED")
+
+    def save(db: psycopg.Connection) -> None:
+        try:
+            db.execute("INSERT INTO payments VALUES (1), (1)")
+            if is_checked:
+                db.execute("SET CONSTRAINTS ALL IMMEDIATE")
+        except psycopg.IntegrityError as error:
+            raise FinalError("taken") from error
+
+    attempt = journal.begin(HEADER)
+    attempt.call("charge", str)
+    with pytest.raises(FinalError if is_checked else psycopg.IntegrityError):
+        attempt.transaction("save", save)
+    assert attempt.finish(409) == ("complete; effects" if is_checked else "incomplete")
 
 
 def charge(key: str, card: str = "pm_card_visa", order: str = "7") -> stripe.PaymentIntent:
@@ -164,10 +192,9 @@ class Checkout(Server):
         return self.response[0], [], json.dumps(self.response[1])
 
 
-def is_invalid(error: Exception) -> bool:
+def is_invalid(error: AdyenError) -> bool:
     return (
-        isinstance(error, AdyenError)
-        and error.status_code in (400, 422)
+        error.status_code in (400, 422)
         and error.error_code != "704"  # The first call with this key is still in progress.
         and error.message["errorType"] == "validation"
     )
@@ -177,19 +204,27 @@ def pay_with_adyen(journal: Journal, server: Checkout, key: str) -> tuple[str, s
     adyen = Adyen.Adyen(xapikey=SECRET, platform="test")
     adyen.checkout.payments_api.baseUrl = server.url
     payment = {"merchantAccount": "shop", "paymentMethod": {"number": "4111111111111111"}}
+
+    def authorise(key: str) -> Any:
+        try:
+            return adyen.checkout.payments_api.payments(payment, idempotency_key=key)
+        except AdyenError as error:
+            if is_invalid(error):
+                raise FinalError("invalid", {"code": error.error_code}) from error
+            raise
+
     attempt = journal.begin(header(key))
     try:
-        result = attempt.call(
-            "charge",
-            lambda key: adyen.checkout.payments_api.payments(payment, idempotency_key=key),
-            final_on=is_invalid,
-        )
+        result = attempt.call("charge", authorise)
         is_paid = result.message["resultCode"] == "Authorised"
+    except FinalError as error:
+        return error.data["code"], attempt.finish(402)
     except AdyenError as error:
         return error.error_code, attempt.finish(402)
     return result.psp, attempt.finish(201 if is_paid else 402)
 
 
+@pytest.mark.usefixtures("without_legacy")
 def test_only_a_definite_error_from_adyen_is_final(
     journal: Journal, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

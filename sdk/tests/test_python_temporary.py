@@ -16,6 +16,7 @@ import pytest
 import requests
 import sqlalchemy
 import stripe
+from django.http import Http404
 from harness import HERE
 from journal_harness import HEADER, decoded
 from oncegate import FinalError
@@ -340,6 +341,32 @@ def test_a_plain_final_error_needs_no_copy(
         assert (raised.value.args, vars(raised.value)) == (copy.args, vars(copy))
     assert journal.inspect(HEADER).steps["charge"].error == text
     assert spy.called == is_copied
+
+
+@pytest.mark.parametrize(
+    ("error", "is_copied"),
+    [
+        (Http404(), False),
+        (Http404("No café matches."), False),
+        (Http404({"path": "/"}), True),
+        (Http404("x" * 3000), True),
+        (Http404("http://user:secret@127.0.0.1"), True),
+        (KeyError("card"), True),
+    ],
+)
+def test_a_listed_class_with_only_a_message_needs_no_copy(
+    journal: Journal, error: Exception, is_copied: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("oncegate.journal._api.ErrorCopier", spy := Mock(wraps=ErrorCopier))
+    for work in (raising(error), pytest.fail):
+        with pytest.raises(type(error)) as raised:
+            journal.begin(HEADER).call("find", work, final_on=type(error))
+        assert raised.value.args == error.args
+    assert spy.called == is_copied
+
+    # After a rollback, the previous release reads the row as a copy.
+    copy = ErrorCopier(Rule(type(error))).decode(journal.inspect(HEADER).steps["find"].error)
+    assert (type(copy), copy.args) == (type(error), error.args)
 
 
 def test_a_stripe_decline_is_copied_faithfully(journal: Journal) -> None:

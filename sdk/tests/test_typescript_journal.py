@@ -26,6 +26,13 @@ CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_
 CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON payments INITIALLY DEFERRED
 FOR EACH ROW WHEN (NEW.run = 'deferred') EXECUTE FUNCTION refuse()
 """
+# The example is what the manual teaches, so it must work without copied errors.
+WITHOUT_LEGACY = """
+import { COPIER } from "./node_modules/oncegate/dist/journal/legacy/copies.js";
+
+for (const method of Object.keys(COPIER)) delete COPIER[method];
+await import("./app.js");
+"""
 
 
 def node(*arguments: str) -> None:
@@ -103,6 +110,10 @@ def test_prepared_statements(url: str) -> None:
     node("prepared-checks.js", url)
 
 
+def test_changed_private_parts(url: str, databases: Servers) -> None:
+    node("private-checks.js", url, databases.pooler(url), databases.create("mysql"))
+
+
 def test_shared_commits(url: str) -> None:
     node("group-checks.js", url)
 
@@ -117,7 +128,9 @@ def test_a_journal_is_shared_with_the_released_client(databases: Servers, tmp_pa
 
 
 def test_the_express_example_survives_its_crashes() -> None:
-    demo = [sys.executable, EXAMPLES / "express/express_demo.py", "--app", APP / "app.js"]
+    app = APP / "app-without-legacy.js"
+    app.write_text(WITHOUT_LEGACY)
+    demo = [sys.executable, EXAMPLES / "express/express_demo.py", "--app", app]
     env = os.environ | {"PYTHONPATH": str(EXAMPLES / "payments")}
     output = subprocess.check_output([*demo, env["ONCEGATE_BINARY"]], env=env, text=True)
     counts = re.findall(r"Charges: (\d+). Rows: (\d+). Refunds: (\d+)", output)

@@ -16,7 +16,7 @@ from . import writes
 from .admin import Kind, Step
 from .connection import Connection, resolved
 from .errors import JournalError, MigrationError, UnrecordableError
-from .final import FinalOn, Rule, decode_explicit, encode_explicit
+from .final import FinalOn, Rule, decode_bare, decode_explicit, encode_bare, encode_explicit
 from .header import provider_key
 from .host import Answer, Change
 from .nested import Enclosure
@@ -89,8 +89,10 @@ class Work:
         (codec.restore if isinstance(codec, Inferred) else codec.decode)(form)
 
     def decode_error(self, text: str) -> Exception:
-        explicit = decode_explicit(text)
-        return self._scope.core.copier(self.rule).decode(text) if explicit is None else explicit
+        error: Exception | None = decode_explicit(text)
+        if error is None:
+            error = decode_bare(text, self.rule)
+        return self._scope.core.copier(self.rule).decode(text) if error is None else error
 
     async def run_new(self, store: Store) -> Step:
         try:
@@ -204,7 +206,7 @@ class Work:
         return text
 
     async def _fail(self, error: Exception, key: str | None) -> Step:
-        text = encode_explicit(error) or self._copy(error)
+        text = encode_explicit(error) or encode_bare(error, self.rule) or self._copy(error)
         if not self._store:
             return Step("failed", None, 0, key, text)
         try:

@@ -17,6 +17,10 @@ FinalOn = ExceptionTypes | Callable[[Exception], object]
 MAX_TEXT = 65_535
 MAX_MESSAGE = 2000
 _EXPLICIT_MEMBERS = frozenset({"data", "type"})
+# What Python puts into a class whose body is empty.
+_IMPLICIT_MEMBERS = frozenset(
+    {"__doc__", "__firstlineno__", "__module__", "__static_attributes__", "__weakref__"}
+)
 
 
 class Rule:
@@ -48,7 +52,7 @@ class Rule:
 
 
 class Copier(Protocol):
-    """Stores the errors that `encode_explicit` does not, and restores them for one rule."""
+    """Stores the errors that are neither explicit nor bare, and restores them for one rule."""
 
     def encode(self, error: Exception, is_required: bool) -> str: ...
 
@@ -105,6 +109,48 @@ def decode_explicit(text: str) -> FinalError | None:
         str(error)
         return error
     return None
+
+
+def encode_bare(error: Exception, rule: Rule) -> str | None:
+    """Return the stored form of an error that is only a listed class and a message.
+
+    A framework's "not found" is such an error.
+    """
+    kind = type(error)
+    if kind not in _bare_classes(rule) or vars(error) or error.__cause__ is not None:
+        return None
+    if not _is_message(list(error.args)):
+        return None
+
+    stored = {
+        "type": kind.__name__,
+        "message": str(error),
+        "data": {},
+        "args": error.args,
+        "lineage": [qualified(kind)],
+    }
+    return json.dumps(stored, separators=(",", ":"))
+
+
+def decode_bare(text: str, rule: Rule) -> Exception | None:
+    """Undo `encode_bare`. Return None for any other text."""
+    for kind in _bare_classes(rule):
+        match json.loads(text):
+            case {"args": list(args)} if encode_bare(kind(*args), rule) == text:
+                return kind(*args)
+    return None
+
+
+def _bare_classes(rule: Rule) -> list[type[Exception]]:
+    direct = [kind for kind in rule.classes if kind.__bases__ == (Exception,)]
+    return [kind for kind in direct if vars(kind).keys() <= _IMPLICIT_MEMBERS]
+
+
+def _is_message(args: list[object]) -> bool:
+    """A URL could hold credentials, which only a copy removes."""
+    return len(args) <= 1 and all(
+        type(text) is str and len(text) <= MAX_MESSAGE and "://" not in text for text in args
+    )
 
 
 def _is_simple(kind: type) -> bool:

@@ -137,7 +137,7 @@ class Progress:
         if isinstance(self.failure, JournalError):
             return str(self.failure)
         kind = type(self.failure).__name__  # Another library's message could quote the request.
-        remedy = "if that error proves that the step had no effect, add it to final_on"
+        remedy = "if that proves that it had no effect, raise a FinalError, or add it to final_on"
         return f"step {self._failed_step!r} raised {kind}; {remedy}" if self._failed_step else kind
 
     @contextmanager
