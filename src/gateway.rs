@@ -67,7 +67,7 @@ use crate::problem::{Audience, Problem};
 use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::next::Forecast;
-use crate::service::policy::retry::Next;
+use crate::service::policy::retry::Handled;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
 
@@ -245,9 +245,9 @@ async fn serve(
     State(gateway): State<Gateway>,
     Extension(client): Extension<Client>,
     request: Request,
-) -> Next {
+) -> Handled {
     if let Some(reply) = HeaderProbe::reply(&request) {
-        return Next::Respond(reply);
+        return Handled::Respond(reply);
     }
     let audience = Audience::of(request.headers());
     let mut next = gateway.handle_with_cors(request, &client).await;

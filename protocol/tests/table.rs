@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use protocol::internal::Record;
 use protocol::internal::command::{Command, Outcome};
-use protocol::internal::decide::{Context, Decision, Next, RecordStatus, decide, standing};
+use protocol::internal::decide::{Context, Decision, RecordChange, RecordStatus, decide, standing};
 use protocol::{RecordName, Timestamp};
 
 use expect::Case;
@@ -57,13 +57,13 @@ fn only_grants_and_verdicts_take_a_fence_and_a_refusal_writes_nothing() {
             Outcome::Granted { grant, .. } => grant.fence == context.next_fence,
             Outcome::Resolved { fence } => *fence == context.next_fence,
             Outcome::Stale { .. } | Outcome::Conflict | Outcome::Nothing => {
-                assert_eq!(decision.next, Next::Keep, "{record:?} {command:?}");
+                assert_eq!(decision.next, RecordChange::Keep, "{record:?} {command:?}");
                 false
             }
             _ => false,
         };
         assert_eq!(decision.took_fence, named, "{record:?} {command:?}");
-        let written = decision.next != Next::Keep;
+        let written = decision.next != RecordChange::Keep;
         assert_eq!(written, after(record, &decision) != record, "{record:?} {command:?}");
     });
 }
@@ -137,7 +137,9 @@ fn the_largest_and_smallest_numbers_are_decided_too() {
             let context = Context { now: Timestamp::from_millis(now), ..fixture::context() };
             let decision = decide(&context, record, &command);
             let due = after(record, &decision).and_then(Record::due_at);
-            assert!(decision.next == Next::Keep || due.is_none_or(|due| due >= context.now));
+            assert!(
+                decision.next == RecordChange::Keep || due.is_none_or(|due| due >= context.now)
+            );
         }
     });
 }
@@ -145,9 +147,9 @@ fn the_largest_and_smallest_numbers_are_decided_too() {
 /// The record after a decision.
 fn after<'a>(before: Option<&'a Record>, decision: &'a Decision) -> Option<&'a Record> {
     match &decision.next {
-        Next::Keep => before,
-        Next::Put(record) => Some(record),
-        Next::Remove => None,
+        RecordChange::Keep => before,
+        RecordChange::Put(record) => Some(record),
+        RecordChange::Remove => None,
     }
 }
 

@@ -52,7 +52,7 @@ use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
 use crate::service::naming::key::brings_key;
 use crate::service::naming::{Located, Subject};
-use crate::service::policy::retry::{self, BufferedRequest, Next};
+use crate::service::policy::retry::{self, BufferedRequest, Handled};
 use crate::service::request_log;
 use crate::service::traffic::Traffic;
 use crate::telemetry::trace;
@@ -79,12 +79,12 @@ impl<'a> Context<'a> {
 }
 
 /// How one run of stages 6 to 11 ends.
-pub(super) enum Step {
-    Done(Next),
+pub(super) enum Ending {
+    Done(Handled),
     Wait(Box<Duplicate>),
 }
 
-impl Step {
+impl Ending {
     fn after(reply: Reply, request: BufferedRequest, identity: Identity) -> Self {
         match reply {
             Reply::Respond(response) => Self::Done(request.retry_if_outdated(response)),
@@ -97,15 +97,15 @@ impl Step {
 
 impl Gateway {
     /// Stage 3: matches a request to its operation.
-    pub(super) async fn handle(&self, request: Request, client: &Client) -> Next {
+    pub(super) async fn handle(&self, request: Request, client: &Client) -> Handled {
         let (head, body) = request.into_parts();
         let policy = &self.shared.policy;
         let terms = &self.shared.terms;
         if let Some(terms) = terms.answer(policy, &head.method, head.uri.path(), &head.headers) {
-            return Next::Respond(terms);
+            return Handled::Respond(terms);
         }
         if let Err(problem) = loops::check(&head) {
-            return Next::Respond(problem.into_response());
+            return Handled::Respond(problem.into_response());
         }
         let matched = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         request_log::note_route(&matched, &head.headers);
@@ -129,7 +129,7 @@ impl Gateway {
         mut body: Body,
         matched: &RouteMatch<'_>,
         client: &Client,
-    ) -> Next {
+    ) -> Handled {
         let request = Routed::new(EntryPoint::Gateway, &self.shared.policy, matched, &head);
         let open = self.open_requests().begin();
         let mut facts = Facts::none();
@@ -155,7 +155,7 @@ impl Gateway {
                         Context { matched, client, message: facts.message(), is_former: false };
                     let mut response = self.unprotected(head, body, route, pass).await;
                     self.open_requests().end_unless_stream(open, &mut response);
-                    return Next::Respond(response);
+                    return Handled::Respond(response);
                 }
             }
         };
@@ -217,7 +217,7 @@ impl Gateway {
         body: Body,
         route: Context<'_>,
         admitted: Result<Identity, Problem>,
-    ) -> Next {
+    ) -> Handled {
         let operation = route.matched.settings;
         let receipt = request::key_receipt(&head.headers, operation);
         let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
@@ -232,11 +232,11 @@ impl Gateway {
             }
         };
         let served = match step {
-            Ok(Step::Done(next)) => Ok(next),
-            Ok(Step::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
+            Ok(Ending::Done(next)) => Ok(next),
+            Ok(Ending::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
             Err(problem) => Err(problem),
         };
-        let mut next = served.unwrap_or_else(|it| Next::Respond(operation.render_problem(it)));
+        let mut next = served.unwrap_or_else(|it| Handled::Respond(operation.render_problem(it)));
         let response = next.response_mut();
         *response = recipient.deliver(take(response)).await;
         if let Some(encodings) = encodings {
@@ -256,7 +256,7 @@ impl Gateway {
         route: Context<'_>,
         identity: Identity,
         answer_within: Millis,
-    ) -> Result<Step, Problem> {
+    ) -> Result<Ending, Problem> {
         let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
         let origin = Origin::of(&head.headers);
         request_log::note_request_id(&origin.request_id.0);
@@ -268,7 +268,7 @@ impl Gateway {
             Err(problem) => {
                 let response = operation.render_problem(problem);
                 let next = BufferedRequest::new(head, body).retry_if_outdated(response);
-                return Ok(Step::Done(next));
+                return Ok(Ending::Done(next));
             }
         };
         let prepared = self.prepare(located, &origin).await?;
@@ -283,7 +283,7 @@ impl Gateway {
         let (_waits, waiting) = ClientPresence::new();
         (job.waiting, job.answer_within, job.reservation) =
             (waiting, answer_within, Some(reservation));
-        Ok(Step::after(execute(job, matched, slot, running)?.await?, buffered, identity))
+        Ok(Ending::after(execute(job, matched, slot, running)?.await?, buffered, identity))
     }
 
     /// Finds the record that decides a buffered request.

@@ -21,7 +21,7 @@ use super::cors::MARKERS;
 use super::headers::{STATUS, append, elements};
 use crate::net::listener::Client;
 use crate::problem::PROBLEM;
-use crate::service::policy::retry::Next;
+use crate::service::policy::retry::Handled;
 use crate::service::replay::{EXPIRES, REPLAYED};
 
 /// After this, the response is sent without CORS headers.
@@ -29,7 +29,7 @@ const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Handles a request, and adds the CORS headers that the upstream would have sent.
-    pub(super) async fn handle_with_cors(&self, request: Request, client: &Client) -> Next {
+    pub(super) async fn handle_with_cors(&self, request: Request, client: &Client) -> Handled {
         let preflight = self.preflight_for(&request);
         let mut next = self.handle(request, client).await;
         if let Some(preflight) = preflight {
@@ -69,7 +69,7 @@ impl Gateway {
         if is_generated && !allows(headers, &origin) {
             let decision = timeout(PREFLIGHT_TIMEOUT, self.handle(preflight, client)).await.ok();
             let allowed = decision
-                .map(Next::into_response)
+                .map(Handled::into_response)
                 .filter(|it| it.status().is_success() && allows(it.headers(), &origin));
             for name in [ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_ALLOW_CREDENTIALS] {
                 match allowed.as_ref().and_then(|it| it.headers().get(&name)) {

@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
 use super::driver::Job;
-use super::pipeline::{Context, Step};
+use super::pipeline::{Context, Ending};
 use super::{Gateway, metrics};
 use crate::auth::tenant::Identity;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
-use crate::service::policy::retry::{BufferedRequest, Next};
+use crate::service::policy::retry::{BufferedRequest, Handled};
 use crate::service::{latency, quarantine};
 
 /// Bounds on the interval between reads of a record, which is a quarter of the time waited so far.
@@ -103,7 +103,7 @@ impl Gateway {
         &self,
         mut duplicate: Box<Duplicate>,
         route: Context<'_>,
-    ) -> Result<Next, Problem> {
+    ) -> Result<Handled, Problem> {
         let (settings, started) = (route.matched.settings, Instant::now());
         let wait = settings.timing.wait.to_std();
         let for_lookup =
@@ -140,16 +140,16 @@ impl Gateway {
             let (head, body) = request.into_parts();
             // A failure must not report that nothing was executed: the first request may have been.
             match self.protect(head, body, route, identity, answer_within).await {
-                Ok(Step::Wait(again)) if wait.is_zero() || !has_finished => {
+                Ok(Ending::Wait(again)) if wait.is_zero() || !has_finished => {
                     return Err(again.conflict.problem);
                 }
-                Ok(Step::Wait(again)) => duplicate = again,
-                Ok(Step::Done(Next::Respond(response)))
+                Ok(Ending::Wait(again)) => duplicate = again,
+                Ok(Ending::Done(Handled::Respond(response)))
                     if response.extensions().get() == Some(&Code::ShardUnavailable) =>
                 {
                     return Err(problem);
                 }
-                Ok(Step::Done(next)) => return Ok(next),
+                Ok(Ending::Done(next)) => return Ok(next),
                 Err(_) => return Err(problem),
             }
         }

@@ -136,7 +136,7 @@ pub struct Context {
 
 /// The change to apply to the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum RecordChange {
     /// Leave the record unchanged.
     Keep,
     /// Store this record.
@@ -149,7 +149,7 @@ pub enum Next {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// The change to apply to the record.
-    pub next: Next,
+    pub next: RecordChange,
     /// The outcome returned to the sender.
     pub outcome: Outcome,
     /// Whether the decision used [`Context::next_fence`].
@@ -217,15 +217,15 @@ impl Context {
 
 impl Decision {
     fn keep(outcome: Outcome) -> Self {
-        Self { next: Next::Keep, outcome, took_fence: false }
+        Self { next: RecordChange::Keep, outcome, took_fence: false }
     }
 
     fn put(record: impl Into<Record>, outcome: Outcome) -> Self {
-        Self { next: Next::Put(record.into()), outcome, took_fence: false }
+        Self { next: RecordChange::Put(record.into()), outcome, took_fence: false }
     }
 
     fn remove(outcome: Outcome) -> Self {
-        Self { next: Next::Remove, outcome, took_fence: false }
+        Self { next: RecordChange::Remove, outcome, took_fence: false }
     }
 
     fn with_fence(self) -> Self {

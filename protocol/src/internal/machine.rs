@@ -8,7 +8,7 @@ mod shard_command;
 use serde::{Deserialize, Serialize};
 
 use crate::internal::command::{Batch, Command, CommandOutput, Outcome, ShardPosition};
-use crate::internal::decide::{Context, Next, decide};
+use crate::internal::decide::{Context, RecordChange, decide};
 use crate::internal::naming::Qualifier;
 use crate::internal::record::Record;
 use crate::lease::Fence;
@@ -198,9 +198,9 @@ impl Machine {
         }
         let decision = decide(&self.context(extension, index, qualifier), before.as_ref(), command);
         match &decision.next {
-            Next::Keep => {}
-            Next::Put(after) => records.replace(name, before.as_ref(), Some(after))?,
-            Next::Remove => records.replace(name, before.as_ref(), None)?,
+            RecordChange::Keep => {}
+            RecordChange::Put(after) => records.replace(name, before.as_ref(), Some(after))?,
+            RecordChange::Remove => records.replace(name, before.as_ref(), None)?,
         }
         if decision.took_fence {
             self.grants += 1;

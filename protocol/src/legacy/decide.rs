@@ -34,7 +34,7 @@ pub struct Decision {
 pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> Decision {
     let internal::Decision { next, outcome, took_fence } =
         internal::decide(context, internal_record(record).as_ref(), &command.clone().into());
-    let next = variants!(next, internal::Next => Next, [Keep, Put(record), Remove]);
+    let next = variants!(next, internal::RecordChange => Next, [Keep, Put(record), Remove]);
     Decision { next, outcome: with_whole_digest(outcome.into(), record), took_fence }
 }
 

@@ -5,7 +5,7 @@
 
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::decide::{Context, Next};
+use protocol::internal::decide::{Context, RecordChange};
 use protocol::internal::journal::{Journal, JournalClaim};
 use protocol::internal::record::{Generation, OnUnknown, Retention};
 use protocol::internal::{Claim, Command, Outcome, Record, RecordPolicy, decide};
@@ -42,9 +42,9 @@ impl Cluster {
         let record = &mut self.records[usize::from(command.name().as_bytes()[0])];
         let decision = decide(&context, record.as_ref(), command);
         match decision.next {
-            Next::Keep => {}
-            Next::Put(next) => *record = Some(next),
-            Next::Remove => *record = None,
+            RecordChange::Keep => {}
+            RecordChange::Put(next) => *record = Some(next),
+            RecordChange::Remove => *record = None,
         }
         self.grants += u64::from(decision.took_fence);
         decision.outcome

@@ -6,7 +6,7 @@
 
 use protocol::command::Grant;
 use protocol::internal::command::Verdict;
-use protocol::internal::decide::{Context, Next};
+use protocol::internal::decide::{Context, RecordChange};
 use protocol::internal::journal::{JournalClaim, Marker};
 use protocol::internal::lineage::Handover;
 use protocol::internal::record::{Generation, OnUnknown, Retention, State};
@@ -158,9 +158,9 @@ impl World {
             Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
         let decision = decide(&context, self.record.as_ref(), command);
         match decision.next {
-            Next::Keep => {}
-            Next::Put(next) => (self.record, self.index) = (Some(next), index),
-            Next::Remove => self.record = None,
+            RecordChange::Keep => {}
+            RecordChange::Put(next) => (self.record, self.index) = (Some(next), index),
+            RecordChange::Remove => self.record = None,
         }
         self.grants += u64::from(decision.took_fence);
         let stored = self.generation().and_then(|it| it.stored.as_ref()?.sealed.0.first().copied());

@@ -2,7 +2,7 @@
 
 use protocol::ShardPosition;
 use protocol::internal::command::{Command, CommandOutput, Grant, Outcome, Verdict};
-use protocol::internal::decide::{Context, Next, decide};
+use protocol::internal::decide::{Context, RecordChange, decide};
 use protocol::internal::record::{Generation, Record, State};
 use protocol::lease::Fence;
 use protocol::time::Timestamp;
@@ -124,9 +124,9 @@ impl Shard {
         let before = broken::record(config, self.record.clone(), command);
         let decision = decide(&context, before.as_ref(), command);
         let after = match decision.next {
-            Next::Keep => self.record.clone(),
-            Next::Put(record) => Some(record),
-            Next::Remove => None,
+            RecordChange::Keep => self.record.clone(),
+            RecordChange::Put(record) => Some(record),
+            RecordChange::Remove => None,
         };
         self.record = broken::result(
             config,

@@ -15,7 +15,7 @@
 use std::collections::HashSet;
 
 use protocol::command::Grant;
-use protocol::internal::decide::{Context, Next, decide};
+use protocol::internal::decide::{Context, RecordChange, decide};
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::internal::{Claim, Command, Outcome, Record, RequestDigest};
 use protocol::lease::claim_ttl;
@@ -124,15 +124,15 @@ impl World {
         };
         let (decision, mut next) = (decide(&context, self.record.as_ref(), command), self.clone());
         next.grants += u64::from(decision.took_fence);
-        if matches!(decision.next, Next::Put(_))
+        if matches!(decision.next, RecordChange::Put(_))
             && matches!(decision.outcome, Outcome::Released | Outcome::Superseded)
         {
             next.index += 1;
         }
         match decision.next {
-            Next::Keep => {}
-            Next::Put(record) => next.record = Some(record),
-            Next::Remove => next.record = None,
+            RecordChange::Keep => {}
+            RecordChange::Put(record) => next.record = Some(record),
+            RecordChange::Remove => next.record = None,
         }
         (next, decision.outcome)
     }

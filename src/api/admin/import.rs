@@ -37,7 +37,7 @@ use crate::service::backend::Store;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
 use crate::service::naming::{Located, Subject};
-use crate::service::policy::retry::{BufferedRequest, Next};
+use crate::service::policy::retry::{BufferedRequest, Handled};
 use crate::service::submit;
 
 /// The body of `import`: the key's scope, the request as in a claim, and the response.
@@ -87,7 +87,7 @@ struct ImportBody<'a> {
 pub(in crate::api) async fn import(
     State(api): State<Arc<Api>>,
     request: Request,
-) -> Result<Next, Problem> {
+) -> Result<Handled, Problem> {
     let (head, body) = request.into_parts();
     let call =
         Call::receive_for_tenants(&api, Request::from_parts(head.clone(), body), Role::Operator)

@@ -104,11 +104,11 @@ pub(in crate::api) async fn add_node(
         let addition = metadata.addition_at(node, &address, region.clone(), &known)?;
         let current = api.backend.zones().remove(&node);
         match (zone.clone(), current) {
-            (Some(zone), None) => Ok(Some(Step::SetZone(node, zone, addition))),
+            (Some(zone), None) => Ok(Some(Commit::SetZone(node, zone, addition))),
             (Some(zone), Some(current)) if zone != current => {
                 Err(TopologyError::Taken(node).into())
             }
-            _ => Ok(addition.map(Step::Change)),
+            _ => Ok(addition.map(Commit::Change)),
         }
     };
     execute(&api, &call, Some(&address), add).await?;
@@ -131,7 +131,7 @@ pub(in crate::api) async fn remove_node(
     let RemoveNodeBody { id, reason } = extract::body(&call.body)?;
     call.audit(call.entry("cluster.remove-node", reason.as_deref())?.detail("id", id)).await?;
     let remove = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
-        Ok(api.backend.removal(metadata, NodeId(id), reached)?.map(Step::Change))
+        Ok(api.backend.removal(metadata, NodeId(id), reached)?.map(Commit::Change))
     };
     execute(&api, &call, None, remove).await?;
     Ok(rendered(&MemberResponse { id, standing: "leaving" }))
@@ -157,7 +157,7 @@ pub(in crate::api) async fn move_shard(
     let relocate = |metadata: &Meta, reached: &BTreeSet<NodeId>| {
         let change =
             api.backend.relocation(metadata, shard, (NodeId(from), NodeId(to)), reached)?;
-        Ok(change.map(Step::Change))
+        Ok(change.map(Commit::Change))
     };
     execute(&api, &call, None, relocate).await?;
     Ok(rendered(&MoveShardBody { shard, from, to, reason: None }))
@@ -194,7 +194,7 @@ pub(in crate::api) async fn set_address(
     let entry = call.entry("cluster.set-address", reason.as_deref())?.detail("id", id);
     call.audit(entry.detail("addr", address.to_string())).await?;
     let change = |metadata: &Meta, _: &BTreeSet<NodeId>| {
-        Ok(Some(Step::Change(metadata.address_change(
+        Ok(Some(Commit::Change(metadata.address_change(
             NodeId(id),
             &address,
             &api.backend.addresses(),
@@ -210,13 +210,13 @@ fn peer_address(text: &str) -> Result<Address, Problem> {
 
 /// What a request commits.
 #[derive(Debug)]
-enum Step {
+enum Commit {
     Change(Change),
     /// Gives a node its zone, together with the change that adds it, if any.
     SetZone(NodeId, String, Option<Change>),
 }
 
-impl Step {
+impl Commit {
     /// What it does, for the log.
     fn describe(&self) -> String {
         match self {
@@ -239,7 +239,7 @@ async fn execute(
     api: &Api,
     call: &Call<'_>,
     address: Option<&Address>,
-    wanted: impl Fn(&Meta, &BTreeSet<NodeId>) -> Result<Option<Step>, PlacementError>,
+    wanted: impl Fn(&Meta, &BTreeSet<NodeId>) -> Result<Option<Commit>, PlacementError>,
 ) -> Result<(), Problem> {
     loop {
         let metadata = latest_metadata(&api.backend, call.deadline).await?;
@@ -251,13 +251,13 @@ async fn execute(
         let admin = &call.admin.name;
         tracing::info!(admin, change = change.describe(), addr, "topology change requested");
         let (base, deadline) = (metadata.version, call.deadline);
-        let sets_zone = matches!(change, Step::SetZone(..));
+        let sets_zone = matches!(change, Commit::SetZone(..));
         let changed = match (change, address.cloned()) {
-            (Step::Change(change), Some(address)) => {
+            (Commit::Change(change), Some(address)) => {
                 api.backend.change_with_address(base, change, address, deadline).await
             }
-            (Step::Change(change), None) => api.backend.change(base, change, deadline).await,
-            (Step::SetZone(node, zone, addition), address) => {
+            (Commit::Change(change), None) => api.backend.change(base, change, deadline).await,
+            (Commit::SetZone(node, zone, addition), address) => {
                 api.backend.set_zone(base, (node, zone), addition.zip(address), deadline).await
             }
         };

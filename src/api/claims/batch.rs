@@ -34,7 +34,7 @@ use crate::net::body::budget::Reservation;
 use crate::net::json::short_list;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::policy::retry::{Next, Outdated};
+use crate::service::policy::retry::{Handled, Outdated};
 
 const ITEMS_MAX: usize = 256;
 
@@ -85,7 +85,10 @@ fn body_schema() -> Schema {
     request_body = Batch<ClaimBody>,
     responses((status = 200, description = "A result per item", body = BatchResponse))
 )]
-pub(super) async fn claim(State(api): State<Arc<Api>>, request: Request) -> Result<Next, Problem> {
+pub(super) async fn claim(
+    State(api): State<Arc<Api>>,
+    request: Request,
+) -> Result<Handled, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     let memory = api.memory.for_tenant(&call.identity.tenant);
     let (started, deadline, api) = (Instant::now(), call.deadline, &*api);

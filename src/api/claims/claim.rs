@@ -26,7 +26,7 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::journal::{Proof, note_grant, wire};
 use crate::service::naming::{self, Located};
-use crate::service::policy::retry::Next;
+use crate::service::policy::retry::Handled;
 
 /// The maximum attempt ID length in bytes, enough for two UUIDs and a host name.
 const ATTEMPT_MAX: usize = 128;
@@ -65,7 +65,7 @@ pub(super) enum Claimed {
 pub(in crate::api) async fn claim(
     State(api): State<Arc<Api>>,
     request: Request,
-) -> Result<Next, Problem> {
+) -> Result<Handled, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     Ok(buffered.retry_if_outdated(respond(&api, call).await.into_response()))
 }

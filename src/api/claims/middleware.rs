@@ -31,7 +31,7 @@ use crate::protocols::Recipient;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
 use crate::service::journal::{blocked, note_grant, wire};
-use crate::service::policy::retry::Next;
+use crate::service::policy::retry::Handled;
 use host::Interpretation;
 use messages::{
     Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
@@ -57,7 +57,10 @@ const CALLER_BYTES_MAX: usize = 255;
         (status = 200, description = "Unprotected, replayed or rejected", body = HttpDecision),
     )
 )]
-pub(super) async fn claim(State(api): State<Arc<Api>>, request: Request) -> Result<Next, Problem> {
+pub(super) async fn claim(
+    State(api): State<Arc<Api>>,
+    request: Request,
+) -> Result<Handled, Problem> {
     let uri = request.uri().clone();
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
     let response = serve_claim(api, call, extract::query(&uri)?).await;

@@ -57,17 +57,17 @@ impl BufferedRequest {
     }
 
     /// Retries after `config-mismatch`, which is only given if nothing was executed.
-    pub(crate) fn retry_if_outdated(self, response: Response) -> Next {
+    pub(crate) fn retry_if_outdated(self, response: Response) -> Handled {
         let marks = response.extensions();
         match marks.get() == Some(&Code::ConfigMismatch) || marks.get::<Outdated>().is_some() {
-            true => Next::Retry { request: Box::new(self), fallback: response },
-            false => Next::Respond(response),
+            true => Handled::Retry { request: Box::new(self), fallback: response },
+            false => Handled::Respond(response),
         }
     }
 }
 
 /// What follows an attempt to serve a request under one policy.
-pub(crate) enum Next {
+pub(crate) enum Handled {
     Respond(Response),
     /// Serve `request` under the newest policy. The client gets `fallback` if time runs out.
     Retry {
@@ -76,7 +76,7 @@ pub(crate) enum Next {
     },
 }
 
-impl Next {
+impl Handled {
     /// The response that the client gets unless a retry replaces it.
     pub(crate) fn response_mut(&mut self) -> &mut Response {
         let (Self::Respond(response) | Self::Retry { fallback: response, .. }) = self;
@@ -93,7 +93,7 @@ impl Next {
 }
 
 /// A [`Router`] can only return a response, so a retry crosses it as an extension.
-impl IntoResponse for Next {
+impl IntoResponse for Handled {
     fn into_response(self) -> Response {
         match self {
             Self::Respond(response) => response,
@@ -102,7 +102,7 @@ impl IntoResponse for Next {
     }
 }
 
-/// Follows each [`Next::Retry`] with the newest router, until a timeout.
+/// Follows each [`Handled::Retry`] with the newest router, until a timeout.
 /// `is_changing` tells whether a policy change is in progress, which is then waited for.
 pub(crate) async fn serve_again(
     mut current: watch::Receiver<Router>,
@@ -111,9 +111,9 @@ pub(crate) async fn serve_again(
 ) -> Response {
     let mut deadlines: Option<(Instant, Instant)> = None;
     loop {
-        let (request, fallback) = match Next::from_router(response) {
-            Next::Respond(response) => return response,
-            Next::Retry { request, fallback } => (request, fallback),
+        let (request, fallback) = match Handled::from_router(response) {
+            Handled::Respond(response) => return response,
+            Handled::Retry { request, fallback } => (request, fallback),
         };
         let now = Instant::now();
         match &mut deadlines {

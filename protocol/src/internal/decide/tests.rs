@@ -23,7 +23,7 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 fn a_record_remembers_only_the_newest_decisions() {
     let earlier = |count: usize| (1..=count).map(|number| decision(number as u64)).collect();
     for (before, after) in [(0, 1), (HISTORY_MAX - 1, HISTORY_MAX), (HISTORY_MAX, HISTORY_MAX)] {
-        let Next::Put(Record::Tombstone(released)) = released(earlier(before)) else {
+        let RecordChange::Put(Record::Tombstone(released)) = released(earlier(before)) else {
             panic!("a released key has a tombstone")
         };
         assert_eq!(released.history.len(), after);
@@ -37,7 +37,7 @@ fn a_record_remembers_only_the_newest_decisions() {
 }
 
 /// Applies an operator release to an indeterminate record with this history.
-fn released(history: Vec<Resolution>) -> Next {
+fn released(history: Vec<Resolution>) -> RecordChange {
     let generation = generation(State::Indeterminate { since: Timestamp::ZERO }, history);
     let command = Command::Resolve {
         name: RecordName::from_bytes(vec![1]),
@@ -59,7 +59,8 @@ fn details_of_an_omitted_body_are_added_once_and_kept() {
         stored_response(200, whole("refunded")),
     ]);
     let result = complete(stored_response(201, measure(9)));
-    let Decision { next: Next::Put(Record::Live(known)), outcome, .. } = decided(&omitted, &result)
+    let Decision { next: RecordChange::Put(Record::Live(known)), outcome, .. } =
+        decided(&omitted, &result)
     else {
         panic!("the record holds what is known")
     };
@@ -71,7 +72,7 @@ fn details_of_an_omitted_body_are_added_once_and_kept() {
     // Delayed duplicates of both the placeholder and the summary are accepted.
     for repeated in [StoredBody::Omitted, measure(9)] {
         let decision = decided(&wanted, &complete(stored_response(201, repeated)));
-        assert_eq!((decision.next, decision.outcome), (Next::Keep, Outcome::Completed));
+        assert_eq!((decision.next, decision.outcome), (RecordChange::Keep, Outcome::Completed));
     }
     for other in [
         stored_response(201, measure(8)),

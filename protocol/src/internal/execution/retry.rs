@@ -18,13 +18,13 @@ const DOUBLINGS_MAX: u32 = 6;
 /// running. [`BACKOFF_MAX`] bounds their rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RetryLoop {
-    step: Step,
+    phase: Phase,
     /// Consecutive failures, capped at [`DOUBLINGS_MAX`].
     failures: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Step {
+enum Phase {
     /// The try with this number is in flight.
     Awaiting(u32),
     /// The next try is due at this time.
@@ -34,37 +34,37 @@ enum Step {
 impl RetryLoop {
     /// Creates a loop whose first try is in flight.
     pub(super) const fn sent(number: u32) -> Self {
-        Self { step: Step::Awaiting(number), failures: 0 }
+        Self { phase: Phase::Awaiting(number), failures: 0 }
     }
 
     /// Creates a loop whose first try is due at `at`.
     pub(super) const fn due(at: Millis) -> Self {
-        Self { step: Step::DueAt(at), failures: 0 }
+        Self { phase: Phase::DueAt(at), failures: 0 }
     }
 
     /// Returns the number of the try in flight.
     pub(super) const fn awaited(&self) -> Option<u32> {
-        match self.step {
-            Step::Awaiting(number) => Some(number),
-            Step::DueAt(_) => None,
+        match self.phase {
+            Phase::Awaiting(number) => Some(number),
+            Phase::DueAt(_) => None,
         }
     }
 
     /// Accepts a reply if try `number` is in flight. The next try is then due immediately, unless
     /// the caller reschedules it.
     pub(super) fn takes(&mut self, number: u32, now: Millis) -> bool {
-        let awaited = self.step == Step::Awaiting(number);
+        let awaited = self.phase == Phase::Awaiting(number);
         if awaited {
-            self.step = Step::DueAt(now);
+            self.phase = Phase::DueAt(now);
         }
         awaited
     }
 
     /// Returns when the next try is due, or `None` while one is in flight.
     pub(super) const fn due_at(&self) -> Option<Millis> {
-        match self.step {
-            Step::Awaiting(_) => None,
-            Step::DueAt(at) => Some(at),
+        match self.phase {
+            Phase::Awaiting(_) => None,
+            Phase::DueAt(at) => Some(at),
         }
     }
 
@@ -75,13 +75,13 @@ impl RetryLoop {
 
     /// Marks try `number` as in flight.
     pub(super) const fn resent(&mut self, number: u32) {
-        self.step = Step::Awaiting(number);
+        self.phase = Phase::Awaiting(number);
     }
 
     /// Schedules the next try after a failure, with a backoff of at most `longest`.
     pub(super) fn failed(&mut self, now: Millis, longest: Millis) {
         let pause = Millis::new(BACKOFF_FIRST.get() << self.failures);
-        self.step = Step::DueAt(now.plus(pause.min(longest)));
+        self.phase = Phase::DueAt(now.plus(pause.min(longest)));
         if self.failures < DOUBLINGS_MAX {
             self.failures += 1;
         }
@@ -89,7 +89,7 @@ impl RetryLoop {
 
     /// Delays a scheduled try until at least `until`.
     pub(super) fn postpone(&mut self, until: Millis) {
-        if let Step::DueAt(at) = &mut self.step {
+        if let Phase::DueAt(at) = &mut self.phase {
             *at = until.max(*at);
         }
     }

@@ -61,11 +61,11 @@ pub struct ShardClock {
     era: Option<u64>,
     may_lag: bool,
     /// Oldest first.
-    steps: Vec<Step>,
+    steps: Vec<ClockStep>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Step {
+struct ClockStep {
     /// Grants with a lower fence precede the step. Times cannot show that, as they may repeat.
     next_fence: Fence,
     /// The latest shard time before the step.
@@ -81,7 +81,7 @@ struct Step {
     is_upgrade: bool,
 }
 
-impl Step {
+impl ClockStep {
     fn goes_back(&self) -> bool {
         self.to < self.from
     }
@@ -134,13 +134,13 @@ impl ShardClock {
         if ends_takeover || unmeasured > Millis::ZERO {
             let next_fence = Fence::new(machine.epoch, machine.grants + 1);
             let (to, is_upgrade) = (machine.time.max(at), self.era.is_none());
-            self.push(Step { next_fence, from, to, unmeasured, ends_takeover, is_upgrade });
+            self.push(ClockStep { next_fence, from, to, unmeasured, ends_takeover, is_upgrade });
         }
         (self.era, self.may_lag) = (Some(reading.era), reading.may_lag);
     }
 
     /// Appends a step. If there are too many, the shortest is merged into its successor.
-    fn push(&mut self, step: Step) {
+    fn push(&mut self, step: ClockStep) {
         self.steps.push(step);
         if self.steps.len() <= STEPS_MAX {
             return;
@@ -192,7 +192,7 @@ fn retention_end(
     generation: &Generation,
     completed_at: Timestamp,
     end: Timestamp,
-    steps: &[Step],
+    steps: &[ClockStep],
     now: Timestamp,
 ) -> Option<Timestamp> {
     // An import may state its own end, as a date.
@@ -208,7 +208,7 @@ fn retention_end(
     };
     if end > now {
         // A record that was stamped in the future needs at most a full retention from now on.
-        let span = span.filter(|_| !is_import && steps.iter().any(Step::goes_back))?;
+        let span = span.filter(|_| !is_import && steps.iter().any(ClockStep::goes_back))?;
         let enough = latest_start(completed_at, steps, now).plus(span);
         // A lagging replica replays the record until its former end.
         let enough = enough.max(now.plus(FORGET_WAIT));
@@ -222,7 +222,7 @@ fn retention_end(
 
 /// The latest that an event stamped `time` can be on the current clock. It may have happened before
 /// any of `steps` that shard time had reached `time` by, or after them all.
-fn latest_start(time: Timestamp, steps: &[Step], now: Timestamp) -> Timestamp {
+fn latest_start(time: Timestamp, steps: &[ClockStep], now: Timestamp) -> Timestamp {
     let carried = |first: usize| steps[first..].iter().fold(time, |time, step| step.carry(time));
     let before = (0..steps.len()).filter(|first| time <= steps[*first].from).map(carried);
     before.chain((time <= now).then_some(time)).max().unwrap_or(time)
@@ -230,7 +230,7 @@ fn latest_start(time: Timestamp, steps: &[Step], now: Timestamp) -> Timestamp {
 
 /// Moves a grant without an outcome to the time of the latest step. Its lease keeps the time that
 /// it had left, and its drain period restarts.
-fn unfinished(generation: &Generation, steps: &[Step]) -> Generation {
+fn unfinished(generation: &Generation, steps: &[ClockStep]) -> Generation {
     let mut moved = generation.clone();
     if let OnUnknown::Takeover { .. } = moved.terms.on_unknown
         && steps.iter().any(|step| step.ends_takeover)

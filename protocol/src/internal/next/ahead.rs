@@ -47,7 +47,8 @@ pub fn after_command(
     let ShardPosition { epoch, index, time: now } = read;
     let next_fence = Fence::new(epoch, 1);
     let context = Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
-    let decide::Next::Put(changed) = decide::decide(&context, Some(record), command).next else {
+    let decide::RecordChange::Put(changed) = decide::decide(&context, Some(record), command).next
+    else {
         return None;
     };
     let mut next = next(&changed, &operation_of(&changed)?, now)?;

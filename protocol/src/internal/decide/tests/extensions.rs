@@ -19,7 +19,7 @@ fn in_flight(details: &[u8]) -> Generation {
 
 fn stored(generation: &Generation, command: &Command) -> Generation {
     match decided(generation, command).next {
-        Next::Put(Record::Live(next)) => *next,
+        RecordChange::Put(Record::Live(next)) => *next,
         other => panic!("expected a changed generation: {other:?}"),
     }
 }
@@ -34,11 +34,11 @@ fn unknown_records_its_cause_only_under_the_current_grant() {
 
     let plain = Command::Unknown { name: name(), grant: GRANT, cause: Cause::Reported };
     assert_eq!(stored(&before, &plain).cause(), Cause::Reported);
-    assert_eq!(decided(&after, &plain).next, Next::Keep);
+    assert_eq!(decided(&after, &plain).next, RecordChange::Keep);
 
     let other = Grant { token: Token::new([1; 16]), ..GRANT };
     let stale = decided(&before, &Command::Unknown { name: name(), grant: other, cause });
-    assert!(matches!((stale.next, stale.outcome), (Next::Keep, Outcome::Stale { .. })));
+    assert!(matches!((stale.next, stale.outcome), (RecordChange::Keep, Outcome::Stale { .. })));
 }
 
 #[test]
@@ -82,5 +82,5 @@ fn grant_from_another_restore_epoch_is_not_withdrawn() {
     let own = in_flight(b"").provisional(true);
     assert_eq!(decided(&own, &withdraw).outcome, Outcome::Released);
     let restored = Generation { fence: Fence::new(1, 50), ..own };
-    assert_eq!(decided(&restored, &withdraw).next, Next::Keep);
+    assert_eq!(decided(&restored, &withdraw).next, RecordChange::Keep);
 }

@@ -27,7 +27,7 @@ fn apply(record: &mut Option<Record>, index: u64, now: Timestamp, command: &Comm
     let next_fence = Fence::new(0, index);
     let context = Context { now, index, epoch: 0, next_fence, quarantine: None, claimable_from: 0 };
     let decision = decide(&context, record.as_ref(), command);
-    if let Next::Put(next) = decision.next {
+    if let RecordChange::Put(next) = decision.next {
         *record = Some(next);
     }
     decision.outcome

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::internal::decide::{Context, Next};
+use crate::internal::decide::{Context, RecordChange};
 use crate::internal::execution::Disposition;
 use crate::internal::journal::{Expectation, JournalClaim};
 use crate::internal::record::{OnUnknown, Retention};
@@ -205,7 +205,7 @@ impl World {
         let context =
             Context { now, index, epoch, next_fence, quarantine: None, claimable_from: 0 };
         let decision = decide(&context, self.records.get(key), &command);
-        if let Next::Put(record) = decision.next {
+        if let RecordChange::Put(record) = decision.next {
             self.records.insert(*key, record);
         }
         CommandOutput { outcome: decision.outcome, basis }

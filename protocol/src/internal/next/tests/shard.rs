@@ -293,9 +293,9 @@ impl Shard {
         };
         let decision = decide::decide(&context, self.record.as_ref(), command);
         match decision.next {
-            decide::Next::Keep => {}
-            decide::Next::Put(record) => self.record = Some(record),
-            decide::Next::Remove => self.record = None,
+            decide::RecordChange::Keep => {}
+            decide::RecordChange::Put(record) => self.record = Some(record),
+            decide::RecordChange::Remove => self.record = None,
         }
         decision.outcome
     }
