@@ -10,7 +10,7 @@ use protocol::{Millis, Timestamp};
 
 pub use self::cluster_time::{AcceptError, ClusterTime};
 use super::Clock;
-use super::offsets::{ClockFault, ClockSample, Offsets, PingRound};
+use super::offsets::{ClockFault, ClockSample, FRESH_FOR, Offsets, PingRound};
 use super::timeline::{STEP_MIN, Timeline};
 use crate::runtime::metric_names::{CLOCK_JUMPS, CLOCK_OFFSET, node_label};
 use crate::types::NodeId;
@@ -75,6 +75,11 @@ pub(crate) struct Reading {
 }
 
 impl ClockGuard {
+    /// How far ahead of its followers a leader can stamp an entry after both of its clocks have
+    /// jumped. A longer jump expires its samples of their clocks, so that it stamps nothing.
+    pub(crate) const UNNOTICED_JUMP_MAX: Millis =
+        Millis::new(FRESH_FOR.as_millis() as u64 + 2 * MAX_CLOCK_SKEW.get());
+
     /// Creates the guard of node `own`. Only the clocks of `members` count towards the median.
     pub(crate) fn new(clock: Arc<dyn Clock>, own: NodeId, members: Vec<NodeId>) -> Self {
         let others = members.iter().filter(|member| **member != own).count();

@@ -113,7 +113,9 @@ pub(super) struct Offsets {
 #[derive(Clone, Copy, Debug)]
 struct PeerClock {
     best: Sample,
-    received_at: Duration,
+    /// When the latest answered ping was sent. Its arrival would not do: a ping that is in flight
+    /// while the local clocks jump is too vague to contradict `best`, and must not keep it fresh.
+    pinged_at: Duration,
 }
 
 /// An estimate of a peer's clock by Cristian's algorithm: the peer read its clock at the midpoint
@@ -181,10 +183,10 @@ impl Offsets {
             half_us: micros(half).saturating_add(RESOLUTION_US),
             taken: round.received_at,
         };
-        let received_at = round.received_at;
-        let known = self.peers.entry(peer).or_insert(PeerClock { best: sample, received_at });
-        known.received_at = known.received_at.max(received_at);
-        let kept_half_us = known.best.half_at(received_at);
+        let pinged_at = round.sent_at;
+        let known = self.peers.entry(peer).or_insert(PeerClock { best: sample, pinged_at });
+        known.pinged_at = known.pinged_at.max(pinged_at);
+        let kept_half_us = known.best.half_at(round.received_at);
         let apart_us = (sample.base_us - known.best.base_us).abs();
         let contradicts = apart_us > kept_half_us.saturating_add(sample.half_us);
         if contradicts || sample.half_us <= kept_half_us {
@@ -285,7 +287,7 @@ impl Offsets {
 
 impl PeerClock {
     fn is_fresh(&self, now: ClockSample) -> bool {
-        now.boot <= self.received_at + FRESH_FOR
+        now.boot <= self.pinged_at + FRESH_FOR
     }
 }
 

@@ -8,8 +8,9 @@
 //! true and records are not kept longer than necessary.
 //!
 //! Followers reject a leader's new entries if they are stamped more than 2 × `skew` ahead of their
-//! own cluster time, in case a leader's boot-time clock jumps. They do not compare an entry of
-//! another era, because cluster time may have been set back since it was stamped.
+//! own cluster time, in case a leader's boot-time clock jumps. They accept an entry of another
+//! era that is further ahead than such a jump explains, because cluster time has then been set back
+//! since it was stamped.
 //!
 //! While no majority of the nodes responds, the median of a shard's replicas takes the place of the
 //! cluster's, for that shard only. An era that they begin alone ranks below every other, so they

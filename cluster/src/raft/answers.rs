@@ -102,6 +102,8 @@ impl Answers {
         let mut state = self.lock();
         let ticket = state.next_ticket.unwrap_or_else(random::draw);
         state.next_ticket = Some(ticket.wrapping_add(1));
+        #[cfg(feature = "testing")]
+        let ticket = if is_planted(Bug::TicketsAreEqual) { 0 } else { ticket };
         state.waiters.insert(ticket, Waiter { answer, place: None });
         (ticket, receiver)
     }
@@ -112,6 +114,8 @@ impl Answers {
             Some(LogId::from(synced.log_id)).filter(|it| it.leader_id.node_id == leader.0)?;
         let mut state = self.lock();
         for (ticket, position) in synced.commands {
+            #[cfg(feature = "testing")]
+            let position = if is_planted(Bug::PositionIgnored) { 0 } else { position };
             if let Some(waiter) = state.waiters.get_mut(&ticket) {
                 waiter.place = Some((log_id, position));
             }
@@ -123,6 +127,10 @@ impl Answers {
     /// now synced.
     fn follower_synced(&self, leader: LeaderId, last: LogId) -> Option<LogId> {
         let mut state = self.lock();
+        #[cfg(feature = "testing")]
+        if let Some((_, index)) = state.synced.filter(|_| is_planted(Bug::AnswersAcrossTerms)) {
+            state.synced = Some((leader, index));
+        }
         state.synced = state.synced.max(Some((leader, last.index)));
         state.take_shared()
     }
@@ -131,6 +139,11 @@ impl Answers {
     pub(super) fn take_owed(&self, log_id: LogId, applied: &Applied, owed: &mut Vec<Owed>) {
         let Applied::Decided(outputs) = applied else { return };
         let mut state = self.lock();
+        #[cfg(feature = "testing")]
+        if is_planted(Bug::MatchedByIndex) {
+            let places = state.waiters.values_mut().filter_map(|waiter| waiter.place.as_mut());
+            places.for_each(|(entry, _)| entry.leader_id = log_id.leader_id);
+        }
 
         // A later leader may have put another entry at the same index.
         let is_due = |_: &u64, it: &mut Waiter| it.place.is_some_and(|(entry, _)| entry == log_id);
@@ -146,10 +159,20 @@ impl Answers {
 }
 
 impl State {
+    /// The entries that are known to hold a waiter's command.
+    fn announced(&self) -> impl Iterator<Item = LogId> {
+        self.waiters.values().filter_map(|waiter| Some(waiter.place?.0))
+    }
+
     /// The last announced entry that this replica has synced for the same leader, if it is new.
     fn take_shared(&mut self) -> Option<LogId> {
         let (leader, index) = self.synced?;
-        let announced = self.waiters.values().filter_map(|waiter| Some(waiter.place?.0));
+        #[cfg(feature = "testing")]
+        let leader = match self.announced().max() {
+            Some(entry) if is_planted(Bug::AnswersAcrossTerms) => entry.leader_id,
+            _ => leader,
+        };
+        let announced = self.announced();
         let shared = announced.filter(|it| it.leader_id == leader && it.index <= index).max()?;
 
         (Some(shared) > self.shared).then(|| *self.shared.insert(shared))
@@ -173,7 +196,14 @@ impl Follower {
             self.commit(self.answers.follower_synced(leader, last.log_id));
         }
 
+        #[cfg(feature = "testing")]
+        let sent = request.entries.last().map(|entry| entry.log_id);
+
         let result = self.raft.append_entries(request).await;
+        #[cfg(feature = "testing")]
+        if let Some(last) = sent.filter(|_| is_planted(Bug::RejectedAppendCounts)) {
+            self.commit(self.answers.follower_synced(leader, last));
+        }
         if let Ok(Ok(Some(last))) = &result {
             self.commit(self.answers.follower_synced(leader, *last));
         }
@@ -183,6 +213,13 @@ impl Follower {
     /// Takes a leader's announcement.
     pub(super) fn note_synced(&self, leader: NodeId, synced: Synced) {
         self.commit(self.answers.leader_synced(leader, synced));
+    }
+
+    /// The index up to which an injected bug skips the clock check.
+    #[cfg(feature = "testing")]
+    pub(super) fn unchecked_index(&self) -> u64 {
+        let last = self.answers.lock().announced().max();
+        last.filter(|_| is_planted(Bug::AnnouncementSkipsClockCheck)).map_or(0, |last| last.index)
     }
 
     fn commit(&self, shared: Option<LogId>) {
@@ -206,7 +243,10 @@ async fn commit_shared(raft: Raft, entry: LogId) {
 
     // openraft takes the commit index of an append even if it rejects its vote. It rejects this
     // vote, which is the leader's from before its election, and so renews no lease.
-    let (vote, leader_commit) = (Vote { leader_id, committed: false }, Some(entry));
+    let vote = Vote { leader_id, committed: false };
+    #[cfg(feature = "testing")]
+    let vote = Vote { committed: is_planted(Bug::AnnouncementRenewsLease), ..vote };
+    let leader_commit = Some(entry);
     let commit =
         AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
     let _ = raft.append_entries(commit).await;
@@ -215,11 +255,15 @@ async fn commit_shared(raft: Raft, entry: LogId) {
 /// Whether `follower` and the leader of `entry` are a majority of the voters at that entry.
 /// `membership` is the last one in the follower's log.
 fn are_a_majority(membership: &StoredMembership, entry: LogId, follower: u64) -> bool {
+    let voter_sets = membership.membership().get_joint_config().as_slice();
     #[cfg(feature = "testing")]
-    if is_planted(Bug::AnswersWithoutMajority) {
-        return true;
-    }
-    let [voters] = membership.membership().get_joint_config().as_slice() else { return false };
+    let voter_sets = match voter_sets {
+        [_] if is_planted(Bug::AnswersAsLearner) => return true,
+        [_, new @ ..] if is_planted(Bug::AnswersInJointMembership) && !new.is_empty() => new,
+        all => all,
+    };
+
+    let [voters] = voter_sets else { return false };
     let is_in_effect = membership.log_id().is_some_and(|since| since.index <= entry.index);
     let both_vote = voters.contains(&follower) && voters.contains(&entry.leader_id.node_id);
 

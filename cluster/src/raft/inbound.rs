@@ -22,6 +22,8 @@ use super::{Raft, log_entry, wire};
 use crate::clock::ClockGuard;
 use crate::codec::{self, CodecError};
 use crate::runtime::engine::Engine;
+#[cfg(feature = "testing")]
+use crate::runtime::failpoint::{Bug, is_planted};
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::transport::rpc::Opcode;
@@ -283,10 +285,7 @@ impl Inbound {
         }
     }
 
-    /// Decodes and validates an append. Refuses uncommitted entries stamped far ahead of the local
-    /// clock, so that a jump of a leader's clocks cannot expire records. Times of another era are
-    /// not comparable: cluster time may have been set back since, and the leader cannot withdraw
-    /// its entry.
+    /// Decodes and validates an append, including the timestamps of its uncommitted entries.
     fn decode_append(&self, body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, ServeError> {
         let request = wire::decode_append(body)?;
         if has_gap(&request) {
@@ -301,22 +300,38 @@ impl Inbound {
             return Err(ServeError::ApplyBacklog);
         }
         let committed = request.leader_commit.map_or(0, |log_id| log_id.index);
+        #[cfg(feature = "testing")]
+        let committed = committed.max(self.follower.unchecked_index());
         for entry in request.entries.iter().filter(|entry| entry.log_id.index > committed) {
             if let EntryPayload::Normal(batch) = &entry.payload {
-                // An earlier leader's era may be forgotten. Refusing would block the shard.
                 let is_inherited = *entry.log_id.committed_leader_id() != request.vote.leader_id;
-                if is_inherited && log_entry::has_directives(&batch.bytes) {
-                    continue;
-                }
-                let at = log_entry::timestamp(&batch.bytes)?;
-                if let Some(ahead) = self.guard.too_far_ahead(at)
-                    && !log_entry::era(&batch.bytes).is_some_and(|era| self.guard.is_other_era(era))
-                {
-                    return Err(ServeError::TooFarAhead { ahead_ms: ahead.get() });
-                }
+                self.check_timestamp(&batch.bytes, is_inherited)?;
             }
         }
         Ok(request)
+    }
+
+    /// Refuses an entry that is stamped far ahead of the local clock, so that a jump of a leader's
+    /// clocks cannot expire records.
+    fn check_timestamp(&self, entry: &Bytes, is_inherited: bool) -> Result<(), ServeError> {
+        let Some(ahead) = self.guard.too_far_ahead(log_entry::timestamp(entry)?) else {
+            return Ok(());
+        };
+
+        // Cluster time may have been set back since another era, and an earlier leader's era may
+        // be forgotten. A leader cannot withdraw its entry, so a refusal could last for days.
+        let may_precede_step = (is_inherited && log_entry::has_directives(entry))
+            || log_entry::era(entry).is_some_and(|era| self.guard.is_other_era(era));
+
+        // A jump causes an election and a new era too, but it is short enough to wait out.
+        let may_be_jump = ahead <= ClockGuard::UNNOTICED_JUMP_MAX;
+        #[cfg(feature = "testing")]
+        let may_be_jump = may_be_jump && !is_planted(Bug::JumpTakenForStep);
+
+        if may_precede_step && !may_be_jump {
+            return Ok(());
+        }
+        Err(ServeError::TooFarAhead { ahead_ms: ahead.get() })
     }
 }
 

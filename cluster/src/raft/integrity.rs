@@ -243,7 +243,7 @@ impl Integrity {
     fn fence(&self, witness: NodeId, witnessed: u64) {
         #[cfg(feature = "testing")]
         assert!(
-            crate::testing::simulation::Machine::current().is_none(),
+            crate::testing::simulation::Machine::current().is_none_or(|it| it.is_rolled_back()),
             "a simulated crash was mistaken for a rollback"
         );
         self.update(|state| {

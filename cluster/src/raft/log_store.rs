@@ -109,6 +109,10 @@ impl LogStore {
 
     /// Whether this replica has dropped entries that a log with this end lacks.
     pub(super) fn has_dropped_beyond(&self, end: Option<LogId>) -> Result<bool, io::Error> {
+        #[cfg(feature = "testing")]
+        if failpoint::is_planted(failpoint::Bug::DroppedLogForgotten) {
+            return Ok(false);
+        }
         Ok(self.dropped()? > end)
     }
 

@@ -14,4 +14,4 @@ mod network;
 pub use self::host::{Host, HostTuning};
 pub(crate) use self::machine::MachineRng;
 pub use self::machine::{Machine, take_steps};
-pub use self::network::Network;
+pub use self::network::{Network, Traffic};

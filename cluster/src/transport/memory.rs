@@ -22,8 +22,8 @@ use crate::clock::ClockGuard;
 use crate::codec;
 #[cfg(feature = "testing")]
 use crate::testing::simulation::Machine;
-use crate::types::NodeId;
 use crate::types::address::Address;
+use crate::types::{NodeId, ShardId};
 
 /// A shared handle to the nodes and the links between them.
 #[derive(Clone)]
@@ -39,6 +39,8 @@ struct State {
     ways: BTreeMap<(NodeId, NodeId), LinkConditions>,
     /// Each node's newest wire version, if it was set.
     versions: BTreeMap<NodeId, u16>,
+    /// The kinds of request that are lost from one node to another, except in the meta group.
+    withheld: BTreeMap<(NodeId, NodeId), Vec<u8>>,
     last_connection: u64,
 }
 
@@ -94,6 +96,7 @@ impl MemoryNetwork {
             connections: BTreeMap::new(),
             ways: BTreeMap::new(),
             versions: BTreeMap::new(),
+            withheld: BTreeMap::new(),
             last_connection: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -171,6 +174,12 @@ impl MemoryNetwork {
         }
     }
 
+    /// Sets the kinds of request that are lost from one node to another. Their calls fail.
+    #[cfg(feature = "testing")]
+    pub(crate) fn withhold(&self, from: NodeId, to: NodeId, kinds: Vec<u8>) {
+        self.lock().withheld.insert((from, to), kinds);
+    }
+
     /// Sets the newest wire version that a node speaks after its next start.
     #[cfg(feature = "testing")]
     pub(crate) fn set_wire_version(&self, node: NodeId, version: u16) {
@@ -226,6 +235,11 @@ impl State {
         let lost = way.loss > 0.0 && self.random.random_bool(way.loss);
         let delay = self.random.random_range(way.delay);
         (!lost).then(|| Instant::now() + delay)
+    }
+
+    fn is_withheld(&self, from: NodeId, to: NodeId, request: &Request) -> bool {
+        let kinds = self.withheld.get(&(from, to));
+        request.shard != ShardId::META && kinds.is_some_and(|kinds| kinds.contains(&request.kind))
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {

@@ -130,6 +130,14 @@ fn samples_expire_after_ten_seconds() {
 }
 
 #[test]
+fn ping_that_spans_a_jump_of_both_clocks_confirms_nothing() {
+    let mut offsets = sampled(3, &[0]);
+    offsets.sample(NodeId(2), round(0, 2000, 0, 60_000));
+    let after_jump = offsets.status(look(0, 62_000)).trust;
+    assert_eq!(after_jump, Err(ClockFault::Unconfirmed { responding: 1, needed: 2 }));
+}
+
+#[test]
 fn silent_majority_still_detects_a_drifting_clock() {
     let mut offsets = sampled(3, &[0, 0]);
     // A clock at double speed never registers a jump, but is detected without new samples.
@@ -177,8 +185,8 @@ fn the_best_recent_sample_is_kept() {
     offsets.sample(NodeId(2), round(0, 2000, 0, 300));
     assert_eq!(best(&offsets).taken, Duration::from_millis(1004), "a congested answer is worse");
     assert_eq!(
-        offsets.peers[&NodeId(2)].received_at,
-        Duration::from_millis(2300),
+        offsets.peers[&NodeId(2)].pinged_at,
+        Duration::from_millis(2000),
         "but it was sampled"
     );
     offsets.sample(NodeId(2), round(0, 20_000, 5, 5));

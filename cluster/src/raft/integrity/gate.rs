@@ -8,6 +8,8 @@ use tokio::time::timeout;
 use super::{Fault, Integrity};
 use crate::raft::Replica;
 use crate::raft::types::{LogId, Vote};
+#[cfg(feature = "testing")]
+use crate::runtime::failpoint::{Bug, is_planted};
 use crate::types::{NodeId, ShardId};
 
 /// How long a vote waits for the startup exchange. A new cluster's first election races with it.
@@ -43,6 +45,10 @@ impl Gate {
 
     /// Whether the replica's own decisions may be given to a client.
     pub(in crate::raft) fn may_answer(&self) -> bool {
+        #[cfg(feature = "testing")]
+        if is_planted(Bug::AnswersWhileFenced) {
+            return true;
+        }
         self.fault().is_none()
     }
 

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::Fault;
 use super::dispute::Dispute;
 use crate::codec::{self, CodecError};
+#[cfg(feature = "testing")]
+use crate::runtime::failpoint::{Bug, is_planted};
 use crate::types::{NodeId, ShardId};
 
 /// How far serial numbers jump after a rollback: more than a node issues in its lifetime.
@@ -83,6 +85,10 @@ impl Ledger {
     }
 
     pub(super) fn fault(&self, shard: ShardId) -> Option<Fault> {
+        #[cfg(feature = "testing")]
+        if is_planted(Bug::RollbackIgnored) {
+            return None;
+        }
         let diverged = self.diverged.get(&shard.0).copied().map(Fault::Diverged);
         diverged
             .or_else(|| self.rolled_back.contains(&shard.0).then_some(Fault::RolledBack))

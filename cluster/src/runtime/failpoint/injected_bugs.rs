@@ -102,8 +102,32 @@ pub enum Bug {
     AnnouncedBeforeSync,
     /// A follower answers for an entry before it has synced it.
     AnswersBeforeSync,
-    /// A follower answers although it and its leader are no majority.
-    AnswersWithoutMajority,
+    /// A follower takes an append that Raft has rejected as synced.
+    RejectedAppendCounts,
+    /// A follower takes what it has synced in an earlier term for the entries of this one.
+    AnswersAcrossTerms,
+    /// A follower answers although it is only a learner.
+    AnswersAsLearner,
+    /// A follower answers in a joint membership, as if the new voters were the only ones.
+    AnswersInJointMembership,
+    /// A follower answers although its records are disputed.
+    AnswersWhileFenced,
+    /// A leader's announcement renews its lease.
+    AnnouncementRenewsLease,
+    /// An announced entry is exempt from the check of its timestamp, like a committed one.
+    AnnouncementSkipsClockCheck,
+    /// An entry that a clock jump has put in the future is accepted in a later term or era.
+    JumpTakenForStep,
+    /// Commands share a ticket, as identical ones would if they were matched by their content.
+    TicketsAreEqual,
+    /// A follower answers from whichever entry has the announced index.
+    MatchedByIndex,
+    /// A follower answers with the first result of the announced entry.
+    PositionIgnored,
+    /// A rebuilt replica votes for a candidate that lacks entries which it had.
+    DroppedLogForgotten,
+    /// A replica votes although its data directory was rolled back.
+    RollbackIgnored,
     /// A leader's read index ignores the entries that a follower has answered for.
     ConfirmsBehindAnswers,
     /// A leader's backups and queries ignore the entries that a follower has answered for.

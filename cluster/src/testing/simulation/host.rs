@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use protocol::RecordName;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -60,6 +61,7 @@ pub struct Host {
     slowness: Arc<AtomicU32>,
     promises: Promises,
     allows_log_reversion: bool,
+    is_rolled_back: bool,
     running: Option<Running>,
 }
 
@@ -88,6 +90,7 @@ impl Host {
             slowness: Arc::new(AtomicU32::new(1)),
             promises: Promises::default(),
             allows_log_reversion: false,
+            is_rolled_back: false,
             running: None,
         }
     }
@@ -126,6 +129,7 @@ impl Host {
     pub async fn start(&mut self) -> Result<(), StartError> {
         let machine = Machine::new(self.random.random(), self.clock.clone(), self.promises.clone());
         machine.set_allows_log_reversion(self.allows_log_reversion);
+        machine.set_rolled_back(self.is_rolled_back);
         let site = Site {
             machine: machine.clone(),
             config: self.config.clone(),
@@ -220,6 +224,29 @@ impl Host {
         self.disk = flip.before.as_after_kill();
     }
 
+    /// Copies the data directory. Call while no process runs.
+    pub fn copy_directory(&mut self) -> DirectoryCopy {
+        let records = self.records.clone();
+        // The records of a process that has ended are all synced, so each crash keeps them all.
+        self.records = records.crash(0);
+        DirectoryCopy {
+            disk: FaultyDisk::with_files(&self.disk.files()),
+            records: records.crash(0),
+        }
+    }
+
+    /// Replaces the data directory with an older copy. Call while no process runs.
+    pub fn roll_back(&mut self, copy: DirectoryCopy) {
+        self.disk = copy.disk;
+        self.records = copy.records;
+        self.is_rolled_back = true;
+    }
+
+    /// Deletes a record behind the node's back. Call after a graceful shutdown.
+    pub fn lose_record(&mut self, name: &RecordName) {
+        self.records.lose(|key| key.ends_with(name.as_bytes()));
+    }
+
     fn end(&mut self) {
         if let Some(Running { machine, .. }) = self.running.take() {
             machine.end();
@@ -233,6 +260,12 @@ impl Drop for Host {
         self.end();
         self.network.0.leave(self.config.id);
     }
+}
+
+/// A data directory as it once was.
+pub struct DirectoryCopy {
+    disk: FaultyDisk,
+    records: MemoryEngine,
 }
 
 /// A bit that was flipped.

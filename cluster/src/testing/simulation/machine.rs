@@ -64,6 +64,7 @@ struct State {
     waiting: Vec<Waker>,
     disk_stalled_until: Option<Instant>,
     allows_log_reversion: bool,
+    is_rolled_back: bool,
     /// The replicas that the node is yet to empty.
     rebuilds: BTreeSet<ShardId>,
 }
@@ -179,6 +180,15 @@ impl Machine {
 
     pub(crate) fn allows_log_reversion(&self) -> bool {
         self.lock().allows_log_reversion
+    }
+
+    pub(super) fn set_rolled_back(&self, is_rolled_back: bool) {
+        self.lock().is_rolled_back = is_rolled_back;
+    }
+
+    /// Whether the data directory has really been replaced with an older copy.
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.lock().is_rolled_back
     }
 
     /// Has the node empty a replica in place, as if a majority had outvoted its records.

@@ -4,7 +4,19 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::transport::memory::MemoryNetwork;
+use crate::transport::rpc::Opcode;
 use crate::types::NodeId;
+
+/// A kind of request between two replicas of a data shard.
+#[derive(Clone, Copy, Debug)]
+pub enum Traffic {
+    /// Appends to the log.
+    Entries,
+    /// A leader's heartbeats.
+    Heartbeats,
+    /// The reports with which replicas notice a rollback or differing records.
+    IntegrityReports,
+}
 
 /// A shared handle to the directed links between nodes.
 #[derive(Clone)]
@@ -35,6 +47,17 @@ impl Network {
     /// Like [`Network::set_former`], for the wire version of any release.
     pub fn set_wire_version(&self, node: NodeId, version: u16) {
         self.0.set_wire_version(node, version);
+    }
+
+    /// Loses these requests from one node to another, and no others. A script can thereby
+    /// deliver messages in an order that faults of a whole link rarely produce.
+    pub fn withhold(&self, from: NodeId, to: NodeId, traffic: &[Traffic]) {
+        let opcodes = traffic.iter().map(|traffic| match traffic {
+            Traffic::Entries => Opcode::StreamAppend,
+            Traffic::Heartbeats => Opcode::Append,
+            Traffic::IntegrityReports => Opcode::Witness,
+        });
+        self.0.withhold(from, to, opcodes.map(u8::from).collect());
     }
 
     /// Removes all partitions between two nodes.

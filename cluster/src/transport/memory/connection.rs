@@ -92,6 +92,11 @@ impl Connection {
     /// Sends a request.
     pub(super) fn call(&self, request: Request, until: Instant) -> Result<Waiting, CallError> {
         let waiting = self.pending.begin(request.kind)?;
+        if self.network.lock().is_withheld(self.dialer.0, self.dialed.0, &request) {
+            self.reply(waiting.call(), Response::Lost);
+            return Ok(waiting);
+        }
+
         let bound = share_of(request.kind, WAITING_BYTES_MAX);
         let bytes = request.body.len();
         let packet = Packet::Request { call: waiting.call(), request, until };

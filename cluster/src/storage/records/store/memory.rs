@@ -61,6 +61,15 @@ impl MemoryEngine {
         Self { state: Arc::new(Mutex::new(State { trees: trees.collect(), crashed: false })) }
     }
 
+    /// Removes the keys that `is_lost` selects from every tree, as damage would.
+    #[cfg(feature = "testing")]
+    pub(crate) fn lose(&self, is_lost: impl Fn(&[u8]) -> bool) {
+        for contents in self.lock().trees.values_mut() {
+            contents.visible.retain(|key, _| !is_lost(key));
+            contents.durable.retain(|key, _| !is_lost(key));
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }
