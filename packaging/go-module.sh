@@ -23,6 +23,8 @@ for directory in "" once*; do
     [[ -z $directory ]] || depend "$directory" "" ../
     depend ../tests/go "$suffix" "../../go$suffix"
 done
+# The tests import internal packages, so their module must lie below the client.
+go mod edit -module "$new/driver" ../tests/go/go.mod
 # Only imports stand alone on their line.
 find . ../tests/go -name '*.go' -exec sed -Ei "s#^(\t|\t\. |import )\"$old((/[a-z]+)*)\"\$#\1\"$new\2\"#" {} +
 gofmt -w . ../tests/go
