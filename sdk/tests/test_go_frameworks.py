@@ -42,7 +42,7 @@ def test_readme_functions_are_those_of_the_tests() -> None:
 
 
 @pytest.mark.parametrize(
-    ("adapter", "expected"), [("", [14, 14]), ("gorm", [14, 12]), ("pgx", [10, 8])]
+    ("adapter", "expected"), [("", [14, 12]), ("gorm", [14, 12]), ("pgx", [10, 8])]
 )
 def test_round_trips_of_a_payment(
     databases: Servers, control: Control, adapter: str, expected: list[int]

@@ -447,7 +447,7 @@ def one_step(attempt: Any) -> None:
 
 
 # A transaction with calls opens and closes its guard, and reads the counters around each call.
-@pytest.mark.parametrize(("payment", "expected"), [(three_steps, 10), (one_step, 14)])
+@pytest.mark.parametrize(("payment", "expected"), [(three_steps, 10), (one_step, 12)])
 def test_round_trips_of_a_payment_with_psycopg(url: str, payment: Any, expected: int) -> None:
     settings = {"min_size": 2, "kwargs": {"autocommit": True}}
     with closing(Relay()) as relay, ConnectionPool(relay.in_front_of(url), **settings) as pool:

@@ -84,11 +84,21 @@ func (c *sqlConnection) start(ctx context.Context, first statement) (bool, error
 	if first == "" {
 		return true, nil
 	}
+	if c.joinsGuard() {
+		// The driver reports the rows of the last statement.
+		return c.db.changes(ctx, sqlGuard+";"+first, c.t.arguments)
+	}
 	hasStarted, err := c.db.changes(ctx, first, c.t.arguments)
 	if hasStarted && c.t.isGuarded() {
 		_, err = c.db.run(ctx, sqlGuard, nil)
 	}
 	return hasStarted, err
+}
+
+// joinsGuard reports whether the guard needs no round trips of its own. Only a text without
+// parameters can hold two statements.
+func (c *sqlConnection) joinsGuard() bool {
+	return c.t.isGuarded() && host.Driver(c.db.pool.db).NeedsLiterals
 }
 
 func (c *sqlConnection) commit(ctx context.Context) (string, error) {
@@ -121,6 +131,13 @@ func (c *sqlConnection) record(ctx context.Context) (kind string, err error) {
 	var changes []statement
 	switch {
 	case c.t.request == nil:
+	case c.joinsGuard():
+		both := c.t.lastStatement() + sqlKindOrFailure + ";" + sqlUnguard
+		err = c.db.scan(ctx, both, c.t.arguments, &kind)
+		if SQLState(err) == divisionByZero {
+			return "", nil
+		}
+		return kind, err
 	case c.t.dialect == postgres:
 		err = c.db.scan(ctx, c.t.lastStatement()+sqlKindIfDone, c.t.arguments, &kind)
 		if err == nil && kind != "" && c.t.isGuarded() {

@@ -152,16 +152,19 @@ class Transaction(Work):
         statement = "record+compared" if self._may_be_read(store) else "record"
         if isinstance(on, Pipelining) and on.can_pipeline:
             values = store.values | {"name": self.name, "result": text}
-            try:
-                reply = await on.commit_between(f"{statement}+guarded", "confirm", values)
-            finally:
-                self._is_committing = on.has_reached_commit
-            self._stored_kind = self._kind_in(reply.rows)
+            await self._commit_after(f"{statement}+guarded", on, values)
         elif on.is_exclusive:
             reply = await store.run(f"{statement}+returning", on, name=self.name, result=text)
             self._stored_kind = self._kind_in(reply.rows)
         else:
             await self._record(store, on, statement, text)
+
+    async def _commit_after(self, last: str, on: Pipelining, values: dict[str, Any]) -> None:
+        try:
+            reply = await on.commit_between(last, "confirm", values)
+        finally:
+            self._is_committing = on.has_reached_commit
+        self._stored_kind = self._kind_in(reply.rows)
 
     async def _record(self, store: Store, on: Connection, statement: str, text: str) -> None:
         if not (await store.run(statement, on, name=self.name, result=text)).changed:
@@ -255,8 +258,12 @@ class TransactionWithCalls(Transaction):
             raise self._committed()
         if not kind:
             raise SupersededError(SUPERSEDED)
-        await on.run("unguard", {})
-        self._stored_kind = kind if on.is_exclusive else None
+
+        if isinstance(on, Pipelining) and on.can_pipeline:
+            await self._commit_after("unguard", on, store.values | values)
+        else:
+            await on.run("unguard", {})
+            self._stored_kind = kind if on.is_exclusive else None
 
     async def _may_record(self, error: Exception) -> bool:
         if COMMIT_CONSTRAINT in str(error):
