@@ -76,7 +76,7 @@ impl Health {
         let meta = self.router.metadata();
         let placement = |id: ShardId| Some((id, meta.shards.get(usize::from(id.0))?));
         let (shards, connected) = (self.router.shard_ids().filter_map(placement), self.connected());
-        under_replicated(shards, &connected, &self.reports())
+        under_replicated(shards, |id| self.router.leader(id), &connected, &self.reports())
     }
 
     fn connected(&self) -> Vec<NodeId> {
@@ -96,6 +96,7 @@ fn slow(reports: &BTreeMap<NodeId, Report>) -> BTreeSet<NodeId> {
 
 fn under_replicated<'a>(
     shards: impl Iterator<Item = (ShardId, &'a Placement)>,
+    leader: impl Fn(ShardId) -> Option<NodeId>,
     connected: &[NodeId],
     reports: &BTreeMap<NodeId, Report>,
 ) -> Vec<ShardId> {
@@ -103,9 +104,12 @@ fn under_replicated<'a>(
         report.replicas.iter().filter(|it| it.fault.is_none()).map(move |it| (*node, it.shard))
     }));
     let is_short = |(id, placement): &(ShardId, &Placement)| {
+        // A replica beyond a broken link still gets the log from a leader that reaches it.
+        let leader = leader(*id).filter(|it| connected.contains(it));
+        let leader_peers = leader.and_then(|it| reports.get(&it)).map(|it| &it.connected);
         // A node that sends no report may run an older release.
         let counts = |node: &&NodeId| {
-            connected.contains(node)
+            (connected.contains(node) || leader_peers.is_some_and(|it| it.contains(node)))
                 && (healthy.contains(&(**node, id.0))
                     || !reports.get(node).is_some_and(Report::was_received))
         };
@@ -146,7 +150,7 @@ mod tests {
         let placement = Placement { replicas: vec![NODES[2]], next: None };
         let reports = reports(|it| it.replicas[0].fault = Some("is behind".to_owned()));
         let shards = [(ShardId(0), &placement)].into_iter();
-        assert!(under_replicated(shards, &NODES, &reports).is_empty());
+        assert!(under_replicated(shards, |_| None, &NODES, &reports).is_empty());
     }
 
     #[test]
@@ -154,12 +158,25 @@ mod tests {
         let placement = Placement { replicas: NODES.to_vec(), next: None };
         let is_short = |connected: &[NodeId], change| {
             let shards = [(ShardId(0), &placement)].into_iter();
-            !under_replicated(shards, connected, &reports(change)).is_empty()
+            !under_replicated(shards, |_| None, connected, &reports(change)).is_empty()
         };
         assert!(!is_short(&NODES, |_| {}));
         assert!(is_short(&NODES[..2], |_| {}));
         assert!(is_short(&NODES, |it| it.replicas[0].fault = Some("is behind".to_owned())));
         assert!(is_short(&NODES, |it| it.replicas[0].shard = 1), "it has not started the replica");
         assert!(!is_short(&NODES, |it| it.replicas.clear()), "it runs an older release");
+    }
+
+    #[test]
+    fn replica_beyond_a_broken_link_counts_if_its_leader_reaches_it() {
+        let placement = Placement { replicas: NODES.to_vec(), next: None };
+        let reports = reports(|it| it.connected = NODES.to_vec());
+        let is_short = |leader: NodeId, connected: &[NodeId]| {
+            let shards = [(ShardId(0), &placement)].into_iter();
+            !under_replicated(shards, |_| Some(leader), connected, &reports).is_empty()
+        };
+        assert!(!is_short(NODES[2], &[NODES[0], NODES[2]]));
+        assert!(is_short(NODES[0], &[NODES[0], NODES[2]]), "the leader is at the link's end");
+        assert!(is_short(NODES[2], &[NODES[0]]), "the leader's report is out of date");
     }
 }

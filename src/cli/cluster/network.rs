@@ -41,7 +41,7 @@ fn link_line(status: &ClusterView<'_>, link: &TroubledLinkView) -> String {
     match (link.state.as_str(), link.round_trip_ms) {
         (_, None) => format!("BROKEN LINK between {ends}\n"),
         ("slow", Some(ms)) => format!("SLOW LINK between {ends}: {ms} ms\n"),
-        _ => format!("recovering link between {ends}: leaders do not rely on it yet\n"),
+        _ => format!("recovering link between {ends}: no leader moves to use it yet\n"),
     }
 }
 
@@ -64,8 +64,8 @@ fn explanation(reason: &str) -> &str {
     match reason {
         "preferred" => "a home prefers this region",
         "broken_link" => "it avoids a broken link",
-        "nearest" => "writes are fastest from here, for all regions together",
-        "balanced" => "no replica is much faster, so leaders are spread evenly",
+        "nearest" => "over the proven links, writes are fastest from here",
+        "balanced" => "no other replica would be much faster",
         "temporary" => "temporarily, until a better node is ready and has been free of trouble",
         newer => newer,
     }
@@ -109,9 +109,9 @@ mod tests {
         assert_eq!(table.matches(" healthy\n").count(), 1, "{table}");
         assert_eq!(table.matches(" has a slow link\n").count(), 2, "{table}");
         let expected = "round trip between ap and us: 600 ms\n\
-            recovering link between node 1 (eu) and node 2 (us): leaders do not rely on it yet\n\
+            recovering link between node 1 (eu) and node 2 (us): no leader moves to use it yet\n\
             SLOW LINK between node 2 (us) and node 3 (ap): 600 ms\n\
-            eu leads 1 shard: writes are fastest from here, for all regions together\n\
+            eu leads 1 shard: over the proven links, writes are fastest from here\n\
             warning: two regions\n";
         assert!(table.contains(expected), "{table}");
     }

@@ -34,10 +34,12 @@ fn node_line(status: &ClusterView<'_>, node: &NodeView<'_>) -> String {
     let NodeView { id, leads, replicas, .. } = *node;
     let has_zones = status.nodes.iter().any(|node| node.zone.is_some());
     let zone = has_zones.then(|| format!("zone {:<12} ", or_dash(node.zone.as_ref())));
+    // Only a node that some other node reaches has a troubled link.
+    let trouble = super::network::node_trouble(&status.network, id);
     let mut state = String::from(match (node.connected, node.fit) {
-        (true, true) => super::network::node_trouble(&status.network, id).unwrap_or("healthy"),
+        (true, true) => trouble.unwrap_or("healthy"),
         (true, false) => "not eligible to lead",
-        (false, _) => "unreachable",
+        (false, _) => trouble.unwrap_or("unreachable"),
     });
     if matches!(node.standing, "joining" | "leaving") {
         state.extend([", ", node.standing]);

@@ -48,6 +48,12 @@ fn the_third_region_reports_a_broken_link_until_it_heals() {
         wait_for_total(&cluster, BROKEN, 1.0).await;
         wait_for_total(&cluster, LEADERS, 3.0).await;
         until("no round trip", async || total(&cluster, ROUND_TRIP).await.is_nan()).await;
+        until("an end of the link knows that the other end runs", async || {
+            let command = format!("cluster status --api {}", cluster.api(0));
+            let text = cluster.cli(&command).await.unwrap();
+            text.matches("has a broken link").count() == 2 && !text.contains("UNDER-REPLICATED")
+        })
+        .await;
 
         cluster.links().heal(0);
         wait_for_status(&cluster, &[], 3).await;

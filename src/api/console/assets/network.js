@@ -9,7 +9,7 @@ const LEADER_REASONS = {
   preferred: "Preferred by its home",
   broken_link: "Avoids a broken link",
   nearest: "Fastest for all regions",
-  balanced: "Spread evenly",
+  balanced: "No other is much faster",
   temporary: "Until a better node is ready",
 };
 
@@ -42,7 +42,7 @@ function linkNotice({ nodes }, link) {
   }
   return link.state === "slow"
     ? notice("warn", title, `Its round trip is ${integer(link.round_trip_ms)} ms.`)
-    : notice("accent", title, "Leaders do not rely on it yet.");
+    : notice("accent", title, "No leader moves to use it yet.");
 }
 
 /** @param {Cluster} cluster */

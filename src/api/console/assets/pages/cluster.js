@@ -49,7 +49,7 @@ const reportOf = (cluster, id) => cluster.replication.nodes.find((it) => it.id =
 export function nodeHealth(cluster, node) {
   if (cluster.healing?.dead.includes(node.id)) return ["bad", "Dead"];
   if (cluster.healing?.drained.includes(node.id) && node.connected) return ["accent", "Drained"];
-  if (!node.connected) return ["bad", "Unreachable"];
+  if (!node.connected) return linkHealth(cluster, node) ?? ["bad", "Unreachable"];
   if (cluster.healing?.slow.includes(node.id)) return ["warn", "Slow"];
   if (node.standing !== "active") return ["accent", node.standing];
   if (!node.fit || reportOf(cluster, node.id)?.fault) return ["warn", "Degraded"];
