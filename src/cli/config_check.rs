@@ -11,8 +11,10 @@ use crate::config::openapi::{self, Api};
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
 use crate::config::{
-    ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Rotation, Severity,
+    ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, ProcessOptions, Rotation,
+    Severity,
 };
+use crate::service::encryption::NO_REQUEST_KEY;
 use crate::service::policy;
 use crate::telemetry::text::printable;
 
@@ -84,6 +86,9 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     let nodes: Vec<_> = nodes.collect();
     let diagnostics = args.files.iter().flat_map(|file| check(file, cluster, &nodes));
     let mut diagnostics: Vec<Diagnostic> = diagnostics.collect();
+    if processes.iter().any(|(_, options, _)| !can_store_requests(options)) {
+        diagnostics.extend(args.files.iter().filter_map(|file| missing_request_key(file)));
+    }
     if !args.openapi.is_empty() {
         let policies: Vec<_> = args.files.iter().filter(|it| !is_process(it)).collect();
         diagnostics.extend(check_routes(args, &policies).unwrap_or_else(|error| vec![error]));
@@ -106,6 +111,18 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
         }
     }
     if refused { Err(CliError::Printed) } else { Ok(()) }
+}
+
+fn can_store_requests(options: &ProcessOptions) -> bool {
+    options.encryption.as_ref().is_some_and(|it| !it.decrypt_only)
+}
+
+/// The warning for a policy with `resume_for`, beside a process that has no key for it.
+fn missing_request_key(file: &Path) -> Option<Diagnostic> {
+    let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
+    let message = format!("{NO_REQUEST_KEY}; until then, such operations get 503");
+    let finding = Diagnostic::of_file(file, "no-request-key", message);
+    policy.stores_requests().then_some(Diagnostic { severity: Severity::Warning, ..finding })
 }
 
 /// What a valid policy relies on, and no check can confirm.
@@ -210,6 +227,16 @@ mod tests {
             let findings = check(file.path(), None, &[]);
             assert!(findings.iter().all(|it| it.severity == Severity::Warning), "{findings:?}");
             assert_eq!(findings.iter().any(|it| it.rule == "no-callers"), is_warned, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_policy_that_stores_requests_needs_a_key() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (more, is_warned) in [("", false), ("resume_for = '1h'", true)] {
+            let operation = "[[operation]]\nmatch = 'POST /x'\non_unknown = 'resume'";
+            std::fs::write(&file, format!("{operation}\n{more}")).unwrap();
+            assert_eq!(missing_request_key(file.path()).is_some(), is_warned, "{more}");
         }
     }
 
