@@ -146,7 +146,6 @@ go          failed     oncegin          response         no
 go          failed     oncegin          error            yes
 go          failed     oncegin          panic            yes
 go          failed     echo             response         no
-go          failed     echo             changed          unknown
 go          failed     onceecho         response         no
 go          failed     onceecho         error            yes
 go          failed     onceecho         panic            yes

@@ -274,6 +274,7 @@ func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 		"echo":          echoApplication(onceecho.Protect(protect)),
 		"echo-recovery": echoApplication(onceecho.Protect(protect), echomiddleware.Recover()),
 		"echo-wrapped":  echoApplication(echo.WrapMiddleware(protect.Handler)),
+		"echo-own":      echoApplication(renamedEchoAdapter(protect.Handler)),
 	}
 	statuses := map[string][2]int{
 		"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402},

@@ -119,12 +119,9 @@ func (p probe) serve(end string, effect func(context.Context)) string {
 		"onceecho": echoApplication(onceecho.Begin(p.journal)).inside(wrap),
 	}[p.library]
 
-	switch p.situation {
-	case "hidden-engine":
+	if p.situation == "hidden-engine" {
 		hide := func(next http.Handler) http.Handler { return http.HandlerFunc(next.ServeHTTP) }
 		build = ginApplication().inside(hide).inside(wrap)
-	case "changed":
-		build = echoApplication(renamedEchoAdapter(wrap))
 	}
 
 	post := serveTest(p.T, build(func(ctx context.Context) {

@@ -34,6 +34,7 @@ func TestFrameworksGenericAdaptersMarkOnlyKnownOutcomes(t *testing.T) {
 		"gin-late":   ginApplication(mapErrors, usualGinAdapter(j.Handler)),
 		"gin-engine": ginApplication(mapErrors).inside(j.Handler),
 		"echo-gzip":  echoApplication(echomiddleware.Gzip(), echo.WrapMiddleware(j.Handler)),
+		"echo-own":   echoApplication(renamedEchoAdapter(j.Handler)),
 		"echo":       echoApplication(echo.WrapMiddleware(j.Handler)),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +52,7 @@ func TestFrameworksGenericAdaptersMarkOnlyKnownOutcomes(t *testing.T) {
 				expect(t, send(end).marker, "incomplete")
 				expect(t, state(end), "open")
 			}
-			if name == "echo" || name == "echo-gzip" {
+			if name == "echo" || name == "echo-gzip" || name == "echo-own" {
 				expect(t, send("silent").marker, "incomplete")
 				for state("silent") != "finished" {
 					time.Sleep(10 * time.Millisecond)

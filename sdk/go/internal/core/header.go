@@ -97,12 +97,6 @@ func (r *journalRequest) pin() pin { return pin{r.database, r.isMovable} }
 // beginning is the began of a new journal. One that replaces a lost one keeps its provider keys.
 func (r *journalRequest) beginning() int64 { return cmp.Or(r.began, r.since) }
 
-// IsRequiredBy reports whether this request header is that of a required journal.
-func IsRequiredBy(header string) bool {
-	request, err := parseJournalRequest(header)
-	return err == nil && request.isRequired
-}
-
 func parseJournalRequest(header string) (*journalRequest, error) {
 	malformed := Errorf(ErrJournal, "the %s header is malformed: %.400q", JournalHeader, header)
 	item := headerItem.FindStringSubmatch(strings.TrimSpace(header))

@@ -30,11 +30,11 @@ func InEchoChain(log *slog.Logger, serve Layer) Layer {
 	}
 }
 
-const errUnknownAdapter core.Doubt = "this version of echo, or an adapter of your own, does not " +
+const unknownAdapter = "this version of echo, or an adapter of your own, does not " +
 	"show whether a handler that wrote nothing has failed; use onceecho, or wrap the whole server"
 
-// MaybeInEchoChain doubts an empty response behind what may be such an adapter. It could also be
-// that of a plain handler, which must not wait for the end of the request without need.
+// MaybeInEchoChain corrects what may be such an adapter. The handler may also be a plain one, so
+// only an empty response that no inner adapter explains causes a warning.
 func MaybeInEchoChain(log *slog.Logger, serve Layer) Layer {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		request := r.Context()
@@ -45,13 +45,8 @@ func MaybeInEchoChain(log *slog.Logger, serve Layer) Layer {
 				return
 			}
 
-			core.WarnOnce(log, errUnknownAdapter.Error())
-			if core.IsRequiredBy(r.Header.Get(core.JournalHeader)) {
-				// A doubt counts as a failure there, so a correct handler could never finish.
-				late.expectLateResponse(watchSilence(log, request, inner))
-			} else {
-				_ = core.Observe(r.Context(), func() error { return errUnknownAdapter })
-			}
+			core.WarnOnce(log, unknownAdapter)
+			late.expectLateResponse(watchSilence(log, request, inner))
 		}))
 	}
 }
