@@ -3,7 +3,7 @@
 #
 # usage: scripts/check.sh [static | tests]     (default: both)
 #   static  formatting, linters, the manual, clippy, rustdoc and cargo-deny
-#   tests   the README's test command, then the tests that need the programs of .ci/install
+#   tests   the README's test command, then all other Rust tests, of which some need the programs of .ci/install
 # Environment: EXHAUSTIVE=1 adds repeated combinations, and builds the benchmark tools even if they are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -61,8 +61,9 @@ static_checks() {
 tests() {
     local command
     # Running the README's own command keeps the README from promising another.
-    read -ra command < <(grep -o 'cargo test --workspace[^`]*' README.md)
-    step "tests" "${command[@]}"
+    read -ra command < <(grep -o 'cargo test [^`]*' README.md)
+    step "guarantees" "${command[@]}"
+    step "tests" cargo test --workspace -- --skip guarantees::
     step "tests with other programs" cargo test --workspace --test product -- --ignored
 }
 

@@ -3,6 +3,7 @@
 mod claims;
 mod databases;
 mod faults;
+mod guarantees;
 mod identity;
 mod next;
 mod open_journals;
@@ -86,35 +87,6 @@ async fn record(cluster: &Cluster, key: &str) -> Value {
 
 async fn metrics(cluster: &Cluster) -> String {
     send(cluster.api(0), Method::GET, "/metrics", &[], "").await.unwrap().text()
-}
-
-#[test]
-fn gateway_resends_until_the_journal_is_complete() {
-    run(async {
-        let (cluster, upstream) = start("money = true").await;
-        script(&upstream, &[(200, "incomplete"), (503, ""), (503, "complete"), (409, "complete")]);
-        let response = Order::new("k").post(cluster.gateway(0)).await;
-        assert_eq!((response.status.as_u16(), response.header(JOURNAL)), (409, None));
-        assert!(Order::new("k").post(cluster.gateway(0)).await.is_replay());
-
-        let (ledger, sent) = (upstream.ledger(), journals(&upstream, "k"));
-        assert_eq!(sent, [sent[0].as_str(); 4]);
-        assert!(sent[0].ends_with("\"; retention=604800; provider=86400"), "{sent:?}");
-        assert!(ledger.is_sorted_by(|a, b| a.fence < b.fence && a.attempt < b.attempt));
-        assert_eq!(record(&cluster, "k").await["journal"], sent[0]);
-        assert!(metrics(&cluster).await.contains("oncegate_resends_total{operation=\"orders\"} 3"));
-
-        let token = format!("Bearer {}", api_key("a"));
-        let forged =
-            [(JOURNAL, &*sent[0]), ("idempotency_journal", "x"), ("authorization", &token)];
-        for key in [&[][..], &[("idempotency-key", "k")]] {
-            let headers = [&forged[..], key].concat();
-            let response = send(cluster.gateway(0), Method::POST, "/other", &headers, "").await;
-            assert_eq!(response.unwrap().status, 201);
-            let received = upstream.ledger().pop().unwrap().headers;
-            assert!(!received.keys().any(|it| it.as_str().ends_with("journal")), "{received:?}");
-        }
-    });
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::stored::{STORED, apply, completed, failing, found};
 use super::*;
 
 /// The `entry` of each attempt with this key.
-fn entries(upstream: &Upstream, key: &str) -> Vec<String> {
+pub(super) fn entries(upstream: &Upstream, key: &str) -> Vec<String> {
     journals(upstream, key).iter().map(|header| entry(header).to_owned()).collect()
 }
 
@@ -110,35 +110,6 @@ fn refused_request_is_not_resent_once_its_caller_gains_the_right() {
             change(&cluster, "k", "resume").await;
             completed(&cluster, "k").await;
         }
-    });
-}
-
-#[test]
-fn rollback_runs_a_new_request_once_and_repeats_nothing() {
-    run(async {
-        let (cluster, upstream) = failing(&format!("{REQUIRED}{STORED}")).await;
-        unmarked(&upstream, 201, 404);
-        assert_eq!(post(&cluster, "new").await.status, 201);
-        assert!(post(&cluster, "new").await.is_replay());
-        assert!(metrics(&cluster).await.contains("marker=\"missing\"} 1"));
-
-        // Old code may have had its effect before this error, although no pin was known.
-        unmarked(&upstream, 500, 404);
-        assert_eq!(post(&cluster, "failed").await.json()["cause"], "journal-required");
-        until("it waits for a deploy", async || {
-            let next = found(&cluster, "failed").await["next"].take();
-            assert_ne!(next["actor"], "gateway");
-            next["reason"] == "journal_missing"
-        })
-        .await;
-
-        library(&upstream, "a", &[(401, "not-begun"), (503, "missing")]);
-        until("it waits for a check", async || {
-            found(&cluster, "failed").await["next"]["reason"] == "journal_absent"
-        })
-        .await;
-        let sent = entries(&upstream, "failed");
-        assert!(sent[1..].iter().all(|entry| entry == "existing"), "{sent:?}");
     });
 }
 

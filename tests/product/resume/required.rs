@@ -7,10 +7,9 @@ use protocol::internal::journal::parameter;
 use serde_json::json;
 
 use super::claims::{ANONYMOUS, call, claim_http, complete_http, marker, response};
-use super::repairs::{records, start_at};
+use super::repairs::records;
 use super::stored::{STORED, apply, completed, failing, found};
 use super::*;
-use crate::support::console::Admin;
 use crate::support::fresh_key;
 use crate::support::http::HttpResponse;
 
@@ -21,7 +20,7 @@ pub(super) const PREFIXED: &str = "/.oncegate/journal/v1/required/attempt/of/ord
 type Script = &'static [(u16, &'static str)];
 pub(super) const SUCCEEDS: Script = &[(201, "complete")];
 /// Leaves an open journal that the gateway does not resend.
-const STALLS: Script = &[(500, "incomplete"), (403, "not-begun")];
+pub(super) const STALLS: Script = &[(500, "incomplete"), (403, "not-begun")];
 
 /// Like [`script`], for the attempts that are pinned to `database`. Others get `wrong-database`.
 pub(super) fn library(upstream: &Upstream, database: &'static str, responses: Script) {
@@ -79,7 +78,7 @@ pub(super) async fn post(cluster: &Cluster, key: &str) -> HttpResponse {
     Order::new(key).post(cluster.gateway(0)).await
 }
 
-fn pins(upstream: &Upstream, key: &str) -> Vec<String> {
+pub(super) fn pins(upstream: &Upstream, key: &str) -> Vec<String> {
     journals(upstream, key)
         .iter()
         .map(|header| parameter(header, "database").unwrap().to_owned())
@@ -147,74 +146,6 @@ fn no_unmarked_response_to_a_resend_is_stored_even_after_the_setting_is_removed(
         assert!(metrics(&cluster).await.contains("marker=\"refused\"} 10"));
         library(&upstream, "a", SUCCEEDS);
         assert_eq!(post(&cluster, "k").await.status, 201);
-    });
-}
-
-#[test]
-fn request_finds_its_database_among_replicas_and_old_code() {
-    run(async {
-        let replicas = [Upstream::start().await, Upstream::start().await, Upstream::start().await];
-        let [first, second, old] = &replicas;
-        // Old code is down for first attempts, which it would otherwise serve.
-        unmarked(old, 404, 404);
-        old.on("/orders", |_, _| {
-            let response = Response::builder().status(502);
-            response
-                .header("proxy-status", "nginx; error=connection_refused")
-                .body(whole(""))
-                .unwrap()
-        });
-        let mut cluster = Setup::single(rules(REQUIRED), old.address).prepare();
-        let urls = replicas.each_ref().map(|replica| format!("http://{}", replica.address));
-        cluster.start_with_upstreams(0, &format!("upstream = {urls:?}"));
-        cluster.ready().await;
-        for key in (0..20).map(|number| number.to_string()) {
-            library(first, "a", &[(502, ""), (201, "complete")]);
-            library(second, "b", &[(502, ""), (201, "complete")]);
-            assert_eq!(post(&cluster, &key).await.status, 201);
-            assert_ne!(
-                pins(first, &key).contains(&"a".into()),
-                pins(second, &key).contains(&"b".into())
-            );
-        }
-        assert!(!old.ledger().is_empty());
-    });
-}
-
-#[test]
-fn after_a_failover_unfinished_requests_wait_for_two_operators() {
-    run(async {
-        let upstream = Upstream::start().await;
-        let (cluster, ops) =
-            start_at(upstream.address, &format!("{REQUIRED}second_approval = true")).await;
-        for key in ["waiting", "late"] {
-            library(&upstream, "a", STALLS);
-            assert_eq!(post(&cluster, key).await.code(), "outcome-unknown");
-        }
-        let body = json!({ "operation": "orders", "reason": "promoted" });
-        let accept = async |name| Admin(name, ops.1).post("records/accept-database", &body).await;
-        assert_eq!(accept("ops").await.status, 409);
-
-        library(&upstream, "b", SUCCEEDS);
-        assert_eq!(post(&cluster, "new").await.status, 201);
-        assert_eq!(post(&cluster, "waiting").await.code(), "outcome-indeterminate");
-        assert_eq!(found(&cluster, "waiting").await["progress"]["other_database"], "b");
-
-        let planned =
-            records(&cluster, "accept-database --operation orders --reason x --dry-run").await;
-        assert!(planned.contains("would accept the database b"), "{planned}");
-        for (name, status) in [("vic", 403), ("eve", 403), ("ops", 202), ("ops", 202)] {
-            assert_eq!(accept(name).await.status, status);
-        }
-        assert_eq!(post(&cluster, "waiting").await.code(), "outcome-indeterminate");
-        assert_eq!(accept("bob").await.json()["requests"], 1);
-        for key in ["waiting", "late"] {
-            assert_eq!(post(&cluster, key).await.status, 201);
-            let header = last_header(&upstream);
-            assert!(header.contains("database=\"b\"") && header.contains("; lost"), "{header}");
-        }
-        let audit = ops.get("audit?action=database.accept").await;
-        assert_eq!(audit["entries"][0]["details"]["requested_by"], "ops", "{audit}");
     });
 }
 
