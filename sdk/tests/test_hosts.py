@@ -8,14 +8,15 @@ import json
 import os
 import shlex
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from databases import Servers, query
 from harness import APP, TIMEOUT
-from host_probes import PROBES
-from journal_harness import create_database
+from host_probes import INSERT, PROBES
+from journal_harness import HEADER, create_database
 from test_python_checkout import shop  # noqa: F401 (the probe for Django uses this fixture)
 
 # A library whose private part has "changed" runs with that part removed.
@@ -202,6 +203,33 @@ def rows(language: str) -> list[Row]:
 def test_answer(row: Row, request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture) -> None:
     answer, outcome = PROBES[row.question](request, row.library, row.situation)
     assert [answer, outcome, "this version of" in caplog.text] == row.expected()
+
+
+ENGINE_ONLY = """
+import sys
+import sqlalchemy
+from oncegate.journal import Journal, current_attempt
+
+url, header, insert = sys.argv[1:]
+assert "sqlalchemy.orm" not in sys.modules
+journal = Journal(sqlalchemy.create_engine(url.replace(":", "+psycopg:", 1)))
+
+def checkout(db):
+    current_attempt().call("charge", lambda _: db.exec_driver_sql(insert).rowcount, payload=1)
+    raise ZeroDivisionError
+
+for _ in range(2):
+    try:
+        journal.begin(header).transaction("checkout", checkout, with_calls=True)
+    except Exception as error:
+        print(type(error).__name__)
+"""
+
+
+def test_write_of_a_call_is_seen_without_the_orm_of_sqlalchemy(url: str) -> None:
+    command = [sys.executable, "-c", ENGINE_ONLY, url, HEADER, INSERT]
+    errors = subprocess.check_output(command, text=True, timeout=TIMEOUT).split()
+    assert errors == ["ZeroDivisionError", "BlockedError"]
 
 
 def test_typescript_answers(databases: Servers) -> None:

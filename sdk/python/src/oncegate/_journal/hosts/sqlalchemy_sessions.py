@@ -37,7 +37,7 @@ class _Watch:
 
 
 def listen() -> None:
-    if "sqlalchemy.orm" in sys.modules:
+    if "sqlalchemy" in sys.modules:
         _listen()
 
 
@@ -66,6 +66,8 @@ def _listen() -> None:
     library = import_module("sqlalchemy")
     if not hasattr(library.engine.Connection, "get_transaction"):  # It is older than 1.4.
         return
+    # An application that uses only engines has not imported it, but its statements count too.
+    import_module("sqlalchemy.orm")
     for name in ("after_transaction_create", "after_attach"):
         library.event.listen(library.orm.Session, name, note_session)
     for name in ("before_insert", "before_update", "before_delete"):
