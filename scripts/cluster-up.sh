@@ -4,7 +4,7 @@
 #
 # usage: scripts/cluster-up.sh [--dir DIR] [--upstream URL] [--port PORT] [--policy FILE]
 #   --dir DIR       where configuration, data and logs go             [.oncegate/cluster]
-#   --upstream URL  the API behind the gateways; none: the claims API only
+#   --upstream URL  the API behind the gateways, or its replicas with commas; none: the claims API only
 #   --port PORT     the nodes use PORT + 1 and on, + 101 and on, and + 201 and on   [7100]
 #   --nodes N       first members of a new cluster: 1, 3 or 5          [3]
 #   --regions N     regions that they are spread over, 1 to 5          [3]
@@ -18,11 +18,16 @@
 #   --disks         with a file system of its own for each node, for scripts/powercut.sh; needs root
 # Environment: ONCEGATE_BIN names the binary; otherwise a release build is made.
 #
-# Stop it with scripts/cluster-down.sh; what it stored stays in DIR for the next start.
+# Stop it with scripts/cluster-down.sh; what it stored stays in DIR for the next start. Without other options than --dir, the
+# script repeats its previous ones, which brings a killed node back.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")/.." && pwd)
 dir=.oncegate/cluster upstream='' port=7100 policy='' shards=16 clocks='' disks='' netns='' nodes='' regions=3 delay='' round_trips=''
+[[ ${1-} != --dir ]] || { dir=$2 && shift 2; }
+if (($# == 0)) && [[ -s $dir/options ]]; then
+    while IFS= read -r option; do set -- "$@" "$option"; done <"$dir/options"
+fi
 while (($#)); do
     case $1 in
     --dir) dir=$2 && shift 2 ;;
@@ -37,7 +42,7 @@ while (($#)); do
     --clocks) clocks=yes && shift ;;
     --disks) disks=yes && shift ;;
     --netns) netns=yes && shift ;;
-    *) sed -n '2,21p' "$0" | cut -c3- >&2 && exit 2 ;;
+    *) sed -n '2,22p' "$0" | cut -c3- >&2 && exit 2 ;;
     esac
 done
 [[ ${nodes:-3} == [135] && $regions == [1-5] ]] || { echo "--nodes is 1, 3 or 5, and --regions 1 to 5" >&2 && exit 2; }
@@ -53,11 +58,13 @@ dir=$(cd "$dir" && pwd)
 # A cluster that comes back has the nodes and regions that it was begun with.
 [[ -s $dir/nodes ]] || echo "${nodes:-3} $regions" >"$dir/nodes"
 read -r nodes regions <"$dir/nodes"
+printf '%s\n' --upstream "$upstream" --port "$port" --policy "${policy:+$(realpath "$policy")}" --shards "$shards" \
+    --delay "$delay" --round-trips "$round_trips" >"$dir/options"
 names=(eu-west us-east ap-south sa-east af-south)
 region() { echo "${names[($1 - 1) % regions]}"; }
 
-[[ -s $dir/cluster.secret ]] ||
-    (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$dir/cluster.secret")
+create_secret() { [[ -s $dir/$1 ]] || (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$dir/$1"); }
+create_secret cluster.secret
 if [[ -z $policy ]]; then
     policy=$dir/policy.toml
     cat >"$policy" <<END
@@ -71,6 +78,8 @@ token_sha256 = "$(printf %s dev-admin | sha256sum | cut -d' ' -f1)"
 role = "operator"
 END
 fi
+# Stored requests need a key.
+if grep -q '^[^#]*resume_for' "$policy"; then create_secret encryption.key; fi
 
 # Whether a process runs; one that has ended and was not waited for yet does not.
 runs() { kill -0 "$1" 2>/dev/null && ! grep -qs '^State:[[:space:]]*Z' "/proc/$1/status"; }
@@ -137,6 +146,8 @@ else
     done
 fi
 
+upstreams=\"${upstream//,/\", \"}\"
+[[ $upstream != *,* ]] || upstreams=[$upstreams]
 for ((node = 1; node <= nodes; node++)); do
     if [[ -s $dir/$node.pid ]] && runs "$(<"$dir/$node.pid")"; then
         echo "node $node runs already (process $(<"$dir/$node.pid"))"
@@ -166,9 +177,10 @@ END
 
 [gateway]
 listen = "$(address $node):$((port + 200 + node))"
-upstream = "$upstream"
+upstream = $upstreams
 END
     fi
+    [[ ! -s $dir/encryption.key ]] || printf '\n[encryption]\nkey_file = "encryption.key"\n' >>"$dir/$node.toml"
     # The process is started directly, so that its number is the node's own and signals reach it.
     under=()
     [[ -z $netns ]] || under=(nsenter "--net=/run/netns/oncegate-$node")
