@@ -221,8 +221,11 @@ fn absurd_clocks_are_distrusted_and_overflow_nothing() {
             NodeId(3),
             PingRound { sent_at: boot, wall: Timestamp::ZERO, received_at: late },
         );
-        assert!(
-            offsets.status(ClockSample { wall: Timestamp::ZERO, boot: late }).offset_us.is_some()
-        );
+
+        // A sample ages from the sending of its ping, so this one has expired when it arrives.
+        let offset_at =
+            |boot| offsets.status(ClockSample { wall: Timestamp::ZERO, boot }).offset_us;
+        assert!(offset_at(boot).is_some());
+        assert_eq!(offset_at(late), None);
     }
 }
