@@ -95,7 +95,8 @@ func (a *Attempt) marker(status int) string {
 func (a *Attempt) warnIfStuck() {
 	if a.failure != nil || a.running > 0 {
 		a.journal.Log().Warn("oncegate: with a journal, this request would stay unfinished "+
-			"whatever its response; if the step's error proves that it had no effect, use FinalOn",
+			"whatever its response; if the step's error proves that it had no effect, "+
+			"return an oncegate.FinalError, or use FinalOn",
 			"error", cmp.Or(a.failure, Errorf(ErrJournal, "a step is still running")))
 	}
 }

@@ -59,7 +59,8 @@ public final class Finish {
       Failure failure = progress.failure;
       String reason = failure == null ? "a step is still running" : failure.getMessage();
       Background.LOG.log(Level.WARNING, "with a journal, this request would stay unfinished ("
-          + reason + "); if an exception proves that its step had no effect, use finalOn");
+          + reason + "); if an exception proves that its step had no effect, throw a"
+          + " FinalException, or use finalOn");
     }
   }
 

@@ -39,8 +39,8 @@ public final class LenientCarrier extends SpringCarrier {
       return false;
     }
     step.warn("foreign-session", "the work catches a database error, so JdbcTemplate cannot join"
-        + " the step and a crash can repeat its writes; use finalOn, and catch it outside the"
-        + " step");
+        + " the step and a crash can repeat its writes; throw a FinalException or use finalOn,"
+        + " and catch it outside the step");
     isShared = false;
     return true;
   }
