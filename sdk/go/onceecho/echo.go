@@ -67,7 +67,7 @@ func Context(r *http.Request) *echo.Context {
 // Protect runs the handler once for each idempotency key. Put it after authentication and Recover.
 // It calls the HTTPErrorHandler itself, so that the response to an error is stored too.
 func Protect(middleware Middleware) echo.MiddlewareFunc {
-	protected := middleware.Handler(http.HandlerFunc(continueChain))
+	protected := middleware.Handler(restOfChain{})
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c *echo.Context) error {
 			request := c.Request()
@@ -80,7 +80,13 @@ func Protect(middleware Middleware) echo.MiddlewareFunc {
 	}
 }
 
-func continueChain(w http.ResponseWriter, r *http.Request) {
+// restOfChain is the protected handler, which runs echo's remaining ones.
+type restOfChain struct{}
+
+// ObservesEchoChain tells oncegate that this handler reports their errors itself.
+func (restOfChain) ObservesEchoChain() {}
+
+func (restOfChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	current := r.Context().Value(exchangeKey{}).(*exchange)
 	c := current.c
 	c.SetRequest(r)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"oncegate/internal/core"
+	"oncegate/internal/hosts"
 )
 
 // InEchoChain corrects echo.WrapMiddleware.
@@ -51,6 +52,28 @@ func MaybeInEchoChain(log *slog.Logger, serve Layer) Layer {
 	}
 }
 
+const earlyAdapter = "a handler inside echo wrote nothing, which counts as a success even if " +
+	"an adapter of your own has hidden its error; use onceecho or echo.WrapHandler, or wrap " +
+	"the whole server"
+
+// BuiltBeforeEchoChain serves echo's requests for a handler that was built outside them, with this
+// stack. Unless echo.WrapMiddleware built it, it only warns: a route that calls a plain handler
+// looks the same, and a wait could lose the outcome of that correct program.
+func BuiltBeforeEchoChain(log *slog.Logger, serve Layer, builder hosts.CallStack) Layer {
+	if builder.HasWrapMiddleware() {
+		return MaybeInEchoChain(log, serve)
+	}
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		serve(w, r, http.HandlerFunc(func(inner http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(inner, r)
+			late, isOurs := asLateWriter(inner)
+			if isOurs && !late.hasResponded() && !isObserved(r.Context()) {
+				core.WarnOnce(log, earlyAdapter)
+			}
+		}))
+	}
+}
+
 // isObserved reports whether an inner adapter, such as onceecho, has seen how the handler ended.
 func isObserved(request context.Context) bool {
 	return slices.ContainsFunc(core.HandlerStates(request), func(handler *core.HandlerState) bool {
@@ -68,10 +91,10 @@ type silence struct {
 
 // watchSilence returns nil if nothing could prove that.
 func watchSilence(log *slog.Logger, request context.Context, ours http.ResponseWriter) *silence {
-	var outermost echoResponse
+	var outermost hosts.EchoResponse
 	root := ours
 	for {
-		if response, isOfEcho := root.(echoResponse); isOfEcho {
+		if response, isOfEcho := root.(hosts.EchoResponse); isOfEcho {
 			outermost = response
 		}
 		wrapper, isWrapper := root.(interface{ Unwrap() http.ResponseWriter })
@@ -100,9 +123,6 @@ func watchSilence(log *slog.Logger, request context.Context, ours http.ResponseW
 	}
 	return watched
 }
-
-// echoResponse is the part of echo.Response that announces a response.
-type echoResponse interface{ Before(func()) }
 
 var returnFlag = "handlerDone"
 
