@@ -427,6 +427,7 @@ impl Router {
             return reply.refuse();
         };
         let deadline = deadline_after(forward.timeout_ms);
+        let ticket = ticket.filter(|_| shard.replica().may_delegate(&forward.command));
         let respond = Responder::Peer { reply, encoding: Encoding::of(body), ticket };
         shard.submit(forward.command.into_owned(), forward.qualifier, deadline, respond);
     }

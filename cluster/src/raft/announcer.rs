@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use protocol::internal::Command;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -97,6 +98,18 @@ impl Announcer {
 }
 
 impl Replica {
+    /// Whether this leader may leave the answer to `command` to a follower.
+    ///
+    /// A follower that has silently lost a record would grant its key again, and only that grant
+    /// would reveal the damage. So the leader answers every claim for which it may have a record.
+    pub(crate) fn may_delegate(&self, command: &Command) -> bool {
+        #[cfg(feature = "testing")]
+        if is_planted(Bug::FollowerGrantsTakenKey) {
+            return true;
+        }
+        !matches!(command, Command::Claim(_)) || self.records.lacks(command.name().as_bytes())
+    }
+
     /// Waits until this replica has applied every entry that it has let a follower answer for. A
     /// read of a leader's applied state must call this first.
     ///

@@ -5,10 +5,13 @@ use std::time::Duration;
 use cluster::failpoint::Bug;
 use cluster::testing::simulation::Traffic::{Entries, IntegrityReports};
 use futures_util::future::join_all;
+use protocol::Fence;
+use protocol::internal::{Command, Outcome};
 use tokio::time::sleep;
 
 use super::assert_found;
 use super::stage::{FOLLOWER, LEADER, ROUND_TRIP, Stage, THIRD, TIMEOUT, is_grant};
+use crate::history::Name;
 use crate::movers::Movers;
 use crate::workload::name_of;
 use crate::world::{NODES, id};
@@ -128,34 +131,58 @@ async fn loses_key_in_move(stage: Stage, becomes_voter: bool) -> bool {
     stage.is_any_lost(others[0], &granted).await
 }
 
-/// The follower has lost records. The third node notices that, but the leader does not, so the
-/// follower still gets the entries of the claims that it has forwarded by then.
+/// Takes many keys, and then has the follower lose their records without a trace.
+async fn damage_follower(stage: &Stage) -> Vec<Name> {
+    let batches = (0..16).map(|batch| format!("taken-{batch}"));
+    let taken = join_all(batches.map(|label| stage.claim_keys(LEADER, &label))).await.concat();
+
+    // The records become indeterminate, and no later entry touches them by itself.
+    sleep(Duration::from_secs(20)).await;
+    let damage = stage.restart(FOLLOWER, async |host| {
+        host.stop().await;
+        taken.iter().for_each(|name| host.lose_record(&name_of(name)));
+    });
+    damage.await;
+    stage.settle().await;
+    taken
+}
+
+#[test]
+fn a_follower_that_has_lost_a_record_does_not_grant_its_key() {
+    assert_found(Bug::FollowerGrantsTakenKey, async |stage| {
+        let taken = damage_follower(&stage).await;
+        let retries = join_all(taken[..8].iter().map(|name| stage.claim(FOLLOWER, name, 2))).await;
+        assert!(retries.iter().all(Option::is_some));
+        retries.iter().any(is_grant)
+    });
+}
+
+/// The third node notices the follower's damage, but the leader does not, so the follower still
+/// gets the entries of the commands that it has forwarded by then.
 #[test]
 fn a_replica_whose_records_are_disputed_does_not_answer() {
     assert_found(Bug::AnswersWhileFenced, async |stage| {
-        let batches = (0..16).map(|batch| stage.claim_keys(LEADER, &format!("taken-{batch}")));
-        let taken = join_all(batches).await.concat();
-
-        // The records become indeterminate, and no later entry touches them by itself.
-        sleep(Duration::from_secs(20)).await;
-        let damage = stage.restart(FOLLOWER, async |host| {
-            host.stop().await;
-            taken.iter().for_each(|name| host.lose_record(&name_of(name)));
-        });
-        damage.await;
-        stage.settle().await;
+        let taken = damage_follower(&stage).await;
         stage.withhold(FOLLOWER, &[IntegrityReports]);
         stage.world.network.withhold(id(FOLLOWER), id(LEADER), &[IntegrityReports]);
+
+        // Only the follower takes these keys as new, so its state now differs from the others'.
+        let (retried, others) = taken.split_at(8);
+        retried.iter().for_each(|name| drop(stage.claim(FOLLOWER, name, 2)));
 
         // A fenced replica names no leader.
         let is_fenced =
             || stage.client(FOLLOWER).status().shards.iter().all(|shard| shard.leader.is_none());
-        let retries = taken.iter().zip(0..).map(async |(name, position)| {
+        let removals = others.iter().zip(0..).map(async |(name, position)| {
             sleep(ROUND_TRIP / 4 * position).await;
-            is_grant(&stage.claim(FOLLOWER, name, 2).await) && is_fenced()
+
+            // A sound replica finds the fence stale, and the follower finds no record.
+            let removal = Command::Forget { name: name_of(name), fence: Fence::from_number(0) };
+            let answer = stage.submit(FOLLOWER, removal).await;
+            answer.is_some_and(|answer| answer.outcome == Outcome::Conflict) && is_fenced()
         });
-        let granted_while_fenced = join_all(retries).await;
+        let answered_while_fenced = join_all(removals).await;
         assert!(is_fenced());
-        granted_while_fenced.contains(&true)
+        answered_while_fenced.contains(&true)
     });
 }

@@ -112,6 +112,8 @@ pub enum Bug {
     AnswersInJointMembership,
     /// A follower answers although its records are disputed.
     AnswersWhileFenced,
+    /// A follower answers a claim although the leader has a record of its key.
+    FollowerGrantsTakenKey,
     /// A leader's announcement renews its lease.
     AnnouncementRenewsLease,
     /// An announced entry is exempt from the check of its timestamp, like a committed one.

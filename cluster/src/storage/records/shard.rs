@@ -91,6 +91,14 @@ impl ShardRecords {
         })
     }
 
+    /// Whether the shard certainly has no record of this name. Never blocks.
+    pub(crate) fn lacks(&self, name: &[u8]) -> bool {
+        keys::with_record(name, |key| {
+            let buffered = self.shard.buffer().record(key);
+            buffered.map_or_else(|| self.shard.current().lacks(key), |record| record.is_none())
+        })
+    }
+
     /// Finishes a [`ShardRecords::probe`] that needs the disk, on the blocking pool.
     pub(crate) async fn read_from_disk(&self, name: &[u8]) -> Result<Option<Slice>, RecordsError> {
         let (tree, key) = (self.shard.current(), keys::record(name));

@@ -54,7 +54,8 @@ pub(crate) enum Probe<T> {
     NeedsDisk,
 }
 
-/// One generation of a shard's data. Any method but `id`, `probe` and `set_live_bytes` may block.
+/// One generation of a shard's data. Any method but `id`, `probe`, `lacks` and `set_live_bytes` may
+/// block.
 pub(super) trait KeyValueTree: Send + Sync {
     fn id(&self) -> TreeId;
 
@@ -63,6 +64,11 @@ pub(super) trait KeyValueTree: Send + Sync {
 
     /// Like `get`, without disk I/O.
     fn probe(&self, key: &[u8]) -> Probe<Slice>;
+
+    /// Whether `key` is certainly absent, without disk I/O. This holds for nearly every new key.
+    fn lacks(&self, key: &[u8]) -> bool {
+        matches!(self.probe(key), Probe::Known(None))
+    }
 
     /// The contents of `range` after the last committed batch. Later batches are not visible.
     fn range(&self, range: Range<Vec<u8>>) -> Items;

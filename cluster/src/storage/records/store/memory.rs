@@ -94,6 +94,10 @@ impl KeyValueTree for MemoryTree {
         value.map_or(Probe::NeedsDisk, Probe::Known)
     }
 
+    fn lacks(&self, key: &[u8]) -> bool {
+        matches!(self.get(key), Ok(None))
+    }
+
     fn range(&self, range: Range<Vec<u8>>) -> Items {
         let bounds = (Bound::Included(&range.start[..]), Bound::Excluded(&range.end[..]));
         let state = self.engine.lock();
