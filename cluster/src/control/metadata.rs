@@ -17,8 +17,8 @@ use crate::meta::{self, Change, INLINE_POLICY_BYTES_MAX, MetaCommand, Proposal};
 use crate::router::timing::{deadline_after, time_left};
 use crate::router::{RemoteLeader, Router};
 use crate::runtime::task;
+use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
-use crate::transport::{Reply, Request};
 use crate::types::ShardId;
 
 /// The interval between rename heartbeats.
@@ -128,18 +128,13 @@ impl MetadataService {
     /// group's leader rolls it back if the heartbeats stop. Never resolves.
     pub(crate) async fn drive(&self) -> Infallible {
         loop {
-            match self.router.leader(ShardId::META) {
-                Some(leader) if leader == self.router.own() => self.driven(),
-                Some(leader) => {
-                    let word = Request {
-                        kind: Opcode::RenameHeartbeat.into(),
-                        shard: ShardId::META,
-                        body: Bytes::new(),
-                    };
+            match self.router.route(ShardId::META) {
+                Ok(None) => self.driven(),
+                Ok(Some(remote)) => {
                     // The next heartbeat replaces a lost one.
-                    drop(self.router.transport().call(leader, word, DRIVE_INTERVAL).await);
+                    drop(remote.send(Opcode::RenameHeartbeat, Bytes::new(), DRIVE_INTERVAL).await);
                 }
-                None => {}
+                Err(_) => {}
             }
             tokio::time::sleep(DRIVE_INTERVAL).await;
         }

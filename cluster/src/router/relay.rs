@@ -130,7 +130,9 @@ mod tests {
     #[test]
     fn only_requests_for_a_leader_are_relayed() {
         let relayed = |opcode| unwrap(wrap(opcode, b"body"));
-        assert_eq!(relayed(Opcode::Read), Some((Opcode::Read, Bytes::from("body"))));
+        for opcode in [Opcode::Read, Opcode::ChangeMetadata, Opcode::RenameHeartbeat] {
+            assert_eq!(relayed(opcode), Some((opcode, Bytes::from("body"))));
+        }
         for opcode in [Opcode::Relay, Opcode::Append, Opcode::SubmitWithTicket, Opcode::Bootstrap] {
             assert_eq!(relayed(opcode), None, "{opcode:?}");
         }

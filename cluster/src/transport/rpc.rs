@@ -169,6 +169,7 @@ impl Opcode {
                 | Self::ListIndeterminate
                 | Self::ChangeMetadata
                 | Self::ListOperations
+                | Self::RenameHeartbeat
                 | Self::LookUpName
                 | Self::Census
                 | Self::Query
