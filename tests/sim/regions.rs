@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use cluster::testing::simulation::Traffic::{Relayed, Tickets};
 use cluster::{LeaderReason, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -48,6 +49,10 @@ struct Regions {
 impl Regions {
     /// A cluster whose leaders have settled.
     async fn start(seed: u64) -> Self {
+        Self::with_round_trips(seed, round_trip_ms).await
+    }
+
+    async fn with_round_trips(seed: u64, round_trip_ms: fn(usize, usize) -> u64) -> Self {
         let history = History::begin();
         let world = World::new(history.clone(), &mut generator(seed, 0)).spread(round_trip_ms);
         world.start_all().await;
@@ -135,6 +140,25 @@ fn every_region_waits_only_for_its_nearest_neighbour() {
             assert!(measured.abs_diff(round_trip_ms(one, other)) <= 8, "{link:?}");
         }
     });
+}
+
+/// The network loses every request that only regions need, so a client fails if one is sent.
+#[test]
+fn nearby_nodes_send_no_request_that_only_regions_need() {
+    let fails_a_client = |round_trip_ms| {
+        on_simulated_time(async {
+            let regions = Regions::with_round_trips(1, round_trip_ms).await;
+            for (from, to) in
+                LINKS.into_iter().flat_map(|(one, other)| [(one, other), (other, one)])
+            {
+                regions.world.network.withhold(id(from), id(to), &[Tickets, Relayed]);
+            }
+            let requests = regions.load(&REGIONS, sleep(seconds(5))).await;
+            requests.0.iter().any(|request| !matches!(request.result, ClientResult::Own { .. }))
+        })
+    };
+    assert!(!fails_a_client(|_, _| 0));
+    assert!(fails_a_client(round_trip_ms));
 }
 
 #[test]

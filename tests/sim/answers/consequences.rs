@@ -4,15 +4,17 @@
 use std::time::Duration;
 
 use cluster::ShardId;
+use cluster::backup::{Backup, take};
 use cluster::failpoint::Bug;
 use cluster::internal::{RecordClient, SearchPage};
 use cluster::testing::simulation::Traffic::{Entries, Heartbeats};
+use futures_util::future::try_join_all;
 use protocol::Millis;
 use protocol::internal::{Command, Outcome};
 use tokio::time::{Instant, sleep};
 
 use super::assert_found;
-use super::stage::{FOLLOWER, LEADER, ROUND_TRIP, Stage, THIRD, TIMEOUT, keys};
+use super::stage::{FOLLOWER, LEADER, ROUND_TRIP, Stage, THIRD, TIMEOUT, is_grant, keys};
 use crate::gateway;
 use crate::history::{ClientResult, Name, Seen};
 use crate::run::on_simulated_time;
@@ -51,6 +53,50 @@ fn a_leader_lists_what_a_follower_has_granted() {
             |page: SearchPage| page.records.iter().all(|(listed, _)| *listed != name_of(&name));
         listed.await.unwrap().is_ok_and(lacks)
     });
+}
+
+#[test]
+fn a_leaders_digest_covers_what_a_follower_has_granted() {
+    assert_found(Bug::ReadsBehindAnswers, async |stage| {
+        grant_ahead_of_leader(&stage).await;
+        let answered = digested_indexes(&stage, FOLLOWER).await;
+        let covered = digested_indexes(&stage, LEADER).await;
+        covered.iter().zip(&answered).any(|(covered, answered)| covered < answered)
+    });
+}
+
+/// The last index that a node's digest of each shard covers.
+async fn digested_indexes(stage: &Stage, node: usize) -> Vec<u64> {
+    let (machine, client) = stage.world.process(node).unwrap();
+    let digests = machine.spawn(async move {
+        try_join_all((0..SHARDS).map(|shard| client.digest(ShardId(shard)))).await
+    });
+    let digests = digests.await.unwrap().unwrap();
+    digests.into_iter().map(|digest| digest.unwrap().applied_index).collect()
+}
+
+#[test]
+fn a_backup_holds_what_a_follower_has_granted() {
+    assert_found(Bug::ReadsBehindAnswers, async |stage| {
+        grant_ahead_of_leader(&stage).await;
+        let (machine, leader) = stage.world.process(LEADER).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut backup = Backup::create(directory.path(), "simulated", SHARDS).unwrap();
+        let taken = machine.spawn(async move { take(&leader, &mut backup, u64::MAX).await });
+        taken.await.unwrap().unwrap().records == 0
+    });
+}
+
+/// Has the follower grant a key, and delays its acknowledgement of that entry.
+async fn grant_ahead_of_leader(stage: &Stage) {
+    let name = Name { tenant: "acme", key: "usual".to_owned() };
+    stage.stall_disk(THIRD);
+    let answer = stage.claim(FOLLOWER, &name, 1);
+    sleep(ROUND_TRIP * 3 / 4).await;
+    stage.world.network.delay(id(FOLLOWER), id(LEADER), 4 * ROUND_TRIP..=4 * ROUND_TRIP);
+
+    let answer = answer.await;
+    assert!(is_grant(&answer), "{answer:?}");
 }
 
 /// Submits a command at the follower, whose acknowledgement of the entry is lost. The third node

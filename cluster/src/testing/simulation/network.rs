@@ -16,6 +16,10 @@ pub enum Traffic {
     Heartbeats,
     /// The reports with which replicas notice a rollback or differing records.
     IntegrityReports,
+    /// Commands that the follower which forwards them may answer, once the leader announces them.
+    Tickets,
+    /// Requests that the recipient passes on to a leader.
+    Relayed,
 }
 
 /// A shared handle to the directed links between nodes.
@@ -56,6 +60,8 @@ impl Network {
             Traffic::Entries => Opcode::StreamAppend,
             Traffic::Heartbeats => Opcode::Append,
             Traffic::IntegrityReports => Opcode::Witness,
+            Traffic::Tickets => Opcode::SubmitWithTicket,
+            Traffic::Relayed => Opcode::Relay,
         });
         self.0.withhold(from, to, opcodes.map(u8::from).collect());
     }
