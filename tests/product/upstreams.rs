@@ -36,9 +36,11 @@ async fn get(address: SocketAddr, path: &str) -> HttpResponse {
 /// Fails a replica's health check and waits until the gateway has noticed.
 async fn drain(cluster: &Cluster, replica: SocketAddr) {
     send(replica, Method::POST, "/drain", &[], "").await.unwrap();
-    let unhealthy = format!("replica=\"http://{replica}/\"}} 0");
+    let zero = format!("replica=\"http://{replica}/\"}} 0");
+    let is_unhealthy =
+        |line: &str| line.starts_with("oncegate_gateway_upstream_healthy") && line.ends_with(&zero);
     until("the replica is unhealthy", || async {
-        get(cluster.api(0), "/metrics").await.text().contains(&unhealthy)
+        get(cluster.api(0), "/metrics").await.text().lines().any(is_unhealthy)
     })
     .await;
 }
