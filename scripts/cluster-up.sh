@@ -190,7 +190,7 @@ END
             FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_CACHE_DURATION=1)
     fi
     "${under[@]}" "$bin" serve --config "$dir/$node.toml" --policy "$policy" \
-        > >(sed -u "s/^/node $node | /" >>"$dir/log") 2>&1 </dev/null &
+        > >(sed -u "s/^/node $node | /" >>"$dir/log" 2>&1) 2>&1 </dev/null &
     echo $! >"$dir/$node.pid"
     disown
 done

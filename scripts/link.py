@@ -8,7 +8,7 @@ from 1, and node N is in region N. A change applies to both directions, and need
   scripts/link.py slow 1 3 600ms     # the new round trip
   scripts/link.py narrow 2 3 8       # Mbit/s, shared by all connections in each direction
   scripts/link.py heal 1 2           # without regions, heals every link
-  scripts/link.py show
+  scripts/link.py show --dir DIR     # every command takes the directory given to cluster-up.sh
 """
 
 import argparse
