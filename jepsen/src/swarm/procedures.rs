@@ -246,7 +246,8 @@ impl World {
         self.retry(&[Retries::Prompt, Retries::Late]);
         self.settle().await?;
 
-        if self.plan.sets(Setting::Required) {
+        // In shadow mode, no request is pinned to a database.
+        if self.plan.sets(Setting::Required) && !self.policy.shadow {
             let operation = self.policy.name(Route::Journal);
             let body =
                 json!({ "operation": operation, "database": database, "reason": "failover" });
