@@ -39,6 +39,7 @@ class Options(argparse.Namespace):
     regions: str
     respond: str
     standalone: bool
+    home: str | None
     nodes: int
     rate: float
     jobs: int
@@ -54,7 +55,7 @@ async def cluster(options: Options, kind: str, event: str, name: str) -> AsyncIt
         store = Etcd(folder, network, len(REGIONS), options.etcd)
     else:
         binary = options.previous if event == "upgrade" and options.previous else options.binary
-        setup = Setup(binary, options.nodes, options.respond, options.standalone)
+        setup = Setup(binary, options.nodes, options.respond, options.standalone, options.home)
         store = Gate(folder, network, setup)
 
     try:
@@ -161,6 +162,7 @@ def parse_options() -> Options:
     add("--regions", default="ABC", help="strikes only these regions and their links")
     add("--respond", choices=("durable", "early"), default="durable")
     add("--standalone", action="store_true", help="runs a standalone gateway in each region")
+    add("--home", choices=NAMES.values(), help="gives the tenant a home that prefers this region")
     add("--nodes", type=int, choices=(3, 5), default=3, help="of oncegate; etcd has three")
     add("--rate", type=float, default=3, help="payments a second in each region (default: 3)")
     add("--jobs", type=int, default=1, help="clusters that run at the same time (default: 1)")

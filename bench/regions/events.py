@@ -74,6 +74,9 @@ class Trial:
             self.limits[region] = self.writes * self.nearest(region)
 
     def require_limit(self) -> None:
+        # A home keeps its leaders in the region that it prefers, whatever that costs the others.
+        if isinstance(self.store, Gate) and self.store.setup.home:
+            return
         self.require(max(map(self.multiple, self.served)) <= LATENCY_MULTIPLE_MAX, "latency")
 
     async def under(self, fault: Callable[[], Awaitable[None]]) -> None:

@@ -32,6 +32,7 @@ class Setup:
     nodes: int
     respond: str
     has_standalone_gateways: bool
+    home: str | None  # The region that the tenant's home prefers.
 
 
 class Gate(Store):
@@ -169,12 +170,18 @@ class Gate(Store):
 
     def _policy(self) -> str:
         client, admin = (hashlib.sha256(it.encode()).hexdigest() for it in (TOKEN, ADMIN_TOKEN))
+        homes, home = "", ""
+        if self.setup.home:
+            homes = f'homes = [{{ name = "home", shards = 2, prefer = "{self.setup.home}" }}]'
+            home = 'home = "home"'
         return f"""
+{homes}
 admin = [{{ name = "admin", role = "operator", token_sha256 = "{admin}" }}]
 defaults = {{ lease = "{LEASE_SECONDS}s", respond = "{self.setup.respond}", wait = "0s" }}
 
 [[tenant]]
 name = "shop"
+{home}
 credentials = [{{ name = "client", api_key_sha256 = "{client}", use = ["gateway", "claims"] }}]
 """
 

@@ -90,7 +90,10 @@ start_oncegate() { # SERVER PROFILES: with a directory for profiles, the nodes r
     local initial=$((nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1))
     local node peers='' wrapper=() last_state='' last_change=0
     for ((node = 1; node <= initial; node++)); do
-        peers+="{ id = $node, addr = \"$(address $((10 + node)))\", region = \"region-$node\" }, "
+        # Callgrind is so slow that nodes in different regions would measure each other as distant.
+        local region=region-$node
+        [[ -z $2 ]] || region='region-1'
+        peers+="{ id = $node, addr = \"$(address $((10 + node)))\", region = \"$region\" }, "
     done
     [[ -n $shards ]] || shards=$(initial_shards "$initial")
     if [[ -n $cores ]]; then
