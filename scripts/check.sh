@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Runs the checks of the source and the tests. It changes nothing in the tree.
 #
-# usage: scripts/check.sh [static | tests]     (default: both)
-#   static  formatting, linters, the manual, clippy, rustdoc and cargo-deny
-#   tests   the README's test command, then all other Rust tests, of which some need the programs of .ci/install
+# usage: scripts/check.sh [static | tests | quick-build]     (default: static and tests)
+#   static       formatting, linters, the manual, clippy, rustdoc and cargo-deny
+#   tests        all Rust tests, of which some need the programs of .ci/install; the README's command runs last
+#   quick-build  only builds what the README's command needs, so that CI can do that while other tests wait
 # Environment: EXHAUSTIVE=1 adds repeated combinations, and builds the benchmark tools even if they are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -58,18 +59,23 @@ static_checks() {
     step "docs and public API" scripts/public-api.sh
 }
 
-tests() {
+# Running the README's own command keeps the README from promising another.
+readme_tests() {
     local command
-    # Running the README's own command keeps the README from promising another.
     read -ra command < <(grep -o 'cargo test [^`]*' README.md)
-    step "guarantees" "${command[@]}"
+    "${command[@]}" "$@"
+}
+
+tests() {
     step "tests" cargo test --workspace -- --skip guarantees::
     step "tests with other programs" cargo test --workspace --test product -- --ignored
+    step "guarantees" readme_tests
 }
 
 case ${1-} in
 '') static_checks; tests ;;
 static) static_checks ;;
 tests) tests ;;
-*) echo "usage: $0 [static | tests]" >&2 && exit 2 ;;
+quick-build) step "quick build" readme_tests --no-run --quiet ;;
+*) echo "usage: $0 [static | tests | quick-build]" >&2 && exit 2 ;;
 esac
