@@ -26,6 +26,9 @@ use crate::types::NodeId;
 /// A shorter round trip is not worth saving. The nodes of one region are closer than this.
 pub(crate) const NEARBY: Duration = Duration::from_millis(10);
 
+/// What load can add to every round trip between nearby nodes.
+pub(crate) const LOAD_MAX: Duration = Duration::from_millis(50);
+
 /// A leader waits this long for the response to a heartbeat, so it cannot lead over a slower link.
 const SLOW: Duration = Duration::from_millis(400);
 

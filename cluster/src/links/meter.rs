@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::{Link, millis};
+use super::{LOAD_MAX, Link, NEARBY, millis};
 
 /// The round trip is the shortest sample of this period, which ignores a busy moment.
 const WINDOW: Duration = Duration::from_secs(3);
@@ -35,6 +35,8 @@ pub(crate) struct Observation {
 pub(super) struct Meter {
     /// The samples of the last [`WINDOW`], and always the newest.
     samples: VecDeque<(Instant, Duration)>,
+    /// Whether any sample has shown the peer to be nearby.
+    was_nearby: bool,
     /// `None` while the link is broken.
     current: Option<Duration>,
     last_working: Duration,
@@ -56,13 +58,20 @@ struct Probation {
 impl Meter {
     pub(super) fn sample(&mut self, round_trip: Duration, now: Instant) {
         self.samples.push_back((now, round_trip));
+        self.was_nearby |= round_trip < NEARBY;
         self.drop_old_samples(now);
     }
 
     pub(super) fn observe(&mut self, observation: Observation, now: Instant) {
         self.drop_old_samples(now);
+
+        // Lasting load delays every sample. If it passed for distance, followers would begin to
+        // answer, which adds work just when the nodes have none to spare.
+        let load = if self.was_nearby { LOAD_MAX } else { Duration::ZERO };
+        let noise = observation.noise.max(load);
+
         let shortest = self.samples.iter().map(|(_, sample)| *sample).min();
-        let measured = shortest.map(|it| if it < observation.noise { Duration::ZERO } else { it });
+        let measured = shortest.map(|it| if it < noise { Duration::ZERO } else { it });
         let current = measured.filter(|_| observation.is_reachable);
 
         if is_much_worse(current, self.current) {
@@ -145,6 +154,17 @@ mod tests {
     fn a_busy_moment_changes_nothing() {
         let spiky = |tenth| Some(if tenth % 25 == 0 { 80 } else { 900 });
         assert_eq!(changes(30, spiky), [(0, link(Some(80), Some(80)))]);
+    }
+
+    #[test]
+    fn lasting_load_does_not_make_a_nearby_peer_distant() {
+        let latest = |first, later| {
+            let states = changes(60, |tenth| Some(if tenth < 10 { first } else { later }));
+            states.last().unwrap().1.round_trip_ms
+        };
+        assert_eq!(latest(1, 30), Some(0));
+        assert_eq!(latest(1, 80), Some(80), "no load explains that much");
+        assert_eq!(latest(20, 30), Some(30), "this peer was never nearby");
     }
 
     #[test]

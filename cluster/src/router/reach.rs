@@ -6,15 +6,12 @@ use std::time::Duration;
 use super::Router;
 use super::discovery::{SUSPECT_AFTER, SUSPECT_INTERVAL};
 use crate::features::RELEASE_0_7;
-use crate::links::{Matrix, NEARBY, Observation};
+use crate::links::{LOAD_MAX, Matrix, NEARBY, Observation};
 use crate::types::NodeId;
 
 /// A peer that has not responded for this long, beyond its round trip, is unreachable. A link that
 /// drops every packet keeps its connection for seconds.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
-
-/// What load can add to every round trip between neighbouring regions, for seconds.
-const LOAD_MAX: Duration = Duration::from_millis(50);
 
 impl Router {
     /// Whether `node` is this process, or is connected and responds.
