@@ -222,9 +222,12 @@ fn acknowledged(facts: &Facts<'_>, found: &mut Findings) {
             if read != name || sent_at < acked || facts.may_be_new(*since, execution, *at) {
                 continue;
             }
+            // The gateway knows a released request by its first generation, and the record by its
+            // latest. The nonce still names the one execution.
             let kept = matches!(
                 seen,
-                Seen::Done { generation: g, nonce: n, .. } if g == generation && n == nonce
+                Seen::Done { generation: g, nonce: n, .. }
+                    if n == nonce && (g == generation || is_resumed(&name.key))
             );
             if !kept {
                 found.add(
