@@ -8,11 +8,12 @@ use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::net::http1_sender::Http1Sender;
 use crate::net::tls::{ClientTls, Socket, server_name};
 
 /// Maximum response body size.
@@ -21,7 +22,7 @@ const RESPONSE_BYTES_MAX: usize = 65 << 20;
 /// An HTTP/1.1 client connection.
 pub(crate) struct Client {
     host: String,
-    sender: SendRequest<Full<Bytes>>,
+    sender: Http1Sender<Full<Bytes>>,
 }
 
 impl Client {
@@ -57,9 +58,9 @@ impl Client {
 
     async fn over(socket: Socket<TcpStream>, host: String) -> Result<Self, String> {
         let shaken = handshake(TokioIo::new(socket)).await;
-        let (sender, connection) = shaken.map_err(|error| format!("{host}: {error}"))?;
+        let (requests, connection) = shaken.map_err(|error| format!("{host}: {error}"))?;
         // The task ends when the sender is dropped. Errors also surface through the sender.
-        tokio::spawn(async move { drop(connection.await) });
+        let sender = Http1Sender::spawn(requests, async move { drop(connection.await) });
         Ok(Self { host, sender })
     }
 
@@ -99,7 +100,7 @@ impl Client {
         request.headers_mut().entry(HOST).or_insert(host);
         self.sender.ready().await.map_err(|error| error_chain(&error))?;
         let response =
-            self.sender.send_request(request).await.map_err(|error| error_chain(&error))?;
+            self.sender.send(request).await.map_err(|failure| error_chain(&failure.error))?;
         let (head, body) = response.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();

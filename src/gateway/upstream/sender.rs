@@ -11,6 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::http2;
 use super::send_guard::GuardedSocket;
+use crate::net::http1_sender::{Http1Error, Http1Sender, NoResponse};
 
 /// Maximum size of a response head or of its trailers, matching common servers.
 pub(super) const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -22,7 +23,7 @@ const HEAD_LINES_MAX: usize = 1024;
 pub(super) const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 pub(super) enum Sender {
-    Http1(http1::SendRequest<Body>),
+    Http1(Http1Sender<Body>),
     Http2(http2::Sender),
 }
 
@@ -55,14 +56,14 @@ impl Sender {
             let sender = http2::Sender::handshake(socket, scheme, permit).await;
             return sender.map(Self::Http2).map_err(axum::Error::new);
         }
-        let (mut sender, connection) = http1::Builder::new()
+        let (requests, connection) = http1::Builder::new()
             .max_headers(HEAD_LINES_MAX)
             .max_header_size(HEAD_BYTES_MAX)
             .max_buf_size(BUFFER_BYTES_MAX)
             .handshake(TokioIo::new(socket))
             .await
             .map_err(axum::Error::new)?;
-        tokio::spawn(async move {
+        let mut sender = Http1Sender::spawn(requests, async move {
             // Any in-flight request receives this error too.
             if let Err(error) = connection.with_upgrades().await {
                 tracing::debug!(%error, "a connection to the upstream ended");
@@ -103,20 +104,19 @@ impl Sender {
 
     /// Sends a request in its HTTP/1.1 form, and waits for the response head.
     pub(super) async fn send(&mut self, request: Request<Body>) -> Result<Response<Body>, Failure> {
-        let mut error = match self {
+        let NoResponse { error, unsent } = match self {
             // Boxed to keep the future of HTTP/1.1 requests small.
             Self::Http2(sender) => return Box::pin(sender.send(request)).await,
-            Self::Http1(sender) => match sender.try_send_request(request).await {
+            Self::Http1(sender) => match sender.send(request).await {
                 Ok(response) => return Ok(response.map(Body::new)),
-                Err(error) => error,
+                Err(failure) => failure,
             },
         };
-        let (request, source) = (error.take_message(), error.into_error());
-        let fault = match request {
-            Some(request) => Fault::Returned(Box::new(request)),
-            None if source.is_user() => Fault::Client,
-            None => Fault::Upstream,
+        let fault = match (unsent, &error) {
+            (Some(request), _) => Fault::Returned(request),
+            (None, Http1Error::Hyper(error)) if error.is_user() => Fault::Client,
+            (None, _) => Fault::Upstream,
         };
-        Err(Failure { source: axum::Error::new(source), fault })
+        Err(Failure { source: axum::Error::new(error), fault })
     }
 }
