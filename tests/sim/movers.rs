@@ -1,4 +1,4 @@
-//! Simulated operators that add a node and move shards during a run.
+//! Simulated operators that add or remove a node and move shards during a run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,6 +49,25 @@ impl Movers {
             sleep(Duration::from_millis(100)).await;
         }
         Err(format!("node {node} has not joined"))
+    }
+
+    /// Removes a node through node `via`, and waits until `via` knows of the removal.
+    pub(crate) async fn remove(
+        &self,
+        via: usize,
+        node: usize,
+        timeout: Duration,
+    ) -> Result<(), String> {
+        let begin = Instant::now();
+        while begin.elapsed() < timeout {
+            self.send_request(via, |meta, reached| meta.removal(id(node), reached)).await;
+            let meta = self.world.process(via).map(|(_, process)| process.meta().borrow().clone());
+            if meta.is_some_and(|meta| meta.removed.contains(&id(node))) {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Err(format!("node {node} is still a member"))
     }
 
     /// Requests a replica move through node `via`, and waits for it to finish.

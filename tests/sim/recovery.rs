@@ -1,5 +1,6 @@
 //! Faults that are too long or too precisely timed for the random ones: a disk that hangs for
-//! minutes, and acknowledgements that arrive when they are no longer true.
+//! minutes, acknowledgements that arrive when they are no longer true, and a removal that its node
+//! learns of late.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use cluster::ShardId;
 use tokio::time::{sleep, timeout};
 
 use super::history::{ClientResult, History, Name};
+use super::movers::Movers;
 use super::run::{on_simulated_time, simulate_script};
 use super::upstream::Upstream;
 use super::workload::Users;
@@ -44,6 +46,28 @@ fn leader_recovers_from_a_long_disk_stall() {
             world.down(2);
             world.host(2).lock().await.kill();
             grant_keys(&users, 1, "after").await;
+        });
+    }
+}
+
+/// The node's replicas still name the old leaders, and no group will correct them.
+#[test]
+fn node_that_was_removed_in_isolation_reaches_the_new_leaders() {
+    for (seed, removed) in seeds().flat_map(|seed| (0..NODES).map(move |node| (seed, node))) {
+        on_simulated_time(async {
+            let history = History::begin();
+            let world = World::new(history.clone(), &mut generator(seed, 0));
+            let movers = Movers::new(&world, seed);
+            world.start_all().await;
+            movers.add(NODES - 1, TIMEOUT).await.unwrap();
+
+            world.isolate(removed);
+            movers.remove((removed + 1) % NODES, removed, TIMEOUT).await.unwrap();
+            world.join();
+
+            let users = Users::new(world.clone(), Upstream::new(history, seed));
+            grant_keys(&users, removed, &format!("seed-{seed}-node-{removed}")).await;
+            assert!(world.process(removed).is_some(), "the node has served those claims");
         });
     }
 }

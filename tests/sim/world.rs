@@ -187,7 +187,9 @@ impl World {
             tokio::select! {
                 biased;
                 error = process.failed() => {
-                    if machine.has_ended() {
+                    // A removed node keeps running to finish its requests.
+                    let is_removed = matches!(*error, cluster::StartError::Removed { .. });
+                    if machine.has_ended() || is_removed {
                         return;
                     }
                     machine.end();

@@ -56,6 +56,7 @@ async fn follow(
 ) -> Result<bool, StartError> {
     let own = inner.config.id;
     if meta.removed.contains(&own) {
+        stop_all(inner).await;
         return Err(StartError::Removed { node: own.0 });
     }
     let mut leaving = Vec::new();
@@ -94,6 +95,16 @@ async fn follow(
         }
     }
     Ok(leaving.iter().all(|id| dropped.contains(id)))
+}
+
+/// Stops the replicas that a removed node still has, and keeps their data. The node has requests to
+/// finish, and the router would send them to the leaders that those replicas knew last.
+async fn stop_all(inner: &Inner) {
+    let shards = inner.router.shards();
+    for (id, _) in &shards {
+        inner.router.put(*id, None);
+    }
+    join_all(shards.iter().map(|(_, shard)| shard.replica().stop())).await;
 }
 
 /// Drops a replica, or finishes an interrupted drop, if its group no longer needs it.
