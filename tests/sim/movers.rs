@@ -58,6 +58,7 @@ impl Movers {
         node: usize,
         timeout: Duration,
     ) -> Result<(), String> {
+        self.world.may_fail(node, true);
         let begin = Instant::now();
         while begin.elapsed() < timeout {
             self.send_request(via, |meta, reached| meta.removal(id(node), reached)).await;

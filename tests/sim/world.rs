@@ -187,13 +187,13 @@ impl World {
             tokio::select! {
                 biased;
                 error = process.failed() => {
-                    // A removed node keeps running to finish its requests.
+                    let may = self.running.lock().unwrap()[node].may_fail;
+                    // A node that the test has removed keeps running to finish its requests.
                     let is_removed = matches!(*error, cluster::StartError::Removed { .. });
-                    if machine.has_ended() || is_removed {
+                    if machine.has_ended() || (may && is_removed) {
                         return;
                     }
                     machine.end();
-                    let may = self.running.lock().unwrap()[node].may_fail;
                     self.failed(node, &error, may);
                     break;
                 }
