@@ -29,7 +29,7 @@ shape() {
 benchmark_tools() {
     cargo fmt --manifest-path bench/Cargo.toml --check
     # Their dependencies take minutes to build, and the latest release has passed this check.
-    if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet f5ff9293 -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
+    if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet df98c4b2 -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
         cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
     fi
     python3 -B -m unittest discover --quiet --start-directory bench/report

@@ -8,7 +8,7 @@
 # Environment: PARTS selects what runs [clients manual]. The examples are among the client tests.
 #              LANGUAGES, EXHAUSTIVE and ONCEGATE_TOOLS are as for scripts/sdk.sh.
 set -euo pipefail
-release=2ff3afa6
+release=df98c4b2
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
@@ -32,13 +32,6 @@ git -C "$root" ls-files -z --cached --others --exclude-standard |
 git -C "$root" archive "$release" "${released[@]}" | tar -x -C "$tree"
 # Tests compare the libraries' SQL with this page, so it belongs to the libraries.
 cp "$root/docs/reference/journal.md" "$tree/docs/reference"
-# They also read that SQL from the files in which the release had it.
-cp "$tree"/sdk/typescript/src/journal/{core/,}statements.ts
-# Go and Java would compile a second copy, so theirs is a comment.
-as_comment() { printf '%s\n\n/*\n' "$1" && grep -v '\*/' "$2" && echo '*/'; }
-as_comment 'package oncegate' "$tree/sdk/go/internal/core/statements.go" >"$tree/sdk/go/journal_statements.go"
-java=$tree/sdk/java/src/main/java/oncegate
-as_comment 'package oncegate;' "$java/internal/core/Statements.java" >"$java/Statements.java"
 
 # A build of this checkout would have today's test drivers.
 unset SDK_BUILD

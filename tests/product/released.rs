@@ -188,6 +188,12 @@ fn data_directories_of_0_6_0_replay_every_record_and_keep_journals() {
     check_data_directory("2ff3afa6-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_7_0_replay_every_record_and_keep_journals() {
+    check_data_directory("df98c4b2", 178);
+    check_data_directory("df98c4b2-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -275,6 +281,13 @@ fn backups_of_0_6_0_restore_their_records_and_journals() {
 }
 
 #[test]
+fn backups_of_0_7_0_restore_their_records_and_journals() {
+    check_backup("df98c4b2", 164);
+    check_backup("df98c4b2-encrypted", 14);
+    check_backup("df98c4b2-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
     check_continued_backup("e1cb474d-continuous");
 }
@@ -292,6 +305,11 @@ fn continuous_backup_of_0_5_0_is_continued_after_the_upgrade() {
 #[test]
 fn continuous_backup_of_0_6_0_is_continued_after_the_upgrade() {
     check_continued_backup("2ff3afa6-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_7_0_is_continued_after_the_upgrade() {
+    check_continued_backup("df98c4b2-continuous");
 }
 
 fn check_continued_backup(release: &str) {
