@@ -83,8 +83,11 @@ pub const RELEASE_0_6: u16 = 10;
 /// and the placement of leaders by round trips.
 pub const RELEASE_0_7: u16 = 11;
 
+/// Adds the sections, policy settings and peer messages of release 0.8.0.
+pub const RELEASE_0_8: u16 = 12;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_7;
+pub const SUPPORTED: u16 = RELEASE_0_8;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
