@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
-# usage: bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy overload counters)
+# usage: bench/run.sh CASE [OPTION...]           (a case of bench/cases, such as flow; each has its own --help)
+#        bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy overload counters)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
 #   --warm-up S       unmeasured time before each case [0.5]
@@ -18,6 +19,13 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 root=$(dirname "$here")
 PATH=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/bin:$PATH:/usr/sbin
+
+if [[ ${1:-} =~ ^[a-z][a-z0-9_]*$ && (-d $here/cases/$1 || -f $here/cases/$1.py) ]]; then
+    # A user namespace lets any user create networks, but not run the forwarder at real-time priority.
+    as_root=()
+    ((UID == 0)) || as_root=(unshare --map-root-user --net)
+    PYTHONPATH=$here exec "${as_root[@]}" python3 -B -m "cases.$1" "${@:2}"
+fi
 
 fail() {
     echo "error: $*" >&2

@@ -1,0 +1,87 @@
+"""The command line that all cases share."""
+
+import argparse
+import asyncio
+import os
+import resource
+import shutil
+import signal
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def program(name: str) -> Path:
+    found = shutil.which(name) or shutil.which(f"./{name}")
+    if not found:
+        raise argparse.ArgumentTypeError(f"{name} is not a program")
+    return Path(found).resolve()
+
+
+def directory(name: str) -> Path:
+    try:
+        Path(name).mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    return Path(name)
+
+
+def between(least: float, most: float) -> Callable[[str], float]:
+    def number(text: str) -> float:
+        if not least <= float(text) <= most:
+            raise argparse.ArgumentTypeError(f"must be from {least:g} to {most:g}")
+        return float(text)
+
+    return number
+
+
+def parser(case: str, description: str | None) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        f"bench/run.sh {case}",
+        description=description,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--binary", type=program, required=True, help="the oncegate binary")
+    add("--logs", type=directory, help="keeps logs and each payment's attempts in this directory")
+    add("--jobs", type=int, choices=range(1, 9), default=1, help="clusters at a time (default: 1)")
+    return parser
+
+
+async def in_order(jobs: int, trials: Iterable[Callable[[], Awaitable[T]]]) -> AsyncIterator[T]:
+    """Run `jobs` trials at a time, and yield their results in the order given."""
+    turns = asyncio.Semaphore(jobs)
+
+    async def take_turn(trial: Callable[[], Awaitable[T]]) -> T:
+        async with turns:
+            return await trial()
+
+    for task in [asyncio.create_task(take_turn(trial)) for trial in trials]:
+        yield await task
+
+
+def run(case: Coroutine[None, None, bool]) -> None:
+    """Run a case, which returns whether it has passed."""
+    # Either signal stops the clusters first.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+
+    # Thousands of clients wait at once when a cluster stalls.
+    _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
+
+    # The nodes inherit this priority, so other work on the machine disturbs them less.
+    with suppress(PermissionError):
+        os.nice(-10)
+
+    try:
+        if not asyncio.run(case):
+            sys.exit("a run has missed its target, or was invalid")
+    except (RuntimeError, TimeoutError) as error:
+        sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,87 @@
+"""The four counts: second effects, lost effects, failed clients and keys that needed an operator."""
+
+import asyncio
+from typing import NamedTuple
+
+from .clients import Payment, pay
+from .cluster import Cluster
+from .store import region_of
+from .wire import until
+
+REPLAYS_AT_ONCE = 32
+
+
+class Counts(NamedTuple):
+    """The keys behind each count."""
+
+    second_effects: set[str]
+    lost_effects: set[str]
+    failed_clients: set[str]
+    keys_that_needed_an_operator: set[str]
+
+    def named(self) -> dict[str, set[str]]:
+        return {name.replace("_", " "): keys for name, keys in self._asdict().items()}
+
+    def __str__(self) -> str:
+        return ", ".join(f"{len(keys)} {name}" for name, keys in self.named().items())
+
+
+def failed_keys(payments: list[Payment]) -> set[str]:
+    return {payment.order.key for payment in payments if not payment.succeeded}
+
+
+async def indeterminate_keys(cluster: Cluster) -> set[str]:
+    keys: set[str] = set()
+    after = ""
+
+    async def has_read_all() -> bool:
+        nonlocal after
+        page = await cluster.admin(min(cluster.running), f"records?limit=100{after}")
+        if page is None:
+            return False
+        keys.update(record["key"] for record in page["records"])
+        after = f"&after={page['next']}"
+        return page["next"] is None
+
+    await until("the list of indeterminate records", has_read_all)
+    return keys
+
+
+async def lost_keys(cluster: Cluster, payments: list[Payment]) -> set[str]:
+    """Retry every success in another region. It is lost unless it gets the same receipt."""
+    turns = asyncio.Semaphore(REPLAYS_AT_ONCE)
+    regions = {region_of(process) for process in cluster.running}
+    lost = set()
+
+    async def replay(payment: Payment) -> None:
+        was_charged = payment.order.key in cluster.api.effects
+        retry = Payment(min(regions - {payment.region}), payment.order)
+
+        # A cluster that is still unavailable has said nothing about the record.
+        async def is_decided() -> bool:
+            await pay(cluster, retry)
+            return retry.succeeded or retry.failures[-1].status not in (0, 503)
+
+        async with turns:
+            await until("a replay", is_decided)
+        if not was_charged or retry.receipt != payment.receipt:
+            lost.add(payment.order.key)
+
+    await asyncio.gather(*(replay(payment) for payment in payments if payment.succeeded))
+    return lost
+
+
+async def count(cluster: Cluster, payments: list[Payment]) -> Counts:
+    """End every fault and count. A process that was stopped stays down."""
+    cluster.heal()
+    cluster.check_running()
+    lost = await lost_keys(cluster, payments)
+
+    # An abandoned claim shows only after its lease, which a new leader may have extended.
+    if failed_keys(payments) or lost:
+        await cluster.settle(1)
+        await asyncio.sleep(cluster.setup.lease_seconds + 1)
+
+    left = await indeterminate_keys(cluster)
+    repeated = {key for key, times in cluster.api.effects.items() if len(times) > 1}
+    return Counts(repeated, lost, failed_keys(payments), left)

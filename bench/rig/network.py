@@ -1,0 +1,183 @@
+"""The packet network: a namespace for each region, and links between them that can fail."""
+
+import itertools
+import subprocess
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from pathlib import Path
+from typing import NamedTuple
+
+from .namespace import Namespace
+from .native import compiled
+
+REGIONS = "ABC"
+
+# In seconds: A to B, A to C, and B to C.
+ROUND_TRIPS = (0.08, 0.12, 0.2)
+NO_DISTANCE = (0.0, 0.0, 0.0)
+
+MTU = 1500
+
+# The share of a full packet that remains after the headers of IP and TCP.
+PAYLOAD_SHARE = 1448 / MTU
+
+
+class Host(StrEnum):
+    """How the hosts set up TCP. A connection starts with CUBIC on all of them."""
+
+    CUBIC = "cubic"  # Refuses BBR.
+    BBR = "bbr"  # Lets a process choose BBR for an established connection.
+    TUNED = "tuned"  # Also keeps an idle connection's window, as the shipped sysctl file does.
+
+
+@dataclass(frozen=True)
+class Quality:
+    delay: float
+    loss: float = 0
+    bytes_per_second: float = 0  # Zero means no limit.
+    mtu: int = MTU
+
+
+class Counters(NamedTuple):
+    carried: int  # Bytes that arrived, with their headers.
+    packets: int
+    dropped: int
+    late: int  # Packets that the forwarder delivered over 10 ms after their time.
+
+
+def subnet(region: str) -> str:
+    return f"10.78.{REGIONS.index(region) + 1}"
+
+
+class Forwarder:
+    """The process of forwarder.c."""
+
+    def __init__(self, namespaces: dict[str, Namespace]) -> None:
+        command = [str(compiled("bench/rig/forwarder.c"))]
+        for region, namespace in namespaces.items():
+            command += [namespace.path, f"{subnet(region)}.0/24"]
+
+        pipe = subprocess.PIPE
+        self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
+        self._read_line()
+
+    def call(self, *words: object) -> str:
+        print(*words, file=self._process.stdin, flush=True)
+        return self._read_line()
+
+    def close(self) -> None:
+        self._process.communicate()
+
+    def _read_line(self) -> str:
+        line = self._process.stdout and self._process.stdout.readline()
+        if not line:
+            raise RuntimeError("the packet forwarder has exited")
+        return str(line)
+
+
+class Direction:
+    """One direction of the link between two regions."""
+
+    def __init__(self, forwarder: Forwarder, source: str, target: str, delay: float) -> None:
+        self._forwarder = forwarder
+        self._sites = REGIONS.index(source), REGIONS.index(target)
+        self.usual = Quality(delay)
+        self.set(self.usual)
+
+    def set(self, quality: Quality) -> None:
+        self.quality = quality
+        values = quality.delay, quality.loss, quality.bytes_per_second, quality.mtu
+        self._forwarder.call("set", *self._sites, *values)
+
+    def counters(self) -> Counters:
+        return Counters(*map(int, self._forwarder.call("count", *self._sites).split()))
+
+
+class Links(list[Direction]):
+    """Directions that a fault strikes together. Neither end is told of a fault."""
+
+    def lose(self, share: float) -> None:
+        for direction in self:
+            direction.set(replace(direction.quality, loss=share))
+
+    def cut(self) -> None:
+        self.lose(1)
+
+    def narrow(self, bytes_per_second: float) -> None:
+        """Limit each direction's rate, behind a buffer of 100 ms."""
+        for direction in self:
+            direction.set(replace(direction.quality, bytes_per_second=bytes_per_second))
+
+    def delay(self, seconds: float) -> None:
+        """Set each direction's one-way delay."""
+        for direction in self:
+            direction.set(replace(direction.quality, delay=seconds))
+
+    def drop_over(self, packet_bytes: int) -> None:
+        for direction in self:
+            direction.set(replace(direction.quality, mtu=packet_bytes))
+
+    def heal(self) -> None:
+        for direction in self:
+            direction.set(direction.usual)
+
+
+class Network:
+    def __init__(self, round_trips: Sequence[float], host: Host) -> None:
+        self.namespaces = {region: Namespace() for region in REGIONS}
+        self._forwarder = Forwarder(self.namespaces)
+        for region in REGIONS:
+            self._configure(region, host)
+
+        self.directions: dict[tuple[str, str], Direction] = {}
+        pairs = itertools.combinations(REGIONS, 2)
+        for (one, other), round_trip in zip(pairs, round_trips, strict=True):
+            for ends in ((one, other), (other, one)):
+                self.directions[ends] = Direction(self._forwarder, *ends, round_trip / 2)
+        self.links = Links(self.directions.values())
+
+    def one_way(self, source: str, target: str) -> Links:
+        return Links([self.directions[source, target]])
+
+    def between(self, one: str, other: str) -> Links:
+        return Links([self.directions[one, other], self.directions[other, one]])
+
+    def around(self, region: str) -> Links:
+        return Links(link for ends, link in self.directions.items() if region in ends)
+
+    def nearest(self, region: str) -> float:
+        """The round trip to the nearest region that this one reaches."""
+        links = (self.between(region, other) for other in REGIONS if other != region)
+        return min(
+            out.quality.delay + back.quality.delay for out, back in links if out.quality.loss < 1
+        )
+
+    def carried(self) -> dict[tuple[str, str], int]:
+        return {ends: link.counters().carried for ends, link in self.directions.items()}
+
+    def late_share(self) -> float:
+        counters = [direction.counters() for direction in self.links]
+        return sum(each.late for each in counters) / max(1, sum(each.packets for each in counters))
+
+    def close(self) -> None:
+        self._forwarder.close()
+        for namespace in self.namespaces.values():
+            namespace.close()
+
+    def _configure(self, region: str, host: Host) -> None:
+        namespace = self.namespaces[region]
+
+        # A namespace's default must be an algorithm that the machine allows, but a route's need not.
+        algorithm = "lock cubic" if host is Host.CUBIC else "cubic"
+        namespace.ip(
+            "link set lo up",
+            # On loopback, every address of the subnet is local, so each process can have its own.
+            f"address add {subnet(region)}.254/24 dev lo",
+            f"link set wan mtu {MTU} txqueuelen 10000 up",
+            f"route add 10.78.0.0/16 dev wan src {subnet(region)}.254 congctl {algorithm}",
+        )
+
+        if host is Host.TUNED:
+            with namespace.entered():
+                Path("/proc/sys/net/ipv4/tcp_slow_start_after_idle").write_text("0")

@@ -1,0 +1,92 @@
+"""Just enough HTTP for many concurrent requests from one event loop."""
+
+import asyncio
+import json
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from typing import Any, NamedTuple
+
+from .namespace import Namespace
+
+
+class Address(NamedTuple):
+    """A listener. The rig connects from within its namespace, and so crosses no link."""
+
+    namespace: Namespace
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}"
+
+
+class Response(NamedTuple):
+    status: int  # Zero if the connection failed.
+    headers: dict[str, str]
+    body: bytes
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+NO_RESPONSE = Response(0, {}, b"")
+REFUSED = Response(0, {}, b"refused")
+
+
+async def read_message(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], bytes]:
+    """Return the first line, the headers and the body."""
+    first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
+    fields = (line.split(":", 1) for line in lines)
+    headers = {name.lower(): value.strip() for name, value in fields}
+    if "transfer-encoding" not in headers:
+        return first, headers, await reader.readexactly(int(headers.get("content-length", 0)))
+
+    body = b""
+    while size := int(await reader.readline(), 16):
+        body += (await reader.readexactly(size + 2))[:-2]
+    return first, headers, body
+
+
+async def _connect(address: Address) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    socket = address.namespace.new_socket()
+    try:
+        await asyncio.get_running_loop().sock_connect(socket, (address.host, address.port))
+    except BaseException:
+        socket.close()
+        raise
+    return await asyncio.open_connection(sock=socket)
+
+
+async def send(
+    address: Address,
+    path: str,
+    body: object = None,
+    headers: dict[str, str] | None = None,
+    timeout: float = 5,
+) -> Response:
+    """Send a GET, or a POST if there is a body."""
+    content = b"" if body is None else json.dumps(body).encode()
+    fields = {"host": address.host, "content-type": "application/json", **(headers or {})}
+    head = f"{'POST' if content else 'GET'} {path} HTTP/1.1\r\ncontent-length: {len(content)}\r\n"
+    head += "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+
+    try:
+        async with asyncio.timeout(timeout):
+            reader, writer = await _connect(address)
+            with closing(writer):
+                writer.write(f"{head}\r\n".encode() + content)
+                first, fields, content = await read_message(reader)
+                return Response(int(first.split()[1]), fields, content)
+    except ConnectionRefusedError:
+        return REFUSED
+    except (OSError, EOFError, ValueError):
+        return NO_RESPONSE
+
+
+async def until(event: str, happened: Callable[[], Awaitable[bool]], seconds: float = 180) -> None:
+    deadline = time.monotonic() + seconds
+    while not await happened():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {seconds:g} s for {event}")
+        await asyncio.sleep(0.5)
