@@ -11,6 +11,9 @@
 //! That is what the leader itself concludes when the acknowledgement reaches it. Every replica
 //! decides commands alike, so the answer is the leader's too.
 
+#[cfg(feature = "testing")]
+mod injected_bugs;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -23,8 +26,6 @@ use super::announcer::Synced;
 use super::integrity::Gate;
 use super::types::{Applied, LeaderId, LogId, StoredMembership, TypeConfig, Vote};
 use super::{Raft, Replica};
-#[cfg(feature = "testing")]
-use crate::runtime::failpoint::{Bug, is_planted};
 use crate::runtime::{random, task};
 use crate::types::NodeId;
 
@@ -103,7 +104,7 @@ impl Answers {
         let ticket = state.next_ticket.unwrap_or_else(random::draw);
         state.next_ticket = Some(ticket.wrapping_add(1));
         #[cfg(feature = "testing")]
-        let ticket = if is_planted(Bug::TicketsAreEqual) { 0 } else { ticket };
+        let ticket = injected_bugs::ticket(ticket);
         state.waiters.insert(ticket, Waiter { answer, place: None });
         (ticket, receiver)
     }
@@ -114,8 +115,6 @@ impl Answers {
             Some(LogId::from(synced.log_id)).filter(|it| it.leader_id.node_id == leader.0)?;
         let mut state = self.lock();
         for (ticket, position) in synced.commands {
-            #[cfg(feature = "testing")]
-            let position = if is_planted(Bug::PositionIgnored) { 0 } else { position };
             if let Some(waiter) = state.waiters.get_mut(&ticket) {
                 waiter.place = Some((log_id, position));
             }
@@ -128,9 +127,7 @@ impl Answers {
     fn follower_synced(&self, leader: LeaderId, last: LogId) -> Option<LogId> {
         let mut state = self.lock();
         #[cfg(feature = "testing")]
-        if let Some((_, index)) = state.synced.filter(|_| is_planted(Bug::AnswersAcrossTerms)) {
-            state.synced = Some((leader, index));
-        }
+        injected_bugs::before_syncing(&mut state, leader);
         state.synced = state.synced.max(Some((leader, last.index)));
         state.take_shared()
     }
@@ -140,10 +137,7 @@ impl Answers {
         let Applied::Decided(outputs) = applied else { return };
         let mut state = self.lock();
         #[cfg(feature = "testing")]
-        if is_planted(Bug::MatchedByIndex) {
-            let places = state.waiters.values_mut().filter_map(|waiter| waiter.place.as_mut());
-            places.for_each(|(entry, _)| entry.leader_id = log_id.leader_id);
-        }
+        injected_bugs::before_matching(&mut state, log_id);
 
         // A later leader may have put another entry at the same index.
         let is_due = |_: &u64, it: &mut Waiter| it.place.is_some_and(|(entry, _)| entry == log_id);
@@ -168,10 +162,7 @@ impl State {
     fn take_shared(&mut self) -> Option<LogId> {
         let (leader, index) = self.synced?;
         #[cfg(feature = "testing")]
-        let leader = match self.announced().max() {
-            Some(entry) if is_planted(Bug::AnswersAcrossTerms) => entry.leader_id,
-            _ => leader,
-        };
+        let leader = injected_bugs::synced_leader(self, leader);
         let announced = self.announced();
         let shared = announced.filter(|it| it.leader_id == leader && it.index <= index).max()?;
 
@@ -192,18 +183,9 @@ impl Follower {
     ) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
         let leader = request.vote.leader_id;
         #[cfg(feature = "testing")]
-        if let Some(last) = request.entries.last().filter(|_| is_planted(Bug::AnswersBeforeSync)) {
-            self.commit(self.answers.follower_synced(leader, last.log_id));
-        }
-
-        #[cfg(feature = "testing")]
-        let sent = request.entries.last().map(|entry| entry.log_id);
+        let _on_return = injected_bugs::around_append(self, &request);
 
         let result = self.raft.append_entries(request).await;
-        #[cfg(feature = "testing")]
-        if let Some(last) = sent.filter(|_| is_planted(Bug::RejectedAppendCounts)) {
-            self.commit(self.answers.follower_synced(leader, last));
-        }
         if let Ok(Ok(Some(last))) = &result {
             self.commit(self.answers.follower_synced(leader, *last));
         }
@@ -212,14 +194,9 @@ impl Follower {
 
     /// Takes a leader's announcement.
     pub(super) fn note_synced(&self, leader: NodeId, synced: Synced) {
+        #[cfg(feature = "testing")]
+        let synced = injected_bugs::announcement(synced);
         self.commit(self.answers.leader_synced(leader, synced));
-    }
-
-    /// The index up to which an injected bug skips the clock check.
-    #[cfg(feature = "testing")]
-    pub(super) fn unchecked_index(&self) -> u64 {
-        let last = self.answers.lock().announced().max();
-        last.filter(|_| is_planted(Bug::AnnouncementSkipsClockCheck)).map_or(0, |last| last.index)
     }
 
     fn commit(&self, shared: Option<LogId>) {
@@ -233,9 +210,13 @@ impl Follower {
 async fn commit_shared(raft: Raft, entry: LogId) {
     let (own, leader_id) = (*raft.node_id(), entry.leader_id);
     let is_committed = raft.with_raft_state(move |state| {
+        let membership = state.membership_state.effective();
+        #[cfg(feature = "testing")]
+        let membership = &injected_bugs::membership(membership, entry, own);
+
         // Under a later vote, the log may have changed, and the membership with it.
         *state.vote_ref() == (Vote { leader_id, committed: true })
-            && are_a_majority(state.membership_state.effective(), entry, own)
+            && are_a_majority(membership, entry, own)
     });
     if !is_committed.await.unwrap_or(false) {
         return;
@@ -245,7 +226,7 @@ async fn commit_shared(raft: Raft, entry: LogId) {
     // vote, which is the leader's from before its election, and so renews no lease.
     let vote = Vote { leader_id, committed: false };
     #[cfg(feature = "testing")]
-    let vote = Vote { committed: is_planted(Bug::AnnouncementRenewsLease), ..vote };
+    let vote = injected_bugs::commit_vote(vote);
     let leader_commit = Some(entry);
     let commit =
         AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
@@ -256,13 +237,6 @@ async fn commit_shared(raft: Raft, entry: LogId) {
 /// `membership` is the last one in the follower's log.
 fn are_a_majority(membership: &StoredMembership, entry: LogId, follower: u64) -> bool {
     let voter_sets = membership.membership().get_joint_config().as_slice();
-    #[cfg(feature = "testing")]
-    let voter_sets = match voter_sets {
-        [_] if is_planted(Bug::AnswersAsLearner) => return true,
-        [_, new @ ..] if is_planted(Bug::AnswersInJointMembership) && !new.is_empty() => new,
-        all => all,
-    };
-
     let [voters] = voter_sets else { return false };
     let is_in_effect = membership.log_id().is_some_and(|since| since.index <= entry.index);
     let both_vote = voters.contains(&follower) && voters.contains(&entry.leader_id.node_id);
