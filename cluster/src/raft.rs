@@ -61,7 +61,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use self::announcer::Announcer;
-pub(crate) use self::announcer::Ticket;
+pub(crate) use self::announcer::{LeaderRead, Ticket};
 use self::answers::Follower;
 pub(crate) use self::applied_time::TimeMark;
 pub(crate) use self::bulk::BulkWindows;

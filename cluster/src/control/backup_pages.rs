@@ -243,9 +243,9 @@ impl BackupPages {
                 }
                 self.router.guard().stamp().map_err(|_| SubmitError::ClockNotTrusted)?;
                 let now = self.router.guard().cluster_time().earliest();
-                replica.applies_announced().await?;
+                let leader = replica.applies_announced().await?;
                 let ((state, extension), view) =
-                    replica.image().await.map_err(|_| SubmitError::Stopping)?;
+                    leader.image().await.map_err(|_| SubmitError::Stopping)?;
                 // Writes continued while the view was opened.
                 let later = self.router.guard().cluster_time().earliest();
                 let state = state.without_future_time(later).vouched_for(now);

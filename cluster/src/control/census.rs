@@ -133,7 +133,7 @@ impl Census {
 
     async fn page_here(&self, id: ShardId, request: CensusRequest, until: Instant) -> CensusResult {
         let shard = self.router.shard(id).ok_or(SubmitError::NoLeader)?;
-        shard.replica().applies_announced().await?;
+        let leader = shard.replica().applies_announced().await?;
         let permit = self.scans.acquire().await?;
         match shard.replica().counters().require_naming(request.naming) {
             Err(SubmitError::Restoring) if request.during_restore => {}
@@ -141,7 +141,7 @@ impl Census {
         }
         let after = request.after.clone();
         let scan = Scan { request, page: CensusPage::default(), raises: Vec::new(), bytes: (0, 0) };
-        let scan = shard.replica().scan(after, scan, Scan::visit, permit).await;
+        let scan = leader.scan(after, scan, Scan::visit, permit).await;
         let Scan { page, raises, .. } = scan.map_err(|_| SubmitError::Stopping)?;
         if self.router.shard(id).is_none_or(|current| !Arc::ptr_eq(&current, &shard)) {
             // The replica was dropped, and may have been read while empty.

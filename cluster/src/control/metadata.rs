@@ -171,10 +171,10 @@ impl MetadataService {
     async fn operations_here(&self, id: ShardId) -> OperationsResult {
         let shard = self.router.shard(id).filter(|shard| !shard.replica().is_fenced());
         let shard = shard.ok_or(SubmitError::NoLeader)?;
-        shard.replica().applies_announced().await?;
+        let leader = shard.replica().applies_announced().await?;
         let permit = self.scans.acquire().await?;
         let now = self.router.guard().stamp().map_err(|_| SubmitError::ClockNotTrusted)?;
-        let found = shard.replica().operations(now, OPERATIONS_BYTES_MAX, permit).await;
+        let found = leader.operations(now, OPERATIONS_BYTES_MAX, permit).await;
         found.map_err(|_| SubmitError::Stopping)?.ok_or(SubmitError::Overloaded)
     }
 

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::RecordName;
 use protocol::internal::stored::SCHEDULED;
+use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
@@ -18,7 +18,7 @@ use crate::clock;
 use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
 use crate::raft::recent::RecentQuery;
-use crate::raft::{ChangeCursor, ChangePage, RecordPage, Replica, SearchPage};
+use crate::raft::{ChangeCursor, ChangePage, LeaderRead, RecordPage, Replica, SearchPage};
 use crate::router::Router;
 use crate::router::timing::{deadline_after, time_left};
 use crate::runtime::task;
@@ -135,34 +135,37 @@ impl Queries {
     }
 
     async fn read(&self, replica: Replica, query: Query) -> QueryResult {
-        if !matches!(query, Query::Changes(_)) {
-            replica.applies_announced().await?;
-        }
+        // A page of changes vouches for every answer before this time, so it precedes the wait.
+        let asked_at = self.router.guard().cluster_time().earliest();
+        let is_clock_trusted = self.router.guard().stamp().is_ok();
+        let leader = replica.applies_announced().await?;
+
         let answer = match query {
-            Query::Changes(cursor) => return self.changes(&replica, cursor).await,
+            Query::Changes(_) if !is_clock_trusted => return Err(SubmitError::ClockNotTrusted),
+            Query::Changes(cursor) => return self.changes(&leader, cursor, asked_at).await,
             Query::Records { applied, .. } if replica.shard_position().index < applied => {
                 return Err(SubmitError::NoLeader);
             }
             Query::Records { after, bytes_max, .. } => {
-                replica.records_after(after, bytes_max).await.map(Answer::Records)
+                leader.records_after(after, bytes_max).await.map(Answer::Records)
             }
             Query::WithTerms { terms, after } => {
                 let _permit = self.index_searches.acquire().await?;
-                replica.with_terms(terms, after, FOUND_MAX).await.map(Answer::Search)
+                leader.with_terms(terms, after, FOUND_MAX).await.map(Answer::Search)
             }
             Query::WithoutTerms { after } => {
-                self.paced(replica.without_terms(after)).await?.map(Answer::Search)
+                self.paced(leader.without_terms(after)).await?.map(Answer::Search)
             }
             Query::WithStatuses(StatusQuery { statuses, after }) => {
-                self.paced(replica.with_statuses(statuses, after)).await?.map(Answer::Search)
+                self.paced(leader.with_statuses(statuses, after)).await?.map(Answer::Search)
             }
             Query::Recent(query) => {
                 let _permit = self.index_searches.acquire().await?;
-                replica.recent(query).await.map(Answer::Search)
+                leader.recent(query).await.map(Answer::Search)
             }
             Query::Stored(StoredQuery { region, after }) => {
                 let _permit = self.index_searches.acquire().await?;
-                replica.with_terms(vec![SCHEDULED], after, STORED_MAX).await.map(|mut page| {
+                leader.with_terms(vec![SCHEDULED], after, STORED_MAX).await.map(|mut page| {
                     let mut regions = self.regions.lock().expect("no holder panics");
                     regions.select(&region, &mut page, clock::now());
                     Answer::Search(page)
@@ -184,15 +187,18 @@ impl Queries {
         Ok(page)
     }
 
-    async fn changes(&self, replica: &Replica, cursor: Option<ChangeCursor>) -> QueryResult {
+    async fn changes(
+        &self,
+        leader: &LeaderRead<'_>,
+        cursor: Option<ChangeCursor>,
+        asked_at: Timestamp,
+    ) -> QueryResult {
         let guard = self.router.guard();
-        guard.stamp().map_err(|_| SubmitError::ClockNotTrusted)?;
-        let now = guard.cluster_time().earliest();
-        replica.applies_announced().await?;
-        let mut page = replica.changes(cursor).await.map_err(|_| SubmitError::Stopping)?;
+        let mut page = leader.changes(cursor).await.map_err(|_| SubmitError::Stopping)?;
         if let Some((state, _)) = &mut page.state {
             // Writes continued while the page was read.
-            *state = state.without_future_time(guard.cluster_time().earliest()).vouched_for(now);
+            *state =
+                state.without_future_time(guard.cluster_time().earliest()).vouched_for(asked_at);
         }
         Ok(Answer::Changes(page))
     }

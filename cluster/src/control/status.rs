@@ -164,8 +164,6 @@ impl StatusReporter {
     /// `Stopping` when the records cannot be read.
     pub(crate) async fn digest(&self, id: ShardId) -> Result<Option<ShardDigest>, SubmitError> {
         let Some(shard) = self.router.shard(id) else { return Ok(None) };
-        // A leader that is cut off still reports its digest, with the index that it has applied.
-        let _ = shard.replica().applies_announced().await;
         let permit = self.scans.acquire().await?;
         shard.replica().digest(permit).await.map(Some).map_err(|_| SubmitError::Stopping)
     }

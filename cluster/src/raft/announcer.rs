@@ -97,6 +97,16 @@ impl Announcer {
     }
 }
 
+/// A leader's applied state, once it covers what followers have answered. Lists, searches and
+/// backups are methods of this handle, which only [`Replica::applies_announced`] returns.
+pub(crate) struct LeaderRead<'a>(&'a Replica);
+
+impl LeaderRead<'_> {
+    pub(super) fn replica(&self) -> &Replica {
+        self.0
+    }
+}
+
 impl Replica {
     /// Whether this leader may leave the answer to `command` to a follower.
     ///
@@ -110,22 +120,21 @@ impl Replica {
         !matches!(command, Command::Claim(_)) || self.records.lacks(command.name().as_bytes())
     }
 
-    /// Waits until this replica has applied every entry that it has let a follower answer for. A
-    /// read of a leader's applied state must call this first.
+    /// Waits until this replica has applied every entry that it has let a follower answer for.
     ///
     /// # Errors
     /// `NoLeader` if the replica does not learn in time what became of those entries.
-    pub(crate) async fn applies_announced(&self) -> Result<(), SubmitError> {
+    pub(crate) async fn applies_announced(&self) -> Result<LeaderRead<'_>, SubmitError> {
         let last = self.announcer.lock().back().map(|(log_id, _)| *log_id);
         #[cfg(feature = "testing")]
         let last = last.filter(|_| !is_planted(Bug::ReadsBehindAnswers));
         if last.is_none() {
-            return Ok(());
+            return Ok(LeaderRead(self));
         }
 
         let applied = self.until(|metrics| (metrics.last_applied >= last).then_some(true));
         match timeout(APPEND_TIMEOUT, applied).await {
-            Ok(true) => Ok(()),
+            Ok(true) => Ok(LeaderRead(self)),
             Ok(false) | Err(_) => Err(SubmitError::NoLeader),
         }
     }

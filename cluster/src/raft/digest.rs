@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::head::ShardMeta;
 use super::record_store::ApplyError;
 use super::snapshot::CHUNK_BYTES;
-use super::{Replica, Stopped};
+use super::{LeaderRead, Replica, Stopped};
 use crate::codec::{self, Enveloped};
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
@@ -36,6 +36,9 @@ impl Replica {
         &self,
         permit: OwnedSemaphorePermit,
     ) -> Result<ShardDigest, Stopped> {
+        // A leader that is cut off still reports its digest, with the index that it has applied.
+        let _ = self.applies_announced().await;
+
         let records = self.records.clone();
         let digest = task::blocking(move || {
             let digest = of(&records);
@@ -48,7 +51,9 @@ impl Replica {
             Stopped
         })
     }
+}
 
+impl LeaderRead<'_> {
     /// Which operations of which tenants have live records here at `now`; `None` where there are
     /// more than `bytes_max` bytes. Reads all records, as [`Replica::digest`] does.
     ///
@@ -60,7 +65,7 @@ impl Replica {
         bytes_max: usize,
         permit: OwnedSemaphorePermit,
     ) -> Result<Option<BTreeSet<(String, String)>>, Stopped> {
-        let records = self.records.clone();
+        let records = self.replica().records.clone();
         let found = task::blocking(move || {
             let found = live_operations(&records, now, bytes_max);
             drop(permit);
@@ -68,7 +73,7 @@ impl Replica {
         });
         let found = found.await;
         found.map_err(|_| Stopped)?.map_err(|error| {
-            tracing::error!(shard = self.shard.0, %error, "records cannot be read");
+            tracing::error!(shard = self.replica().shard.0, %error, "records cannot be read");
             Stopped
         })
     }

@@ -13,7 +13,7 @@ use super::head::ShardMeta;
 use super::record_store::{ApplyError, PendingRecords};
 use super::snapshot::CHUNK_BYTES;
 use super::state_machine::StateMachine;
-use super::{Replica, Stopped, meta_store, wire};
+use super::{LeaderRead, Stopped, meta_store, wire};
 use crate::codec::{self, Enveloped};
 use crate::meta::{LayoutChange, MetaCommand, MetaState, Proposal};
 use crate::runtime::task;
@@ -93,7 +93,7 @@ impl ShardState {
     }
 }
 
-impl Replica {
+impl LeaderRead<'_> {
     /// A point-in-time view of the shard.
     ///
     /// # Errors
@@ -101,13 +101,13 @@ impl Replica {
     pub(crate) async fn image(
         &self,
     ) -> Result<((ShardState, ShardExtension), RecordsView), Stopped> {
-        let records = self.records.clone();
+        let records = self.replica().records.clone();
         let image = task::blocking(move || {
             let view = records.view()?;
             Ok::<_, ApplyError>((ShardState::of(view.meta())?, view))
         });
         image.await.map_err(|_| Stopped)?.map_err(|error| {
-            tracing::error!(shard = self.shard.0, %error, "records cannot be read");
+            tracing::error!(shard = self.replica().shard.0, %error, "records cannot be read");
             Stopped
         })
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::change_log::ChangeCursor;
 use super::record_store::ApplyError;
 use super::state_machine::Position;
-use super::{Replica, ShardState, Stopped};
+use super::{LeaderRead, ShardState, Stopped};
 use crate::meta::AuditId;
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
@@ -47,15 +47,16 @@ pub(crate) struct RecordPage {
     pub(crate) is_last: bool,
 }
 
-impl Replica {
+impl LeaderRead<'_> {
     /// The changes after `cursor`. Without a cursor, reports a gap up to the present.
     pub(crate) async fn changes(
         &self,
         cursor: Option<ChangeCursor>,
     ) -> Result<ChangePage, Stopped> {
-        let (shard, records, position) = (self.shard, self.records.clone(), self.position.clone());
+        let (shard, records, position) =
+            (self.replica().shard, self.replica().records.clone(), self.replica().position.clone());
         let page = task::blocking(move || changes(shard, &records, &position, cursor));
-        self.checked(page.await.map_err(|_| Stopped)?)
+        self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
 
     /// The records after the name `after`, up to `bytes_max` or one page.
@@ -64,7 +65,8 @@ impl Replica {
         after: Option<Bytes>,
         bytes_max: usize,
     ) -> Result<RecordPage, Stopped> {
-        let (is_meta, records) = (self.shard == ShardId::META, self.records.clone());
+        let (is_meta, records) =
+            (self.replica().shard == ShardId::META, self.replica().records.clone());
         let page = task::blocking(move || {
             let after = after.as_deref().or(is_meta.then_some(AuditId::PREFIX));
             let chunk = records.view_after(after)?.chunk(None, bytes_max.min(PAGE_BYTES))?;
@@ -75,7 +77,7 @@ impl Replica {
             }
             Ok(RecordPage { entries, is_last })
         });
-        self.checked(page.await.map_err(|_| Stopped)?)
+        self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
 }
 

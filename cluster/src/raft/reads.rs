@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::record_store::{self, ApplyError};
 use super::snapshot::CHUNK_BYTES;
-use super::{IndeterminateRecord, RecordLookup, Replica, Stopped};
+use super::{IndeterminateRecord, LeaderRead, RecordLookup, Replica, Stopped};
 use crate::codec::Enveloped;
 use crate::runtime::{metric_names, task};
 use crate::storage::records::{Index, Probe, RecordsError, ShardRecords};
@@ -121,57 +121,6 @@ impl Replica {
         self.checked(scan.await.map_err(|_| Stopped)?)
     }
 
-    /// Up to `limit` indeterminate records after `after`, oldest first.
-    ///
-    /// # Errors
-    /// When Raft has stopped or the record store cannot be read.
-    pub(crate) async fn list_indeterminate(
-        &self,
-        after: Option<(Timestamp, RecordName)>,
-        limit: usize,
-    ) -> Result<Vec<IndeterminateRecord>, Stopped> {
-        self.between_entries(move |records, _| {
-            let after = after.as_ref().map(|(since, name)| (since.as_millis(), name.as_bytes()));
-            let mut found = Vec::new();
-            for (_, name) in records.list_indeterminate(after, limit)? {
-                let name = RecordName::from_bytes(name);
-                let record = record_store::read(records, &name)?;
-                found.extend(record.and_then(|record| IndeterminateRecord::new(name, record)));
-            }
-            Ok(found)
-        })
-        .await
-    }
-
-    /// Visits records after `after` in name order, until `visit` returns `false`. Holds `permit`
-    /// until the scan ends, even if the caller is cancelled.
-    ///
-    /// # Errors
-    /// When the record store cannot be read.
-    pub(crate) async fn scan<T: Send + 'static>(
-        &self,
-        after: Option<RecordName>,
-        mut state: T,
-        visit: fn(&mut T, RecordName, &Record) -> bool,
-        permit: OwnedSemaphorePermit,
-    ) -> Result<T, Stopped> {
-        let records = self.records.clone();
-        let scan = task::blocking(move || {
-            let _permit = permit;
-            let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
-            for chunk in view.chunks(CHUNK_BYTES) {
-                for (name, record) in chunk?.entries {
-                    let record = Record::decode(&record)?;
-                    if !visit(&mut state, RecordName::from_bytes(name.into()), &record) {
-                        return Ok(state);
-                    }
-                }
-            }
-            Ok(state)
-        });
-        self.checked(scan.await.map_err(|_| Stopped)?)
-    }
-
     /// Runs `read` while this shard applies nothing, so the records match the position.
     async fn between_entries<T: Send + 'static>(
         &self,
@@ -190,5 +139,60 @@ impl Replica {
             tracing::error!(shard = self.shard.0, %error, "records cannot be read");
             Stopped
         })
+    }
+}
+
+impl LeaderRead<'_> {
+    /// Up to `limit` indeterminate records after `after`, oldest first.
+    ///
+    /// # Errors
+    /// When Raft has stopped or the record store cannot be read.
+    pub(crate) async fn list_indeterminate(
+        &self,
+        after: Option<(Timestamp, RecordName)>,
+        limit: usize,
+    ) -> Result<Vec<IndeterminateRecord>, Stopped> {
+        self.replica()
+            .between_entries(move |records, _| {
+                let after =
+                    after.as_ref().map(|(since, name)| (since.as_millis(), name.as_bytes()));
+                let mut found = Vec::new();
+                for (_, name) in records.list_indeterminate(after, limit)? {
+                    let name = RecordName::from_bytes(name);
+                    let record = record_store::read(records, &name)?;
+                    found.extend(record.and_then(|record| IndeterminateRecord::new(name, record)));
+                }
+                Ok(found)
+            })
+            .await
+    }
+
+    /// Visits records after `after` in name order, until `visit` returns `false`. Holds `permit`
+    /// until the scan ends, even if the caller is cancelled.
+    ///
+    /// # Errors
+    /// When the record store cannot be read.
+    pub(crate) async fn scan<T: Send + 'static>(
+        &self,
+        after: Option<RecordName>,
+        mut state: T,
+        visit: fn(&mut T, RecordName, &Record) -> bool,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<T, Stopped> {
+        let records = self.replica().records.clone();
+        let scan = task::blocking(move || {
+            let _permit = permit;
+            let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
+            for chunk in view.chunks(CHUNK_BYTES) {
+                for (name, record) in chunk?.entries {
+                    let record = Record::decode(&record)?;
+                    if !visit(&mut state, RecordName::from_bytes(name.into()), &record) {
+                        return Ok(state);
+                    }
+                }
+            }
+            Ok(state)
+        });
+        self.replica().checked(scan.await.map_err(|_| Stopped)?)
     }
 }

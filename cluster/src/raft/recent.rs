@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record_store::{self, ApplyError};
 use super::search::{SearchPage, without_content};
-use super::{Replica, Stopped, wire};
+use super::{LeaderRead, Stopped, wire};
 use crate::codec::Enveloped;
 use crate::runtime::task;
 use crate::storage::wal::ShardLog;
@@ -29,11 +29,11 @@ pub(crate) struct RecentQuery {
     pub(crate) limit: usize,
 }
 
-impl Replica {
+impl LeaderRead<'_> {
     /// The records that were last claimed or imported, in no particular order.
     pub(crate) async fn recent(&self, query: RecentQuery) -> Result<SearchPage, Stopped> {
-        let (log, records) = (self.log.clone(), self.records.clone());
-        let end = self.shard_position().index + 1;
+        let (log, records) = (self.replica().log.clone(), self.replica().records.clone());
+        let end = self.replica().shard_position().index + 1;
         let page = task::blocking(move || {
             let mut page = SearchPage::default();
             for name in query.names(&log, end)? {
@@ -42,7 +42,7 @@ impl Replica {
             }
             Ok(page)
         });
-        self.checked(page.await.map_err(|_| Stopped)?)
+        self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
 }
 

@@ -10,7 +10,7 @@ use protocol::response::StoredBody;
 use serde::{Deserialize, Serialize};
 
 use super::record_store;
-use super::{Replica, Stopped};
+use super::{LeaderRead, Stopped};
 use crate::runtime::task;
 use crate::storage::records::Index;
 
@@ -29,7 +29,7 @@ pub struct SearchPage {
     pub total_bytes: u64,
 }
 
-impl Replica {
+impl LeaderRead<'_> {
     /// Up to `limit` records after `after` that have one of `terms`.
     pub(crate) async fn with_terms(
         &self,
@@ -37,7 +37,7 @@ impl Replica {
         after: Option<RecordName>,
         limit: usize,
     ) -> Result<SearchPage, Stopped> {
-        let records = self.records.clone();
+        let records = self.replica().records.clone();
         let page = task::blocking(move || {
             let (mut names, after) = (BTreeSet::new(), after.as_ref().map(RecordName::as_bytes));
             for term in terms {
@@ -58,7 +58,7 @@ impl Replica {
             }
             Ok(page)
         });
-        self.checked(page.await.map_err(|_| Stopped)?)
+        self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
 
     /// The records that [need a scan](needs_scan) among the next ones after `after`.
@@ -89,7 +89,7 @@ impl Replica {
         after: Option<RecordName>,
         selects: impl Fn(&Record) -> bool + Send + 'static,
     ) -> Result<SearchPage, Stopped> {
-        let records = self.records.clone();
+        let records = self.replica().records.clone();
         let page = task::blocking(move || {
             let view = records.view_after(after.as_ref().map(RecordName::as_bytes))?;
             let chunk = view.chunk(None, STEP_BYTES)?;
@@ -103,7 +103,7 @@ impl Replica {
             }
             Ok(page)
         });
-        self.checked(page.await.map_err(|_| Stopped)?)
+        self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
 }
 

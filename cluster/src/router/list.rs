@@ -103,8 +103,8 @@ async fn list_here(
     after: Option<(Timestamp, RecordName)>,
     limit: usize,
 ) -> ListResult {
-    replica.applies_announced().await?;
-    replica.list_indeterminate(after, limit).await.map_err(|_| SubmitError::Stopping)
+    let leader = replica.applies_announced().await?;
+    leader.list_indeterminate(after, limit).await.map_err(|_| SubmitError::Stopping)
 }
 
 /// The first `limit` of the lists of all shards, the longest indeterminate first.
