@@ -224,7 +224,10 @@ impl Replica {
         let applies = machine.applies();
         let archive = records.store_path().join(format!("log-archive-{}", shard.0));
         let archive = Arc::new(LogArchive::new(archive));
-        let announcer = Arc::new(Announcer::new(shard, transport.clone(), gate.clone()));
+        let last_entry = LogStore::new(log.clone()).last_entry();
+        let proposed =
+            last_entry.filter(|last| last.leader_id.node_id == node.0 && shard != ShardId::META);
+        let announcer = Arc::new(Announcer::new(shard, transport.clone(), gate.clone(), proposed));
         let mut store = LogStore::of_replica(log.clone(), archive.clone(), announcer.clone());
         let voters = Arc::new(MatchHints::new(store.clone()));
         let catch_up = Arc::new(CatchUp::new(parts.slots, log.clone(), archive));

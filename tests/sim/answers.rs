@@ -6,9 +6,11 @@
 //! - `commitment` has the conditions under which a follower may treat an entry as committed.
 //! - `matching` checks that each command gets its own result.
 //! - `consequences` covers the code that would otherwise assume that the leader knows first.
+//! - `forgotten` has a follower lose the entry in a rollback that nobody can prove.
 
 mod commitment;
 mod consequences;
+mod forgotten;
 mod matching;
 mod stage;
 

@@ -182,6 +182,8 @@ async fn supervise(inner: &Inner) {
         if take_override(inner, "accept-divergence").await {
             integrity.accept_divergence();
         }
+        integrity.review_announcements(&replicas(&inner.router));
+
         let (mut rolled_back, mut diverged) = (0_u32, 0_u32);
         for replica in replicas(&inner.router) {
             replica.rejoin_if_caught_up();

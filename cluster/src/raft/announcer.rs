@@ -50,11 +50,27 @@ pub(super) struct Announcer {
     gate: Gate,
     /// The announced entries that may not be applied here yet, in order.
     announced: Mutex<VecDeque<(LogId, Instant)>>,
+    /// The last entry that this process has announced to each follower.
+    latest: Mutex<BTreeMap<NodeId, LogId>>,
+    /// The last entry that an earlier process may have announced, to any follower.
+    inherited: Option<LogId>,
 }
 
 impl Announcer {
-    pub(super) fn new(shard: ShardId, transport: Arc<dyn Transport>, gate: Gate) -> Self {
-        Self { shard, transport, gate, announced: Mutex::default() }
+    pub(super) fn new(
+        shard: ShardId,
+        transport: Arc<dyn Transport>,
+        gate: Gate,
+        inherited: Option<LogId>,
+    ) -> Self {
+        Self {
+            shard,
+            transport,
+            gate,
+            announced: Mutex::default(),
+            latest: Mutex::default(),
+            inherited,
+        }
     }
 
     /// Tells the holders of `tickets` that this replica has synced their entry.
@@ -68,12 +84,18 @@ impl Announcer {
         followers.retain(|follower, _| self.gate.may_participate(*follower));
 
         for (follower, commands) in followers {
+            self.latest.lock().expect("no holder panics").insert(follower, log_id);
             let body = codec::encode(codec::SYNCED, &Synced { log_id: log_id.into(), commands });
             let request =
                 Request { kind: Opcode::Synced.into(), shard: self.shard, body: body.into() };
             // If the message is lost, the follower gets this leader's answer a little later.
             drop(self.transport.call(follower, request, APPEND_TIMEOUT));
         }
+    }
+
+    /// The last entry that `follower` may have answered for.
+    pub(super) fn latest_to(&self, follower: NodeId) -> Option<LogId> {
+        self.latest.lock().expect("no holder panics").get(&follower).copied().or(self.inherited)
     }
 
     /// For how long an entry after `applied` may have been acknowledged.

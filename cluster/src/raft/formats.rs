@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::head::{Head, MetaHead, ShardMeta};
-use super::integrity::{Ledger, LedgerWithDisputes, Report, ReportWithEvidence};
+use super::integrity::{
+    Ledger, LedgerWithDisputes, Report, ReportWithAnnouncements, ReportWithEvidence,
+};
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
@@ -61,6 +63,9 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<Report, { codec::INTEGRITY_REPORT }>("integrity report"),
         Format::of::<LedgerWithDisputes, { codec::LEDGER_WITH_DISPUTES }>("ledger with disputes"),
         Format::of::<ReportWithEvidence, { codec::REPORT_WITH_EVIDENCE }>("report with evidence"),
+        Format::of::<ReportWithAnnouncements, { codec::REPORT_WITH_ANNOUNCEMENTS }>(
+            "report with announcements",
+        ),
         Format::of::<PlainHead, { codec::META_SUMMARY_HEAD }>("meta head with summary"),
         Format::of::<OldProposal, { codec::META_PROPOSAL }>("meta proposal"),
         Format::of::<(String, meta::PolicyTerms), { codec::POLICY_BODY }>("policy body"),

@@ -197,10 +197,14 @@ impl Inbound {
         }
     }
 
-    /// Decodes a vote request and checks it against any dropped log, which Raft cannot see.
+    /// Decodes a vote request and checks it against lost entries, which Raft cannot see.
     fn decode_vote_request(&self, body: &[u8]) -> Result<VoteRequest<TypeConfig>, ServeError> {
         let own = self.raft.metrics().borrow_watched().vote;
         let request = wire::decode_vote_request(body, own)?;
+        if !self.gate.may_elect(request.last_log_id) {
+            return Err(ServeError::Fenced);
+        }
+
         let dropped = self.log.has_dropped_beyond(request.last_log_id);
         match dropped.map_err(raft_error)? {
             true => Err(ServeError::Dropped),

@@ -7,10 +7,12 @@
 //! - `ledger` is the durable state, with the serial numbers that reveal a rollback.
 //! - `gate` decides which Raft requests a replica may send and serve.
 //! - `rejoin` brings a rolled-back replica back.
+//! - `announced` protects the entries that a restarted follower may have answered for.
 //! - `divergence` finds replicas that disagree on committed state, which is what a rollback without
 //!   a witness leads to.
 //! - `dispute` lets a majority outvote a replica whose records are damaged.
 
+mod announced;
 mod dispute;
 mod divergence;
 mod gate;
@@ -25,6 +27,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
+use self::announced::Announcements;
 use self::dispute::Verdicts;
 use self::divergence::Comparison;
 pub(super) use self::divergence::{Checksums, contradicts};
@@ -34,9 +37,9 @@ pub(super) use self::ledger::Ledger;
 pub(super) use self::ledger::LedgerWithDisputes;
 use self::ledger::Serials;
 pub(crate) use self::report::Report;
-#[cfg(feature = "testing")]
-pub(super) use self::report::ReportWithEvidence;
 use self::report::{Evidence, GroupReport};
+#[cfg(feature = "testing")]
+pub(super) use self::report::{ReportWithAnnouncements, ReportWithEvidence};
 use super::Replica;
 use super::types::LogId;
 use crate::clock;
@@ -89,6 +92,7 @@ struct State {
     verdicts: BTreeMap<ShardId, Verdicts>,
     /// The peers whose last report said that their records differ from a replica here.
     accusers: BTreeSet<(ShardId, NodeId)>,
+    announcements: Announcements,
 }
 
 /// The exchange with one peer since this process started.
@@ -115,8 +119,17 @@ impl Integrity {
         let sessions = ledger.peers.iter().map(|(peer, it)| (*peer, session(*it))).collect();
         let (fenced_at, targets, verdicts) = (clock::now(), BTreeMap::new(), BTreeMap::new());
         let (shards, open, accusers) = (0, false, BTreeSet::new());
-        let state =
-            State { ledger, shards, sessions, open, fenced_at, targets, verdicts, accusers };
+        let state = State {
+            ledger,
+            shards,
+            sessions,
+            open,
+            fenced_at,
+            targets,
+            verdicts,
+            accusers,
+            announcements: Announcements::default(),
+        };
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
     }
 
@@ -138,6 +151,7 @@ impl Integrity {
     /// Builds the report for `peer` on this node's `replicas`.
     pub(crate) fn report(&self, peer: NodeId, replicas: &[Replica]) -> Report {
         let (mut groups, mut evidence) = (BTreeMap::new(), BTreeMap::new());
+        let mut announced = BTreeMap::new();
         for replica in replicas {
             let (checksum, log) = replica.position.checksums.latest().unzip();
             let acknowledged = replica.acknowledged_by(peer).map(Into::into);
@@ -145,9 +159,10 @@ impl Integrity {
             groups.insert(replica.shard.0, GroupReport { acknowledged, checksum, diverged });
             let verdict = self.lock().verdicts.get(&replica.shard).and_then(|all| all.of(peer));
             evidence.extend(log.map(|log| (replica.shard.0, Evidence { log, verdict })));
+            announced.extend(replica.announced_to(peer).map(|last| (replica.shard.0, last.into())));
         }
         let serials = self.lock().sessions.get(&peer).map(|session| session.durable);
-        Report { serials: serials.unwrap_or_default(), groups, evidence }
+        Report { serials: serials.unwrap_or_default(), groups, evidence, announced }
     }
 
     /// Checks this node against a peer's report and durably advances their serial numbers.
@@ -157,6 +172,8 @@ impl Integrity {
         report: &Report,
         replicas: &[Replica],
     ) -> io::Result<()> {
+        self.note_announcements(peer, report);
+
         let mut lost_entries = false;
         for replica in replicas {
             self.compare(replica, peer, report);

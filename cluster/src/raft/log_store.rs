@@ -71,6 +71,11 @@ impl LogStore {
         found.is_ok_and(|found| found.first().is_some_and(|entry| entry.log_id() == log_id))
     }
 
+    /// The last entry that is not purged. `None` also if it is unreadable, which Raft reports.
+    pub(super) fn last_entry(&self) -> Option<LogId> {
+        Some(wire::decode_entry(self.log.ends().1?).ok()?.log_id)
+    }
+
     fn promise(&self) -> Result<Promise, io::Error> {
         let Some(bytes) = self.log.vote() else { return Ok(Promise::default()) };
         codec::decode(codec::PROMISE, &bytes).map_err(damaged)

@@ -232,6 +232,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = wire::encode_vote_request(&request);
         self.gate.verified(self.peer).await;
+        self.gate.check_candidacy(request.last_log_id)?;
         let reply = self.call(Opcode::Vote, body, option.hard_ttl()).await?;
         let reply = wire::decode_vote_reply(&reply).map_err(unreadable)?;
         self.voters.observe(self.peer, &request, &reply);
@@ -244,6 +245,7 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = wire::encode_vote_request(&request);
+        self.gate.check_candidacy(request.last_log_id)?;
         let reply = self.call(Opcode::PreVote, body, option.hard_ttl()).await?;
         wire::decode_vote_reply(&reply).map_err(unreadable)
     }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use openraft::errors::Unreachable;
 use tokio::time::timeout;
 
 use super::{Fault, Integrity};
 use crate::raft::Replica;
-use crate::raft::types::{LogId, Vote};
+use crate::raft::types::{LogId, TypeConfig, Vote};
 #[cfg(feature = "testing")]
 use crate::runtime::failpoint::{Bug, is_planted};
 use crate::types::{NodeId, ShardId};
@@ -36,6 +37,27 @@ impl Gate {
     pub(in crate::raft) fn may_participate(&self, peer: NodeId) -> bool {
         let state = self.integrity.lock();
         state.trusts(self.shard, peer) && Fault::allows_raft(state.ledger.fault(self.shard))
+    }
+
+    /// Whether the replica may vote for a log with this `end`. See [`announced`](super::announced).
+    pub(in crate::raft) fn may_elect(&self, end: Option<LogId>) -> bool {
+        #[cfg(feature = "testing")]
+        if is_planted(Bug::AnnouncementForgotten) {
+            return true;
+        }
+        let state = self.integrity.lock();
+        state.open && state.announcements.are_covered_by(self.shard, end)
+    }
+
+    /// Stops a request for votes unless the replica may vote for its own log, which has this `end`.
+    pub(in crate::raft) fn check_candidacy(
+        &self,
+        end: Option<LogId>,
+    ) -> Result<(), Unreachable<TypeConfig>> {
+        match self.may_elect(end) {
+            true => Ok(()),
+            false => Err(Unreachable::from_string("this replica may lack an announced entry")),
+        }
     }
 
     /// Whether the replica's records may be copied to another.

@@ -8,7 +8,7 @@ use super::dispute::Verdict;
 use super::divergence::{Checksum, LogChecksum};
 use super::ledger::Serials;
 use crate::codec::{self, CodecError};
-use crate::features::REPLICA_DISPUTES;
+use crate::features::{RELEASE_0_8, REPLICA_DISPUTES};
 use crate::raft::wire::WireLogId;
 
 /// One node's report to another.
@@ -20,6 +20,10 @@ pub(crate) struct Report {
     /// By group. Empty before feature version [`REPLICA_DISPUTES`].
     #[serde(skip)]
     pub(super) evidence: BTreeMap<u16, Evidence>,
+    /// By group: the last entry that the sender [announced](super::announced) to the receiver.
+    /// Empty before feature version [`RELEASE_0_8`].
+    #[serde(skip)]
+    pub(super) announced: BTreeMap<u16, WireLogId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,21 +49,42 @@ pub(super) struct Evidence {
 #[derive(Serialize, Deserialize)]
 pub(in crate::raft) struct ReportWithEvidence<R = Report>(R, BTreeMap<u16, Evidence>);
 
+/// The format from feature version [`RELEASE_0_8`].
+#[derive(Serialize, Deserialize)]
+pub(in crate::raft) struct ReportWithAnnouncements<R = Report>(
+    ReportWithEvidence<R>,
+    BTreeMap<u16, WireLogId>,
+);
+
 impl Report {
     /// Encodes the report for the active feature version.
     pub(crate) fn encode(&self, features: u16) -> Vec<u8> {
         if features < REPLICA_DISPUTES {
             return codec::encode(codec::INTEGRITY_REPORT, self);
         }
-        codec::encode(codec::REPORT_WITH_EVIDENCE, &ReportWithEvidence(self, self.evidence.clone()))
+
+        let report = ReportWithEvidence(self, self.evidence.clone());
+        if features < RELEASE_0_8 {
+            return codec::encode(codec::REPORT_WITH_EVIDENCE, &report);
+        }
+
+        let report = ReportWithAnnouncements(report, self.announced.clone());
+        codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if codec::version_of(bytes) == Some(codec::INTEGRITY_REPORT) {
-            return codec::decode(codec::INTEGRITY_REPORT, bytes);
+        match codec::version_of(bytes) {
+            Some(codec::INTEGRITY_REPORT) => codec::decode(codec::INTEGRITY_REPORT, bytes),
+            Some(codec::REPORT_WITH_EVIDENCE) => {
+                let ReportWithEvidence(report, evidence) =
+                    codec::decode(codec::REPORT_WITH_EVIDENCE, bytes)?;
+                Ok(Self { evidence, ..report })
+            }
+            _ => {
+                let ReportWithAnnouncements(ReportWithEvidence(report, evidence), announced) =
+                    codec::decode(codec::REPORT_WITH_ANNOUNCEMENTS, bytes)?;
+                Ok(Self { evidence, announced, ..report })
+            }
         }
-        let ReportWithEvidence(report, evidence) =
-            codec::decode(codec::REPORT_WITH_EVIDENCE, bytes)?;
-        Ok(Self { evidence, ..report })
     }
 }

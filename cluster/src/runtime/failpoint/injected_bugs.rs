@@ -130,6 +130,8 @@ pub enum Bug {
     DroppedLogForgotten,
     /// A replica votes although its data directory was rolled back.
     RollbackIgnored,
+    /// A restarted follower votes for a log that lacks an entry which was announced to it.
+    AnnouncementForgotten,
     /// A leader's read index ignores the entries that a follower has answered for.
     ConfirmsBehindAnswers,
     /// A leader's backups and queries ignore the entries that a follower has answered for.

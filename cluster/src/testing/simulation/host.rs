@@ -224,14 +224,11 @@ impl Host {
         self.disk = flip.before.as_after_kill();
     }
 
-    /// Copies the data directory. Call while no process runs.
+    /// Copies the data directory, as a volume snapshot does.
     pub fn copy_directory(&mut self) -> DirectoryCopy {
-        let records = self.records.clone();
-        // The records of a process that has ended are all synced, so each crash keeps them all.
-        self.records = records.crash(0);
         DirectoryCopy {
             disk: FaultyDisk::with_files(&self.disk.files()),
-            records: records.crash(0),
+            records: self.records.copy(),
         }
     }
 

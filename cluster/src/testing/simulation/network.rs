@@ -20,6 +20,8 @@ pub enum Traffic {
     Tickets,
     /// Requests that the recipient passes on to a leader.
     Relayed,
+    /// The requests with which a replica begins an election.
+    PreVotes,
 }
 
 /// A shared handle to the directed links between nodes.
@@ -62,6 +64,7 @@ impl Network {
             Traffic::IntegrityReports => Opcode::Witness,
             Traffic::Tickets => Opcode::SubmitWithTicket,
             Traffic::Relayed => Opcode::Relay,
+            Traffic::PreVotes => Opcode::PreVote,
         });
         self.0.withhold(from, to, opcodes.map(u8::from).collect());
     }

@@ -61,6 +61,17 @@ impl MemoryEngine {
         Self { state: Arc::new(Mutex::new(State { trees: trees.collect(), crashed: false })) }
     }
 
+    /// An independent engine with everything that is durable in this one.
+    #[cfg(feature = "testing")]
+    pub(crate) fn copy(&self) -> Self {
+        let state = self.lock();
+        let trees = state.trees.iter().map(|(id, contents)| {
+            let durable = contents.durable.clone();
+            (*id, Contents { visible: durable.clone(), durable, pending: Vec::new() })
+        });
+        Self { state: Arc::new(Mutex::new(State { trees: trees.collect(), crashed: false })) }
+    }
+
     /// Removes the keys that `is_lost` selects from every tree, as damage would.
     #[cfg(feature = "testing")]
     pub(crate) fn lose(&self, is_lost: impl Fn(&[u8]) -> bool) {
