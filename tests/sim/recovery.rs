@@ -5,7 +5,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cluster::ShardId;
+use cluster::testing::simulation::Traffic::IntegrityReports;
+use cluster::{Readiness, ShardId};
 use tokio::time::{sleep, timeout};
 
 use super::history::{ClientResult, History, Name};
@@ -48,6 +49,36 @@ fn leader_recovers_from_a_long_disk_stall() {
             grant_keys(&users, 1, "after").await;
         });
     }
+}
+
+/// The peers send no reports of their own, so only their late responses can reveal the rollback.
+#[test]
+fn rollback_is_detected_over_slow_disks_and_queued_links() {
+    const QUEUE: Duration = Duration::from_secs(3);
+
+    on_simulated_time(async {
+        let (world, users) = led_by_first_node(1).await;
+        let copy = world.host(2).lock().await.copy_directory();
+        grant_keys(&users, 0, "forgotten").await;
+        sleep(Duration::from_secs(3)).await;
+
+        world.down(2);
+        world.host(2).lock().await.kill();
+        world.host(2).lock().await.roll_back(copy);
+        for peer in 0..2 {
+            // A sync then takes 800 ms on average.
+            world.host(peer).lock().await.slow_down(500);
+            world.network.delay(id(peer), id(2), QUEUE..=QUEUE);
+            world.network.withhold(id(peer), id(2), &[IntegrityReports]);
+        }
+        world.start_all().await;
+
+        sleep(3 * QUEUE).await;
+        let readiness = world.process(2).unwrap().1.readiness();
+        let is_fenced =
+            matches!(&readiness, Readiness::NotReady(why) if why.contains("rolled back"));
+        assert!(is_fenced, "{readiness:?}");
+    });
 }
 
 /// The node's replicas still name the old leaders, and no group will correct them.

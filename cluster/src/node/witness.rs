@@ -24,8 +24,9 @@ use crate::types::{NodeId, ShardId};
 
 /// Time between reports to a peer. A snapshot of a running node has witnesses after this long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Covers a round trip and a sync on a slow disk.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Covers seconds of queue in each direction, and the syncs of a slow disk. A second report would
+/// only wait behind the first, and the call fails by itself if its connection ends.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a starting node checks its peers, and how often a running one checks its replicas.
 const STARTUP_POLL: Duration = Duration::from_millis(20);
 const POLL: Duration = Duration::from_millis(200);

@@ -5,6 +5,7 @@
 //! exchanges a [`Report`] before any Raft request, and periodically afterwards.
 //!
 //! - `ledger` is the durable state, with the serial numbers that reveal a rollback.
+//! - `deferral` spares a slow disk the numbers that would protect nothing.
 //! - `gate` decides which Raft requests a replica may send and serve.
 //! - `rejoin` brings a rolled-back replica back.
 //! - `announced` protects the entries that a restarted follower may have answered for.
@@ -13,6 +14,7 @@
 //! - `dispute` lets a majority outvote a replica whose records are damaged.
 
 mod announced;
+mod deferral;
 mod dispute;
 mod divergence;
 mod gate;
@@ -28,6 +30,7 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 use self::announced::Announcements;
+use self::deferral::Deferral;
 use self::dispute::Verdicts;
 use self::divergence::Comparison;
 pub(super) use self::divergence::{Checksums, contradicts};
@@ -40,8 +43,8 @@ pub(crate) use self::report::Report;
 use self::report::{Evidence, GroupReport};
 #[cfg(feature = "testing")]
 pub(super) use self::report::{ReportWithAnnouncements, ReportWithEvidence};
-use super::Replica;
 use super::types::LogId;
+use super::{Replica, ReplicaStatus};
 use crate::clock;
 use crate::error::StartError;
 use crate::runtime::metric_names;
@@ -103,6 +106,7 @@ struct Session {
     first_issued: Option<u64>,
     /// The peer has checked this directory and durably recorded this start, or is too old to.
     verified: bool,
+    deferral: Option<Deferral>,
 }
 
 impl Integrity {
@@ -183,23 +187,57 @@ impl Integrity {
                 lost_entries |= replica.has_lost(group.acknowledged.map(Into::into)).await?;
             }
         }
-        let Serials { issued, witnessed } = report.serials;
+        let witnessed = report.serials.witnessed;
         {
             let _one_at_a_time = self.fencing.lock().expect("no holder panics");
             if lost_entries || self.lock().ledger.has_forgotten(peer, witnessed) {
                 self.fence(peer, witnessed);
             }
         }
+        self.store_serials(peer, report.serials, replicas.iter().map(Replica::status).collect())
+            .await
+    }
+
+    /// Durably stores the numbers `received` from `peer`, and issues the next unless that is
+    /// [deferred](Deferral).
+    async fn store_serials(
+        &self,
+        peer: NodeId,
+        received: Serials,
+        replicas: Vec<ReplicaStatus>,
+    ) -> io::Result<()> {
+        let began = clock::now();
+        let is_deferred = {
+            let mut state = self.lock();
+            let session = state.sessions.entry(peer).or_default();
+            let is_deferred = session.verified
+                && session.deferral.as_ref().is_some_and(|deferral| deferral.holds_for(&replicas));
+            let is_witnessed = session.durable.witnessed >= received.issued;
+            if is_deferred && is_witnessed && self.log.vote() == Some(state.ledger.encode().into())
+            {
+                return Ok(());
+            }
+            is_deferred
+        };
+
         let mut serials = Serials::default();
         let synced = self.update(|state| {
-            serials = state.ledger.advance(peer, issued);
+            serials = match is_deferred {
+                true => state.ledger.witness(peer, received.issued),
+                false => state.ledger.advance(peer, received.issued),
+            };
             let session = state.sessions.entry(peer).or_default();
-            session.verified |= witnessed >= *session.first_issued.get_or_insert(serials.issued);
+            session.verified |=
+                received.witnessed >= *session.first_issued.get_or_insert(serials.issued);
         });
         synced.await.map_err(io::Error::other)??;
+
         let mut state = self.lock();
         let session = state.sessions.entry(peer).or_default();
         session.durable = session.durable.max(serials);
+        if !is_deferred {
+            session.deferral = Deferral::after_sync(began, replicas);
+        }
         Ok(())
     }
 

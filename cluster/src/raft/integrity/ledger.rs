@@ -74,6 +74,12 @@ impl Ledger {
     pub(super) fn advance(&mut self, peer: NodeId, received: u64) -> Serials {
         let serials = self.peers.entry(peer).or_default();
         serials.issued = serials.issued.max(self.floor).saturating_add(1);
+        self.witness(peer, received)
+    }
+
+    /// Stores the number `received` from `peer`.
+    pub(super) fn witness(&mut self, peer: NodeId, received: u64) -> Serials {
+        let serials = self.peers.entry(peer).or_default();
         serials.witnessed = serials.witnessed.max(received);
         *serials
     }

@@ -43,6 +43,8 @@ impl TestNode {
 
     async fn send(&self, to: &Self) {
         to.integrity.receive(self.id, &self.integrity.report(to.id, &[]), &[]).await.unwrap();
+        // The speed of the test's own disk must not matter.
+        to.integrity.lock().sessions.get_mut(&self.id).unwrap().deferral = None;
     }
 
     async fn meet(&self, peer: &Self) {
@@ -68,6 +70,37 @@ async fn a_node_participates_only_after_the_peer_has_recorded_its_start() {
     node.send(&peer).await;
     peer.send(&node).await;
     assert!(node.gate().may_participate(peer.id));
+}
+
+#[tokio::test]
+async fn a_slow_disk_is_synced_only_for_a_new_number_or_a_changed_replica() {
+    use futures_util::FutureExt;
+
+    let [node, peer] = [1, 2].map(TestNode::new);
+    node.meet(&peer).await;
+    let began = clock::now().checked_sub(deferral::SLOW_SYNC).unwrap();
+    node.integrity.lock().sessions.get_mut(&peer.id).unwrap().deferral =
+        Deferral::after_sync(began, Vec::new());
+    let durable = || node.integrity.report(peer.id, &[]).serials;
+    let before = durable();
+    let receive = |issued, replicas| {
+        node.integrity.store_serials(
+            peer.id,
+            Serials { issued, witnessed: before.issued },
+            replicas,
+        )
+    };
+
+    receive(before.witnessed, Vec::new()).now_or_never().expect("no sync").unwrap();
+    assert_eq!(durable(), before);
+
+    let witnessed = before.witnessed + 1;
+    receive(witnessed, Vec::new()).await.unwrap();
+    assert_eq!(durable(), Serials { witnessed, ..before });
+
+    let changed = ReplicaStatus { term: 1, last_index: 1, applied_index: 0, purged_index: 0 };
+    receive(witnessed, vec![changed]).await.unwrap();
+    assert_eq!(durable(), Serials { witnessed, issued: before.issued + 1 });
 }
 
 #[tokio::test]
