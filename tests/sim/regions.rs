@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use cluster::backup::{Backup, take};
 use cluster::testing::simulation::Traffic::{Relayed, Tickets};
 use cluster::{LeaderReason, NodeId};
 use tokio::task::JoinSet;
@@ -181,6 +182,23 @@ fn a_node_without_a_replica_is_as_fast_as_the_replica_in_its_region() {
         requests.assert_all_succeeded("no replica");
         let took = requests.longest(spare, 0..3);
         assert!(took <= limit(2, &REGIONS), "{took:?}");
+    });
+}
+
+#[test]
+fn a_backup_goes_around_a_broken_link() {
+    on_simulated_time(async {
+        let regions = Regions::start(1).await;
+        let requests = regions.load(&[0], sleep(seconds(2))).await;
+        let leaders = regions.leaders(0);
+        regions.world.network.sever(id(0), id(2));
+
+        let (machine, client) = regions.world.process(2).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut backup = Backup::create(directory.path(), "simulated", SHARDS).unwrap();
+        let taken = machine.spawn(async move { take(&client, &mut backup, u64::MAX).await });
+        assert_eq!(taken.await.unwrap().unwrap().records, requests.0.len() as u64);
+        assert_eq!(regions.leaders(0), leaders, "the backup has waited for other leaders");
     });
 }
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::codec;
 use crate::error::SubmitError;
+use crate::features::RELEASE_0_8;
 use crate::raft::{LogPosition, ShardState};
 use crate::router::timing::time_left;
 use crate::router::{RemoteLeader, Router};
@@ -29,6 +30,9 @@ const VIEWS_MAX: usize = 4;
 
 /// A view is released after this idle time.
 const VIEW_IDLE: Duration = Duration::from_secs(60);
+
+/// Stands for the node behind a relay, which does not say whom it has asked. No node has this ID.
+const BEHIND_RELAY: NodeId = NodeId(0);
 
 /// A request for part of a shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -172,10 +176,11 @@ impl BackupPages {
         // Every member knows it, and a shard's leader is a member that is running.
         let shard = self.router.shard_ids().last().unwrap_or(ShardId(0));
         let fetch = |until| async move {
-            let remote = self.router.remote_leader(self.router.require_leader(shard)?, shard);
+            let remote = self.route(shard)?.ok_or(SubmitError::NoLeader)?;
             let timeout = time_left(until)?;
             let call = remote.call::<_, { codec::EMPTY_REQUEST }>(Opcode::ClusterId, &(), timeout);
-            codec::decode(codec::CLUSTER_ID, &call.await?).map_err(|_| SubmitError::Lost)
+            let response = self.router.note_response(&remote, call.await)?;
+            codec::decode(codec::CLUSTER_ID, &response).map_err(|_| SubmitError::Lost)
         };
         self.router.retry(shard, until, fetch).await
     }
@@ -202,12 +207,29 @@ impl BackupPages {
         request: &PageRequest,
         until: Instant,
     ) -> Result<(NodeId, Page), SubmitError> {
-        self.router
-            .retry(id, until, |until| async move {
-                let leader = self.router.require_leader(id)?;
-                Ok((leader, self.page_of(leader, id, request, until).await?))
-            })
-            .await
+        self.router.retry(id, until, |until| self.page_of_leader(id, request, until)).await
+    }
+
+    async fn page_of_leader(
+        &self,
+        id: ShardId,
+        request: &PageRequest,
+        until: Instant,
+    ) -> Result<(NodeId, Page), SubmitError> {
+        let Some(remote) = self.route(id)? else {
+            return Ok((self.router.own(), self.page_here(id, request.clone()).await?));
+        };
+        let page = self.router.note_response(&remote, remote.page(request, until).await)?;
+        Ok((if remote.is_relay { BEHIND_RELAY } else { remote.node }, page))
+    }
+
+    /// Like [`Router::route`], but direct while a relay may be too old to pass backups on.
+    fn route(&self, id: ShardId) -> Result<Option<RemoteLeader<'_>>, SubmitError> {
+        if self.router.features.active() >= RELEASE_0_8 {
+            return self.router.route(id);
+        }
+        let leader = self.router.require_leader(id)?;
+        Ok((leader != self.router.own()).then(|| self.router.remote_leader(leader, id)))
     }
 
     /// Fetches a page from `node`. All pages of a view must come from the same node.
@@ -224,6 +246,11 @@ impl BackupPages {
         if node == self.router.own() {
             return self.page_here(id, request.clone()).await;
         }
+        if node == BEHIND_RELAY || !self.router.reaches(node) {
+            // If another node leads by now, it does not know the view, and the caller starts over.
+            return Ok(self.page_of_leader(id, request, until).await?.1);
+        }
+
         let remote = self.router.remote_leader(node, id);
         self.router.note_response(&remote, remote.page(request, until).await)
     }

@@ -174,6 +174,8 @@ impl Opcode {
                 | Self::Census
                 | Self::Query
                 | Self::ShardCommand
+                | Self::BackupPage
+                | Self::ClusterId
         )
     }
 }
