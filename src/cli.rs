@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use ::cluster::PeerTls;
 use ::cluster::meta::{Home, PolicyDocument};
@@ -18,7 +19,7 @@ use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, Pro
 use crate::net::tls::{PeerFiles, PeerIdentity};
 use crate::server::ServerError;
 use crate::service::policy::document;
-use crate::telemetry::{TelemetryError, build};
+use crate::telemetry::{TelemetryError, build, logs};
 
 #[macro_use]
 mod output;
@@ -193,6 +194,9 @@ pub fn set_commit(commit: &'static str) {
     build::set_commit(commit);
 }
 
+/// How long a log that nobody reads can delay the exit, and with it a supervisor's restart.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Runs the command that the arguments name.
 pub fn run() -> ExitCode {
     // Also covers the storage engine, which has no setting for file modes.
@@ -217,14 +221,16 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => completions::run(&args, Arguments::command()),
         Command::Bench(args) => bench::run(&args).map_err(CliError::Message),
     };
-    match result {
+    let status = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(CliError::Printed) => ExitCode::FAILURE,
         Err(failure) => {
             eprintln!("oncegate: {failure}");
             ExitCode::from(if matches!(failure, CliError::Usage(_)) { 2 } else { 1 })
         }
-    }
+    };
+    logs::finish(LOG_TIMEOUT);
+    status
 }
 
 fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {

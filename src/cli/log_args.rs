@@ -39,6 +39,8 @@ impl LogArgs {
         let failed = |error| env.warnings.push(format!("traces are off: {error}"));
         let traces = exporter.and_then(|it| it.map_err(failed).ok()).map(Traces::start);
         let (format, level) = (self.log.unwrap_or(format), self.log_level.unwrap_or(level));
+        logs::start_buffering()
+            .map_err(|error| CliError::Message(format!("cannot start the log thread: {error}")))?;
         logs::install(format, level, self.access_log, traces.as_ref())?;
         for warning in env.warnings {
             tracing::warn!("{warning}");

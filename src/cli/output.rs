@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::{env, fmt, process};
 
 use super::progress;
+use crate::telemetry::logs;
 use crate::telemetry::text::{escape_output, is_unprintable, printable};
 
 /// Shadows the standard macro; see [`stdout`].
@@ -39,7 +40,9 @@ pub(super) fn stdout(text: fmt::Arguments<'_>) {
 
 /// Ignores errors, which could not be reported.
 pub(super) fn stderr(text: fmt::Arguments<'_>) {
-    let _ = write(io::stderr(), text);
+    if !logs::queue_message(&escape_output(&text.to_string())) {
+        let _ = write(io::stderr(), text);
+    }
 }
 
 pub(super) fn write(stream: impl Write, text: fmt::Arguments<'_>) -> io::Result<()> {

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::net::shutdown::{Signals, Stop};
+use crate::telemetry::logs;
 
-/// How long the last log line may take: the log may be on the disk that hangs.
+/// How long the last log lines may take: the log may be on the disk that hangs.
 const LOG_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The running watchdog. Dropping it leaves it armed.
@@ -39,11 +40,8 @@ pub(super) fn start(mut stop: Stop, limit: Duration) -> io::Result<Watchdog> {
             () = stop.requested() => {}
         }
         sleep(limit).await;
-        let logged = tokio::task::spawn_blocking(move || {
-            let seconds = limit.as_secs();
-            tracing::error!(seconds, "graceful shutdown timed out, exiting; check the disk");
-        });
-        let _ = timeout(LOG_TIMEOUT, logged).await;
+        let seconds = limit.as_secs();
+        tracing::error!(seconds, "graceful shutdown timed out, exiting; check the disk");
     };
     let repeated = async move {
         second.next().await;
@@ -57,6 +55,7 @@ pub(super) fn start(mut stop: Stop, limit: Duration) -> io::Result<Watchdog> {
                 () = repeated => {}
                 Ok(()) = disarmed => return,
             }
+            logs::finish(LOG_TIMEOUT);
             std::process::exit(1);
         });
     })?;

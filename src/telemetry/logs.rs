@@ -2,22 +2,37 @@
 //!
 //! Logs go to stderr, one JSON object or one line per event. No key, body or credential is ever an
 //! event's field: the types that hold them print as a placeholder.
+//!
+//! The server commands [buffer](start_buffering) their lines, and drop those that do not fit.
+
+mod queue;
+mod writer;
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use cluster::{RAFT_LOG_TARGET, STORAGE_LOG_TARGETS};
-use tracing::Level;
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
+use self::queue::Rank;
+use self::writer::Writer;
 use super::TelemetryError;
 use super::text::escape_line;
 use super::trace::Traces;
 
 /// The target of access log events.
 pub(crate) const ACCESS: &str = "access";
+
+/// The modules whose events record what admins have done.
+const AUDIT_TARGETS: [&str; 2] = ["oncegate::api::admin", "oncegate::service::audit"];
+
+/// How long a panic waits for its line to be written, because the process may abort next.
+const PANIC_TIMEOUT: Duration = Duration::from_millis(100);
 
 static ACCESS_LOG: AtomicBool = AtomicBool::new(false);
 
@@ -49,7 +64,7 @@ pub(crate) fn install(
 ) -> Result<(), TelemetryError> {
     // Reporting a failed write would panic, because the report also goes to stderr.
     let output = tracing_subscriber::fmt::layer::<Registry>().log_internal_errors(false);
-    let output = output.with_writer(|| EscapedStderr);
+    let output = output.with_writer(Stderr);
     let output = match format {
         LogFormat::Json => output.json().flatten_event(true).boxed(),
         LogFormat::Text => output.boxed(),
@@ -65,8 +80,31 @@ pub(crate) fn install(
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or("no message");
         tracing::error!(%place, message, "panic");
+        if let Some(writer) = Writer::running() {
+            writer.flush(PANIC_TIMEOUT);
+        }
     }));
     Ok(())
+}
+
+/// From now on, no line waits for stderr. The process must call [`finish`] before it exits.
+pub(crate) fn start_buffering() -> io::Result<()> {
+    Writer::start()
+}
+
+/// Queues a command's own message behind the events so far. Returns `false`, and does nothing, if
+/// lines are not buffered.
+pub(crate) fn queue_message(text: &str) -> bool {
+    let Some(writer) = Writer::running() else { return false };
+    writer.push(Rank::Command, text.to_owned());
+    true
+}
+
+/// Writes the buffered lines, for up to `timeout`.
+pub(crate) fn finish(timeout: Duration) {
+    if let Some(writer) = Writer::running() {
+        writer.finish(timeout);
+    }
 }
 
 pub(crate) fn is_access_log_enabled() -> bool {
@@ -92,16 +130,40 @@ fn filter(level: Level, access_log: bool) -> EnvFilter {
     EnvFilter::new(format!("{others},{own},{RAFT_LOG_TARGET}={raft}{storage}"))
 }
 
+/// Gives each event its rank.
+struct Stderr;
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = EscapedStderr;
+
+    fn make_writer(&self) -> EscapedStderr {
+        EscapedStderr(Rank::Event)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> EscapedStderr {
+        EscapedStderr(match event.target() {
+            ACCESS => Rank::Access,
+            target if AUDIT_TARGETS.iter().any(|module| target.starts_with(module)) => Rank::Audit,
+            _ => Rank::Event,
+        })
+    }
+}
+
 /// Receives one whole event per write.
-struct EscapedStderr;
+struct EscapedStderr(Rank);
 
 impl Write for EscapedStderr {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escape_line(&String::from_utf8_lossy(event)).as_bytes())?;
+        let text = String::from_utf8_lossy(event);
+        let line = escape_line(&text);
+        match Writer::running() {
+            Some(writer) => writer.push(self.0, line.into_owned()),
+            None => io::stderr().write_all(line.as_bytes())?,
+        }
         Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }

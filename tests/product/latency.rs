@@ -34,7 +34,7 @@ fn an_operation_with_too_little_time_is_shown_and_logged() {
         };
         assert!(shown("p99_seconds") > 2.0, "{text}");
         assert_eq!(shown("max_seconds"), 3.0);
-        assert!(cluster.log(0).contains("max_execution is under 1.5 times"));
+        cluster.logged(0, "max_execution is under 1.5 times").await;
     });
 }
 
@@ -57,6 +57,6 @@ fn leases_that_are_too_short_for_their_callers_are_shown_and_logged() {
         assert!(done.iter().all(|response| response.status == 200));
         let text = send(cluster.api(0), Method::GET, "/metrics", &[], "").await.unwrap().text();
         assert!(text.contains("oncegate_claims_lease_seconds{operation=\"\"} 2\n"), "{text}");
-        assert!(cluster.log(0).contains("renew them or request longer leases"));
+        cluster.logged(0, "renew them or request longer leases").await;
     });
 }

@@ -7,6 +7,7 @@ mod metrics;
 mod network;
 mod traces;
 mod traffic;
+mod unread_log;
 mod webhook;
 
 use std::net::SocketAddr;

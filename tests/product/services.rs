@@ -73,7 +73,7 @@ fn gateways_with_different_upstreams_run_a_key_once() {
         cluster.ready().await;
         let through = |node| post(cluster.gateway(node), "billing.test", "/run");
         assert_eq!(through(0).await.code(), "upstream-unreachable");
-        assert!(cluster.log(0).contains("service has no upstream"));
+        cluster.logged(0, "service has no upstream").await;
         assert_eq!(through(1).await.status, 201);
         assert!(through(0).await.is_replay() && through(2).await.is_replay());
         assert_eq!((orders.executions("k"), billing.executions("k")), (0, 1));

@@ -8,6 +8,7 @@ pub(crate) const FORMER_NAMINGS: &str = "oncegate_former_namings";
 pub(crate) const FORMER_NAMING_RECORDS: &str = "oncegate_former_naming_records";
 pub(crate) const WEBHOOKS: &str = "oncegate_webhook_deliveries_total";
 pub(crate) const CERTIFICATE_EXPIRY: &str = "oncegate_certificate_expiry_timestamp_seconds";
+pub(crate) const LOG_LINES_DROPPED: &str = "oncegate_log_lines_dropped_total";
 const BUILD_INFO: &str = "oncegate_build_info";
 
 /// Shared with the cluster crate, which describes it and counts its own limits.
@@ -30,6 +31,8 @@ pub(super) fn describe() {
     describe_gauge!(FORMER_NAMINGS, "Former namings that are still draining");
     describe_gauge!(FORMER_NAMING_RECORDS, "Records under former namings at the last count");
     describe_counter!(WEBHOOKS, "Webhook delivery attempts, by result");
+    describe_counter!(LOG_LINES_DROPPED, "Log lines that stderr did not take");
+    counter!(LOG_LINES_DROPPED).increment(0);
     let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {

@@ -74,7 +74,7 @@ fn operator_finds_and_frees_a_rejection_that_refuses_a_changed_body() {
         assert!(
             metrics(&cluster).await.contains("rejection_retries_total{operation=\"orders\"} 1")
         );
-        assert!(cluster.log(0).contains("start_over()"));
+        cluster.logged(0, "start_over()").await;
 
         let listed = crate::support::console::Admin("ops", cluster.api(0))
             .get("records?keeps_journal=true")

@@ -284,6 +284,11 @@ impl Cluster {
         fs::read_to_string(self.file(format!("{}.log", index + 1))).unwrap_or_default()
     }
 
+    /// Waits until a node's log has `text`. A line can be written after its request's response.
+    pub(crate) async fn logged(&self, index: usize, text: &str) {
+        until(&format!("the log has {text:?}"), async || self.log(index).contains(text)).await;
+    }
+
     /// Waits until every running node is ready.
     pub(crate) async fn ready(&mut self) {
         for index in 0..self.nodes.len() {
