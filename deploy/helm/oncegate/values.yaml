@@ -19,6 +19,9 @@ clusterDomain: cluster.local
 # nothing. `helm template` cannot tell them apart, and uses only IPv4.
 ipv6: null
 
+# Kernel settings of the pods, as strings by name. See "Host settings" in docs/guides/regions.md.
+sysctls: {}
+
 # --set-file policy=policy.toml. An upgrade applies it. Empty leaves it to `oncegate policy apply`.
 policy: ""
 

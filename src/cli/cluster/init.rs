@@ -25,6 +25,8 @@ use crate::net::object_storage::Location;
 use crate::service::policy::refuse_empty;
 
 const UNIT: &str = include_str!("../../../deploy/systemd/oncegate.service");
+const SYSCTLS: &str = include_str!("../../../deploy/sysctl/90-oncegate.conf");
+const MODULES: &str = include_str!("../../../deploy/sysctl/oncegate-bbr.conf");
 const INSTALLER: &str = include_str!("init/install.sh");
 
 /// Relative paths and their contents.
@@ -171,6 +173,8 @@ fn folders(args: &InitArgs, shared: &Files) -> Result<Files, CliError> {
         let own = [
             ("oncegate.toml".to_owned(), process(args, id)),
             ("oncegate.service".to_owned(), unit.clone()),
+            ("90-oncegate.conf".to_owned(), SYSCTLS.to_owned()),
+            ("oncegate-bbr.conf".to_owned(), MODULES.to_owned()),
             ("install.sh".to_owned(), INSTALLER.to_owned()),
         ];
         let all = own.into_iter().chain(shared.clone()).chain(schemas());

@@ -1,4 +1,7 @@
-"""Runs the deployment guide's commands for three hosts. Only systemd and SSH are simulated."""
+"""Runs the deployment guide's commands for three hosts.
+
+Only systemd, SSH and changes to the kernel are simulated.
+"""
 
 import json
 import re
@@ -13,6 +16,8 @@ UNIT = "/etc/systemd/system/oncegate.service"
 
 def start_unit(host):
     assert "oncegate" not in host.shell(f"systemd-analyze verify {UNIT} 2>&1")
+    assert "bbr" in host.shell("cat $(cut -d ' ' -f 2 /var/log/sysctl)")
+    assert "tcp_bbr" in host.shell("grep -xf /var/log/modprobe /etc/modules-load.d/*.conf")
     lines = host.path(UNIT).read_text().splitlines()
     unit = dict(line.split("=", 1) for line in lines if "=" in line)
     user, state = unit["User"], f"/var/lib/{unit['StateDirectory']}"
@@ -27,6 +32,8 @@ def connect(workstation: lab.Host, nodes: list[lab.Host]) -> None:
         host.directory = Path(host.name).resolve()
         host.directory.mkdir()
         host.write("/usr/local/bin/systemctl", '#!/bin/sh\necho "systemctl $*"\n', 0o755)
+        for tool in ("modprobe", "sysctl"):
+            host.write(f"/usr/local/bin/{tool}", f'#!/bin/sh\necho "$*" >/var/log/{tool}\n', 0o755)
         enter = shlex.join(map(str, host.enter()))
         ssh += f'[ "$1" = root@{host.name} ] && exec {enter} sh -c "$2"\n'
     workstation.write("/usr/local/bin/ssh", ssh, 0o755)

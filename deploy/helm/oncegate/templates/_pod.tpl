@@ -107,6 +107,12 @@ securityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
+  {{- with .root.Values.sysctls }}
+  sysctls:
+    {{- range $name, $value := . }}
+    - { name: {{ toJson $name }}, value: {{ toJson $value }} }
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- define "oncegate.containerSettings" -}}
