@@ -7,7 +7,7 @@
 #   --response BYTES    what of an answer is stored, on average       [500]
 #   --processors N      cores of a node                               [1]
 #   --disk GB           of a node, for its data_dir                   [1000]
-#   --spare SHARE       of processors and disks that stays free       [0.5]
+#   --spare SHARE       of cores, disks and links that stays free     [0.5]
 set -euo pipefail
 
 keys=1000000000 rate=100000 response=500 processors=1 disk=1000 spare=0.5
@@ -39,6 +39,9 @@ BEGIN {
     merging = 2        # disk per byte of live data, with its garbage
     size = 8 * 2 ^ 30  # bytes of records in a shard
     other = 1          # GB of a node for the Raft log
+    packets = 1.05     # bytes on a link per byte of a response
+    messages = 1100    # bytes on a link for a key, without its response
+    idle = 4000        # bytes a second on a link without requests
 
     commands = 2 * rate
     bytes = keys * (record + response)
@@ -60,6 +63,9 @@ BEGIN {
     printf "nodes                           %d\n", nodes
     printf "shards                          %d\n", shards
     printf "records of a shard              %.1f million\n", keys / shards / 1e6
+    link = (rate * (packets * response + messages) + idle) * 8 / 1e6
+    printf "traffic between two regions     %.2f Mbit/s\n", link
+    printf "each link, in each direction    %.0f Mbit/s\n", up(link / (1 - spare))
     if (nodes > 100) print "this exceeds the limit of 100 nodes: split the load across clusters"
     else if (nodes > 9) print "this assumes the cost per claim of nine nodes; larger clusters have not been measured"
 }'
