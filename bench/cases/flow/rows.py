@@ -83,6 +83,7 @@ async def mtu_hole(trial: Trial) -> None:
         trial.cluster.network.around("A").drop_over(1400)
 
     trial.require_success(trial.once_adapted(), "every region serves within 15 s")
+    trial.require(percentile(trial.once_adapted(), 99) < PROMPT_SECONDS, "then a p99 under 1.5 s")
 
 
 async def restart_in_mtu_hole(trial: Trial) -> None:
@@ -91,6 +92,7 @@ async def restart_in_mtu_hole(trial: Trial) -> None:
         cluster.network.around("A").drop_over(1400)
         await trial.hold()
         await cluster.stop(1, signal.SIGTERM)
+        cluster.heal()
         await cluster.start(1)
         await cluster.wait_ready(1)
 
@@ -115,6 +117,7 @@ async def slow_disks(trial: Trial) -> None:
         trial.cluster.slow_disks(SYNC_SECONDS)
 
     trial.require_success(trial.clients.payments)
+    trial.require(trial.goodput() > 0, "clients are served before the fault ends")
 
 
 async def election_on_slow_disks(trial: Trial) -> None:
@@ -236,8 +239,8 @@ ROWS = {
         Load(1, 1_000_000),
         Setup(max_snapshot="1MiB"),
     ),
-    "lossy-link": Row("3% loss between A and B", partial(one_lossy_link, 0.03), Load(8, 2000)),
-    "cut-link": Row("A cannot reach B", partial(one_lossy_link, 1), Load(8, 2000)),
+    "lossy-link": Row("3% loss between A and B", partial(one_lossy_link, 0.03), Load(8, 20_000)),
+    "cut-link": Row("A cannot reach B", partial(one_lossy_link, 1), Load(8, 20_000)),
     "mtu": Row("A's links drop packets over 1,400 bytes", mtu_hole, Load(3, 2000)),
     "mtu-restart": Row("A restarts behind that MTU hole", restart_in_mtu_hole, Load(3, 2000)),
     "one-way": Row("The direction from A to B gains 2.1 s", one_way_delay, Load(8, 2000)),
