@@ -1,4 +1,4 @@
-"""A TCP proxy that plays the network between regions, for link.py and regions.sh.
+"""A TCP proxy that plays the network between regions, for link.py. It needs no privileges.
 
 A cut link is silent. As in TCP, it delivers the held bytes once it heals. Unlike TCP, it does so at
 once, and it lets a connection open before it holds the first bytes.
@@ -100,9 +100,6 @@ class Network:
     def between(self, one: int, other: int) -> list[Direction]:
         return [self.directions[one, other], self.directions[other, one]]
 
-    def around(self, region: int) -> list[Direction]:
-        return [link for ends, link in self.directions.items() if region in ends]
-
     async def open(
         self, one: int, other: int, target: Address, at: Address = ANY_PORT, source: str = ""
     ) -> Address:
@@ -131,9 +128,8 @@ class Network:
         other: int,
         target: Address,
         source: str = "",
-        head: bytes = b"",
     ) -> None:
-        """Carry a connection from region `one`. `head` is what has been read from it already."""
+        """Carry a connection from region `one`."""
         out, back = self.between(one, other)
         with closing(near[1]), suppress(OSError):
             # The handshake.
@@ -143,7 +139,6 @@ class Network:
             far = await asyncio.open_connection(*target, local_addr=local, limit=CHUNK_BYTES)
 
             with closing(far[1]):
-                far[1].write(head)
                 copies = [out.carry(near[0], far[1]), back.carry(far[0], near[1])]
                 tasks = [asyncio.create_task(copy) for copy in copies]
                 try:
@@ -151,9 +146,3 @@ class Network:
                 finally:
                     for task in tasks:
                         task.cancel()
-
-    def close(self) -> None:
-        for server in self._servers:
-            server.close()
-        for connection in self._connections:
-            connection.cancel()

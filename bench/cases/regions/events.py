@@ -1,24 +1,31 @@
 """The events of the table. Each runs on a new cluster whose leaders have settled."""
 
 import asyncio
+import base64
 import itertools
 import json
+import math
+import random
 import signal
-import statistics
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .clients import Clients
-from .gate import TOKEN, Gate
-from .store import NAMES, REGIONS, Store, region_of, text
-from .wire import until
+from rig.clients import Clients, percentile
+from rig.cluster import API_KEY, API_PORT, Cluster
+from rig.network import REGIONS
+from rig.store import Store, region_of
+from rig.wire import until
+
+# The leaders have settled once none has moved for this long.
+SETTLE_SECONDS = 15
 
 LEAD_IN_SECONDS, HOLD_SECONDS = 3, 30
 SLOW_ROUND_TRIP, RECOVERY_SECONDS = 0.6, 20
 CUTS, CUT_SECONDS, CUT_PERIOD = 5, 3, 12
 MISSED_MEGABYTES, NARROW_MEGABITS = 25, 8
+RECORD_BYTES = 50_000
 CATCH_UP_SECONDS_MAX = 300
 SATURATING_CONNECTIONS = 512
 
@@ -36,32 +43,32 @@ class Trial:
 
     store: Store
     clients: Clients
-    place: tuple[int, ...]
+    place: str  # The regions that the event names.
     binary: Path
     writes: int  # How many a client waits for.
     loopback: float  # What a payment waits without distances.
 
-    medians: dict[int, float] = field(default_factory=dict)
-    limits: dict[int, float] = field(default_factory=dict)
+    medians: dict[str, float] = field(default_factory=dict)
+    limits: dict[str, float] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     misses: list[str] = field(default_factory=list)
 
     @property
-    def served(self) -> list[int]:
+    def served(self) -> str:
         """The regions whose clients must succeed: all but one that the event itself strikes."""
-        return [region for region in REGIONS if (region,) != self.place]
+        return "".join(region for region in REGIONS if region != self.place)
 
     @property
-    def gate(self) -> Gate:
-        if not isinstance(self.store, Gate):
+    def cluster(self) -> Cluster:
+        if not isinstance(self.store, Cluster):
             raise TypeError("this event needs oncegate")
         return self.store
 
-    def nearest(self, region: int) -> float:
-        links = (self.store.network.directions[region, it] for it in REGIONS if it != region)
-        return min(link.round_trip for link in links if link.is_up.is_set())
+    def wait(self, percent: float, since: float = 0, until: float = math.inf) -> float:
+        """A percentile of the waits in the served regions."""
+        return percentile(self.clients.began(since, until, self.served), percent)
 
-    def multiple(self, region: int) -> float:
+    def multiple(self, region: str) -> float:
         return (self.medians[region] - self.loopback) / self.limits[region]
 
     def require(self, is_met: bool, target: str) -> None:
@@ -70,12 +77,12 @@ class Trial:
 
     def measure(self, since: float) -> None:
         for region in self.served:
-            self.medians[region] = statistics.median(self.clients.waits([region], since))
-            self.limits[region] = self.writes * self.nearest(region)
+            self.medians[region] = percentile(self.clients.began(since, regions=region), 50)
+            self.limits[region] = self.writes * self.store.network.nearest(region)
 
     def require_limit(self) -> None:
         # A home keeps its leaders in the region that it prefers, whatever that costs the others.
-        if isinstance(self.store, Gate) and self.store.setup.home:
+        if isinstance(self.store, Cluster) and self.store.setup.home:
             return
         self.require(max(map(self.multiple, self.served)) <= LATENCY_MULTIPLE_MAX, "latency")
 
@@ -99,89 +106,114 @@ async def no_fault(trial: Trial) -> None:
 
 async def broken_link(trial: Trial) -> None:
     async def cut() -> None:
-        for link in trial.store.network.between(*trial.place):
-            link.is_up.clear()
+        trial.store.network.between(*trial.place).cut()
 
     await trial.under(cut)
 
 
 async def lost_region(trial: Trial) -> None:
-    store, (region,) = trial.store, trial.place
+    store = trial.store
+    region = trial.place
 
     async def lose() -> None:
         # Nobody is told, as after a power cut.
-        for link in store.network.around(region):
-            link.is_up.clear()
+        store.network.around(region).cut()
         await asyncio.gather(*(store.stop(it, signal.SIGKILL) for it in store.running_in(region)))
 
     await trial.under(lose)
-    longest = max(trial.clients.waits(trial.served, 0))
-    trial.require(longest <= FAILOVER_SECONDS_MAX, "longest wait")
+    trial.require(trial.wait(100) <= FAILOVER_SECONDS_MAX, "longest wait")
 
 
 async def slow_region(trial: Trial) -> None:
     async def slow() -> None:
-        for link in trial.store.network.around(*trial.place):
-            link.round_trip = SLOW_ROUND_TRIP
+        trial.store.network.around(trial.place).delay(SLOW_ROUND_TRIP / 2)
 
     await trial.under(slow)
     trial.require_limit()
 
 
 async def flapping_region(trial: Trial) -> None:
-    links, cuts = trial.store.network.around(*trial.place), []
+    links = trial.store.network.around(trial.place)
+    cuts = []
     async with trial.clients.arriving():
         await asyncio.sleep(LEAD_IN_SECONDS)
         for _ in range(CUTS):
             cuts.append(time.monotonic())
-            for link in links:
-                link.is_up.clear()
+            links.cut()
             await asyncio.sleep(CUT_SECONDS)
-            for link in links:
-                link.heal()
+            links.heal()
             await asyncio.sleep(CUT_PERIOD - CUT_SECONDS)
 
     # A payment that began shortly before a cut belongs to it.
     starts = [cut - LEAD_IN_SECONDS for cut in cuts]
-    longest = [max(trial.clients.waits(trial.served, it, it + CUT_PERIOD)) for it in starts]
+    longest = [trial.wait(100, start, start + CUT_PERIOD) for start in starts]
     trial.remarks.append(f"Longest wait in each cut: {', '.join(f'{it:.1f}' for it in longest)} s")
     trial.require(max(longest[DELAYING_CUTS:]) <= DELAY_SECONDS, "later cuts")
 
 
-async def catch_up(gate: Gate, returning: list[int]) -> None:
+async def import_records(cluster: Cluster) -> None:
+    """Store responses that cannot be compressed."""
+    path = cluster.folder / "records.ndjson"
+
+    def write() -> None:
+        with path.open("w") as file:
+            for number in range(int(MISSED_MEGABYTES * 1e6 / RECORD_BYTES)):
+                body = base64.b64encode(random.randbytes(RECORD_BYTES)).decode()
+                name = {"tenant": "shop", "operation": "POST /old", "key": str(number)}
+                response = {"status": 200, "body_base64": body}
+                print(json.dumps({**name, "payload": number, "response": response}), file=file)
+
+    # The clients of other clusters share this event loop.
+    await asyncio.to_thread(write)
+    await cluster.cli(min(cluster.running), "records", "import", path.name)
+    path.unlink()
+
+
+async def applied(cluster: Cluster, node: int) -> dict[int, int]:
+    """The applied index of each of a node's replicas."""
+    status = await cluster.admin(node, "cluster") or {"shards": []}
+    own = (shard for shard in status["shards"] if node in shard["replicas"])
+    return {shard["id"]: shard.get("applied_index") or 0 for shard in own}
+
+
+async def catch_up(cluster: Cluster, returning: list[int]) -> None:
     """Start nodes, and wait until they have applied what the others had a moment before."""
-    others = [node for node in gate.nodes if node not in returning]
+    others = [node for node in cluster.nodes if node not in returning]
     for node in returning:
-        await gate.start(node)
+        await cluster.start(node)
 
     async def has_caught_up() -> bool:
-        ahead = [await gate.applied(node) for node in others]
+        ahead = [await applied(cluster, node) for node in others]
         await asyncio.sleep(1)
         for node in returning:
-            own = await gate.applied(node)
+            own = await applied(cluster, node)
             if not own or any(own[it] < other.get(it, 0) for it in own for other in ahead):
                 return False
         return True
 
     await until("the node to catch up", has_caught_up, CATCH_UP_SECONDS_MAX)
     for node in returning:
-        await gate.wait_ready(node)
+        await cluster.wait_ready(node)
 
 
 async def narrow_return(trial: Trial) -> None:
-    gate, (region,) = trial.gate, trial.place
-    returning = [node for node in gate.nodes if region_of(node) == region]
+    cluster = trial.cluster
+    region = trial.place
+    returning = [node for node in cluster.nodes if region_of(node) == region]
     for node in returning:
-        await gate.stop(node, signal.SIGTERM)
-    await gate.import_records(MISSED_MEGABYTES)
+        await cluster.stop(node, signal.SIGTERM)
+    await import_records(cluster)
 
-    inbound = [gate.network.directions[it, region] for it in trial.served]
-    for link in gate.network.around(region):
-        link.megabits, link.carried = NARROW_MEGABITS, 0
+    def received() -> int:
+        return sum(cluster.network.carried()[source, region] for source in trial.served)
+
+    cluster.network.around(region).narrow(NARROW_MEGABITS * 1e6 / 8)
+    before = received()
     async with trial.clients.arriving():
         began = time.monotonic()
-        await catch_up(gate, returning)
-        seconds, megabytes = time.monotonic() - began, sum(it.carried for it in inbound) / 1e6
+        await catch_up(cluster, returning)
+        seconds = time.monotonic() - began
+        megabytes = (received() - before) / 1e6
 
     trial.measure(began)
     trial.remarks.append(f"Caught up in {seconds:.0f} s, with {megabytes:.0f} MB")
@@ -191,16 +223,22 @@ async def narrow_return(trial: Trial) -> None:
 
 
 async def rebuild(trial: Trial) -> None:
-    gate, (region,) = trial.gate, trial.place
-    node = min(gate.running_in(region))
-    apis = ",".join(text(gate.api[it]) for it in gate.nodes if region_of(it) != region)
+    cluster = trial.cluster
+    region = trial.place
+    node = min(cluster.running_in(region))
+    others = [other for other in cluster.nodes if region_of(other) != region]
 
-    async def claim(connections: int, seconds: int) -> float:
-        load = [f"--connections={connections}", f"--seconds={seconds}", f"--api-key={TOKEN}"]
-        output = await gate.run("bench", "claims", f"--api={apis}", "--json", *load)
+    async def claim_at(other: int, connections: int, seconds: int) -> float:
+        access = f"--api={cluster.address(other, API_PORT)}", f"--api-key={API_KEY}"
+        load = f"--connections={connections}", f"--seconds={seconds}"
+        output = await cluster.cli(other, "bench", "claims", "--json", *access, *load)
         return float(json.loads(output.splitlines()[0])["per_second"])
 
-    await gate.import_records(MISSED_MEGABYTES)
+    async def claim(connections: int, seconds: int) -> float:
+        each = math.ceil(connections / len(others))
+        return sum(await asyncio.gather(*(claim_at(other, each, seconds) for other in others)))
+
+    await import_records(cluster)
     capacity = await claim(SATURATING_CONNECTIONS, 4)
     per_connection = await claim(8, 3) / 8
     connections = max(1, round(capacity / 2 / per_connection))
@@ -210,12 +248,12 @@ async def rebuild(trial: Trial) -> None:
         async with trial.clients.arriving():
             await asyncio.sleep(HOLD_SECONDS / 2)
             began = time.monotonic()
-            await gate.stop(node, signal.SIGTERM)
+            await cluster.stop(node, signal.SIGTERM)
             # A node rebuilds each replica whose files are damaged.
-            for shard in range(len(gate.nodes)):
-                for file in gate.folder.glob(f"data/{node}/records/shards/{shard}-*/current"):
+            for shard in range(len(cluster.nodes)):
+                for file in cluster.folder.glob(f"data/{node}/records/shards/{shard}-*/current"):
                     file.unlink()
-            await catch_up(gate, [node])
+            await catch_up(cluster, [node])
             seconds = time.monotonic() - began
         if load.done():
             load.result()
@@ -223,8 +261,8 @@ async def rebuild(trial: Trial) -> None:
         load.cancel()
 
     trial.measure(began)
-    periods = trial.clients.waits(trial.served, 0, began), trial.clients.waits(trial.served, began)
-    before, during = (statistics.quantiles(it, n=100, method="inclusive")[-1] for it in periods)
+    before = trial.wait(99, until=began)
+    during = trial.wait(99, since=began)
     trial.remarks.append(
         f"Rebuilt in {seconds:.0f} s, with a capacity of {capacity:.0f} claims/s. "
         f"The p99 went from {before:.2f} to {during:.2f} s"
@@ -233,15 +271,15 @@ async def rebuild(trial: Trial) -> None:
 
 
 async def upgrade(trial: Trial) -> None:
-    gate = trial.gate
-    gate.binary = trial.binary
+    cluster = trial.cluster
+    cluster.binary = trial.binary
     async with trial.clients.arriving():
-        for process in gate.processes:
+        for process in cluster.processes:
             await asyncio.sleep(LEAD_IN_SECONDS)
-            await gate.stop(process, signal.SIGTERM)
-            await gate.start(process)
-            await gate.wait_ready(process)
-        await gate.settle()
+            await cluster.stop(process, signal.SIGTERM)
+            await cluster.start(process)
+            await cluster.wait_ready(process)
+        await cluster.settle(SETTLE_SECONDS)
         settled = time.monotonic()
         await asyncio.sleep(HOLD_SECONDS / 3)
     trial.measure(settled)
@@ -253,11 +291,8 @@ class Event:
     run: Callable[[Trial], Awaitable[None]]
     suits_etcd: bool = True
 
-    def places(self) -> list[tuple[int, ...]]:
-        return list(itertools.combinations(REGIONS, self.title.count("{}")))
-
-    def title_at(self, place: tuple[int, ...]) -> str:
-        return self.title.format(*(NAMES[region] for region in place))
+    def places(self) -> list[str]:
+        return list(map("".join, itertools.combinations(REGIONS, self.title.count("{}"))))
 
 
 EVENTS = {

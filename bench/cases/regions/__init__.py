@@ -1,0 +1,1 @@
+"""Measures a cluster whose links between regions fail."""

@@ -1,1 +1,0 @@
-"""Measures a cluster whose links between regions fail. Run it with scripts/regions.sh."""
