@@ -1,0 +1,1 @@
+"""Measures goodput against offered load on narrow links."""
