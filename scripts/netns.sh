@@ -43,14 +43,15 @@ mkdir -p "$dir"
 trap down ERR
 ip link add oncegate type bridge
 ip addr add 10.77.0.254/24 dev oncegate
-ip link set oncegate up
+# Without offloading, a rule of partition.sh sees each packet by itself, as a real link does.
+ip link set oncegate gso_max_segs 1 up
 for node in 1 2 3 4 5; do
     ip addr add "10.77.0.$((8 + node))/24" dev oncegate
     ip netns add "oncegate-$node"
     ip link add "oncegate-$node" type veth peer name eth0 netns "oncegate-$node"
     ip link set "oncegate-$node" master oncegate up
     ip -n "oncegate-$node" addr add "10.77.0.$node/24" dev eth0
-    ip -n "oncegate-$node" link set eth0 up
+    ip -n "oncegate-$node" link set eth0 gso_max_segs 1 up
     ip -n "oncegate-$node" link set lo up
 done
 touch "$dir/netns"
