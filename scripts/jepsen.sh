@@ -14,9 +14,10 @@
 #   --first SEED   the first seed [1; nightly: the day's number, so that every night draws others]
 # Environment: ONCEGATE_BIN names the binary; otherwise one is built.
 #              ONCEGATE_OLD_BIN names the previous release, from which some runs of --swarm upgrade.
+#              ALLOWED_SKIPS names a list such as .ci/allowed-skips; any other skip then fails.
 set -euo pipefail
 
-usage() { sed -n '2,16p' "$0" | cut -c3- >&2 && exit 2; }
+usage() { sed -n '2,17p' "$0" | cut -c3- >&2 && exit 2; }
 
 here=$(cd "$(dirname "$0")/.." && pwd)
 dir=$here/.oncegate/faults amount='' first='' minutes=''
@@ -43,8 +44,9 @@ wanted=(--workspace)
 cargo build --quiet "${wanted[@]}" "${profile[@]}"
 ONCEGATE_BIN=${ONCEGATE_BIN:-$target/$built/oncegate}
 
-jepsen() { "$target/$built/jepsen" matrix --binary "$ONCEGATE_BIN" --first "${first:-1}" "$@"; }
-swarm() { "$target/$built/jepsen" swarm --binary "$ONCEGATE_BIN" --dir "$dir" --jobs 3 "$@"; }
+harness() { "$target/$built/jepsen" "$@" --binary "$ONCEGATE_BIN" ${ALLOWED_SKIPS:+--allowed-skips "$ALLOWED_SKIPS"}; }
+jepsen() { harness matrix --first "${first:-1}" "$@"; }
+swarm() { harness swarm --dir "$dir" --jobs 3 "$@"; }
 
 if [[ $amount == --swarm ]]; then
     swarm --first "${first:-1}" --runs 200 ${ONCEGATE_OLD_BIN:+--old-binary "$ONCEGATE_OLD_BIN"}
@@ -74,23 +76,30 @@ DrainingSetSkipped w5 mix,nothing
 END
 }
 
+# Prints what became of a bug, and fails unless a checker has proved a violation. An undecided run, a skipped one and a failure
+# of the harness prove nothing.
+hunt() { # BUG COMMAND...
+    local bug=$1 log=$dir.$1.log violation
+    # A saved result would leave no line in this log.
+    rm -f "$dir/$bug/results.ndjson"
+    "${@:2}" --bug "$bug" --dir "$dir/$bug" >"$log" 2>&1 </dev/null || true
+    runs() { grep -cE "^($1) .* seed " "$log" || true; }
+
+    if violation=$(grep -m 1 -E '^[a-z -]+: violated: ' "$log"); then
+        echo "$bug: run $(runs '[a-zA-Z]+'), ${violation:0:200}"
+    else
+        echo "$bug: NOT FOUND; $(runs passed) runs passed, $(runs UNDECIDED) were undecided and $(runs 'skipped|HARNESS') did not run; see $log"
+        return 1
+    fi
+}
+
 if [[ $amount == --bugs ]]; then
+    mkdir -p "$dir"
     escaped=0
     while read -r bug workloads faults; do
-        # What is found is no failure of this script; what is not is.
-        if jepsen --bug "$bug" --dir "$dir/$bug" --workloads "$workloads" --faults "$faults" \
-            --runs 50 --seconds 15 --until-found >"$dir.$bug.log"; then
-            escaped=$((escaped + 1))
-            echo "$bug: NOT FOUND in 50 runs"
-        else
-            runs=$(grep -c ' seed ' "$dir.$bug.log")
-            echo "$bug: run $runs, $(grep -m 1 -E ' (violated|undecided): ' "$dir.$bug.log" | cut -c-200)"
-        fi
+        hunt "$bug" jepsen --workloads "$workloads" --faults "$faults" --runs 50 --seconds 15 --until-found || escaped=$((escaped + 1))
     done < <(bugs)
-    bug=LookupErrorIsNotFound
-    "$target/$built/jepsen" scenario reconciler --binary "$ONCEGATE_BIN" --bug "$bug" --dir "$dir/$bug" >"$dir.$bug.log" || true
-    found=$(grep -m 1 ' violated: ' "$dir.$bug.log") || escaped=$((escaped + 1))
-    echo "$bug: ${found:-NOT FOUND}"
+    hunt LookupErrorIsNotFound harness scenario reconciler || escaped=$((escaped + 1))
     ((escaped == 0))
     exit
 fi
@@ -98,11 +107,12 @@ fi
 if [[ $amount != --members ]]; then
     # Each of these holds its fault for 30 s, so CI runs only broken-link.
     without=()
-    [[ $amount != --ci || ${EXHAUSTIVE-} == 1 ]] || without=(--without 'flapping-links,slow-links,narrow-link')
-    "$target/$built/jepsen" scenario --binary "$ONCEGATE_BIN" --seed "${first:-1}" --dir "$dir" "${without[@]}"
+    [[ $amount != --ci || ${EXHAUSTIVE-} == 1 ]] || without=(--without 'flapping-links,slow-links,narrow-link,lossy-links,full-links')
+    harness scenario --seed "${first:-1}" --dir "$dir" "${without[@]}"
 fi
 [[ $amount != --scenarios ]] || exit 0
 
+passed=yes
 case $amount in
 --ci)
     seeds=37,41 seconds=12
@@ -111,7 +121,7 @@ case $amount in
     swarm --seeds 1 --shrink 0 --features api-key,middleware,worker,journal,path,crash,fail,required,path-check,shortcut,stored \
         --steps send:1,old-code:2,mixed-fleet:3,failover:4,retry:5
     # One more first, in which nodes come and go. What comes of it counts at the end, with the others.
-    jepsen --dir "$dir" --runs 1 --seconds 20 --workloads w5 --faults mix || true
+    jepsen --dir "$dir" --runs 1 --seconds 20 --workloads w5 --faults mix || passed=
     arguments=(--runs 5 --seconds "$seconds" --workloads w2,w3,w4,w1)
     arguments+=(--faults packets-isolate,clock-jumps,power-all,disk-full,mix)
     first=${first:-2}
@@ -126,6 +136,6 @@ if [[ $amount == --nightly ]]; then
     SIM_SEEDS=500 SIM_FIRST=$first cargo test --quiet --workspace --test sim -- --include-ignored --nocapture || simulated=
 fi
 [[ -z $minutes ]] || arguments+=(--minutes "$minutes")
-jepsen --dir "$dir" "${arguments[@]}" && passed=yes || passed=
+jepsen --dir "$dir" "${arguments[@]}" || passed=
 cat "$dir/results.md"
 [[ -n $passed && -n $simulated ]]

@@ -290,15 +290,15 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(checker: &str) -> Self {
+    pub(crate) fn new(checker: &str) -> Self {
         Self { checker: checker.to_owned(), ..Self::default() }
     }
 
-    fn violated(&mut self, what: String) {
+    pub(crate) fn violated(&mut self, what: String) {
         self.violations.push(what);
     }
 
-    fn undecided(&mut self, what: String) {
+    pub(crate) fn undecided(&mut self, what: String) {
         self.undecided.push(what);
     }
 

@@ -14,6 +14,7 @@ use crate::nemesis::Fault;
 use crate::report::Report;
 use crate::run::{Plan, Test, run};
 use crate::scenario::{Scenario, ScenarioPlan};
+use crate::skips::Skips;
 use crate::swarm::{self, SwarmArgs};
 use crate::upstream::Execution;
 use crate::workload::Workload;
@@ -47,7 +48,7 @@ enum Command {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Run combinations of workloads and faults, skipping those that already have a result in --dir
+    /// Run combinations of workloads and faults, except those with this binary's result in --dir
     Matrix {
         /// Number of seeds per combination
         #[arg(long, default_value_t = 1)]
@@ -70,13 +71,13 @@ enum Command {
         /// Total number of runs, spread over the workloads and faults
         #[arg(long)]
         runs: Option<usize>,
-        /// Stop after the first run with a finding
+        /// Stop after the first run with a violation
         #[arg(long)]
         until_found: bool,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Run scripted fault sequences, skipping those that already have a result in --dir
+    /// Run scripted fault sequences, except those with this binary's result in --dir
     Scenario(ScenarioArgs),
     /// Run workload w6: random features, operator procedures and faults
     Swarm(SwarmArgs),
@@ -121,6 +122,8 @@ struct CommonArgs {
     /// Bug to inject into every node; requires a test build
     #[arg(long)]
     bug: Option<String>,
+    #[command(flatten)]
+    skips: Skips,
 }
 
 /// Runs the command given on the command line and returns whether every test passed.
@@ -155,7 +158,7 @@ pub async fn main() -> Result<bool, String> {
             };
             let plans: Vec<_> = chosen.into_iter().map(plan).collect();
             let end = matrix::End { minutes, found: until_found };
-            matrix::run(&plans, &common.dir, end, interrupted(), print_report).await
+            matrix::run(&plans, &common.dir, end, interrupted(), common.on_report()).await
         }
         Command::Scenario(args) => run_scenarios(args).await,
         Command::Swarm(args) => swarm::run(args, interrupted(), print_line).await,
@@ -177,12 +180,18 @@ async fn run_scenarios(args: ScenarioArgs) -> Result<bool, String> {
     let ScenarioArgs { scenarios, without, seed, keep, common } = args;
     let scenarios = if scenarios.is_empty() { Scenario::value_variants() } else { &scenarios };
     let plan = |scenario: &Scenario| {
-        let CommonArgs { binary, scripts, dir, bug } = common.clone();
+        let CommonArgs { binary, scripts, dir, bug, .. } = common.clone();
         ScenarioPlan { scenario: *scenario, seed, binary, scripts, folder: dir, keep, bug }
     };
     let plans: Vec<_> = scenarios.iter().filter(|it| !without.contains(it)).map(plan).collect();
-    matrix::run_tests(&plans, &common.dir, matrix::End::default(), interrupted(), print_report)
-        .await
+    matrix::run_tests(
+        &plans,
+        &common.dir,
+        matrix::End::default(),
+        interrupted(),
+        common.on_report(),
+    )
+    .await
 }
 
 fn print_report(test: &impl Test, report: &Report) -> Result<(), String> {
@@ -205,8 +214,16 @@ async fn interrupted() {
 }
 
 impl CommonArgs {
+    /// Prints each result of a series, and ends the series at a skip that is not allowed.
+    fn on_report<T: Test>(&self) -> impl Fn(&T, &Report) -> Result<(), String> {
+        |test, report| {
+            print_report(test, report)?;
+            report.skipped.iter().try_for_each(|reason| self.skips.check(&report.fault, reason))
+        }
+    }
+
     fn plan(&self, workload: Workload, fault: Fault, seed: u64, seconds: u64, keep: bool) -> Plan {
-        let Self { binary, scripts, dir, bug } = self.clone();
+        let Self { binary, scripts, dir, bug, .. } = self.clone();
         Plan { workload, fault, seed, seconds, binary, scripts, folder: dir, keep, bug }
     }
 }

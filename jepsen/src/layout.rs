@@ -179,9 +179,14 @@ pub(crate) fn reserve() -> io::Result<[SocketAddr; 3]> {
     Ok([peer.local_addr()?, api.local_addr()?, gateway.local_addr()?])
 }
 
+/// The IP address that `netns.sh` gives to a node.
+pub(crate) fn namespace_ip(node: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 77, 0, node)
+}
+
 /// The addresses of a node in its network namespace.
 fn in_namespace(node: u8) -> [SocketAddr; 3] {
-    let ip = Ipv4Addr::new(10, 77, 0, node);
+    let ip = namespace_ip(node);
     [7100, 7200, 7300].map(|port| SocketAddr::from((ip, port)))
 }
 

@@ -1,5 +1,5 @@
 //! Runs a series of tests and tabulates the results. Each result is saved immediately, so an
-//! interrupted matrix can resume.
+//! interrupted matrix can resume with the same programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -43,15 +43,15 @@ const TABLE: &str = "results.md";
 pub struct End {
     /// Start no run after this many minutes.
     pub minutes: Option<u64>,
-    /// Stop after the first run with a finding.
+    /// Stop after the first run with a violation.
     pub found: bool,
 }
 
 /// Runs the plans that have no result yet, until `stop` resolves, and writes the table. Returns
-/// `true` if it was not interrupted and every run passed or was skipped.
+/// `true` if it was not interrupted, some run passed, and every other one was skipped.
 ///
 /// # Errors
-/// Fails if a result cannot be written.
+/// Fails if there is no plan, or if a result cannot be written.
 pub async fn run(
     plans: &[Plan],
     folder: &Path,
@@ -71,6 +71,7 @@ pub(crate) async fn run_tests<T: Test>(
     mut on_report: impl FnMut(&T, &Report) -> Result<(), String>,
 ) -> Result<bool, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
+    let fingerprint = plans.first().ok_or("these arguments select no run")?.fingerprint()?;
     fs::create_dir_all(folder).map_err(failed)?;
     let path = folder.join(RESULTS);
     let mut results: Vec<Report> =
@@ -78,8 +79,16 @@ pub(crate) async fn run_tests<T: Test>(
     let mut file = File::options().create(true).append(true).open(&path).map_err(failed)?;
     let (mut stop, mut stopped) = (pin!(stop), false);
     let planned: Vec<_> = plans.iter().map(Test::blank_report).collect();
+    let is_planned = |result: &Report| planned.iter().any(|plan| is_result_of(result, plan));
+
+    // A result says nothing about other programs, and a run without a verdict is tried again.
+    results.retain(|result| {
+        let has_verdict = result.failed.is_none() && result.skipped.is_none();
+        result.fingerprint == fingerprint && (has_verdict || !is_planned(result))
+    });
+
     for (plan, blank) in plans.iter().zip(&planned) {
-        let found = end.found && results.iter().any(|result| !result.findings.is_empty());
+        let found = end.found && results.iter().any(|result| result.violations() > 0);
         if found || end.minutes.is_some_and(|minutes| spent(&planned, &results) >= minutes * 60_000)
         {
             break;
@@ -102,13 +111,17 @@ pub(crate) async fn run_tests<T: Test>(
         let mut report =
             done.unwrap_or_else(|why| Report { failed: Some(why), ..plan.blank_report() });
         report.took_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        report.fingerprint.clone_from(&fingerprint);
         let line = serde_json::to_string(&report).map_err(|error| error.to_string())?;
         writeln!(file, "{line}").map_err(failed)?;
         on_report(plan, &report)?;
         results.push(report);
     }
     fs::write(folder.join(TABLE), table(&results)).map_err(failed)?;
-    Ok(!stopped && results.iter().all(|report| report.passed() || report.skipped.is_some()))
+
+    // The table also shows other series in this folder, but they have had their own verdicts.
+    results.retain(|result| is_planned(result) && result.skipped.is_none());
+    Ok(!stopped && !results.is_empty() && results.iter().all(Report::passed))
 }
 
 /// Total time spent on `plans` so far, in milliseconds.
@@ -122,8 +135,6 @@ fn is_result_of(result: &Report, plan: &Report) -> bool {
         && result.fault == plan.fault
         && result.seed == plan.seed
         && result.seconds == plan.seconds
-        // Retry runs in which the harness failed.
-        && result.failed.is_none()
 }
 
 /// Totals for one fault.
@@ -257,6 +268,82 @@ mod tests {
             majority_answered: 4,
             ..Report::default()
         }
+    }
+
+    /// A test whose result is given.
+    struct Scripted {
+        programs: &'static str,
+        result: Report,
+    }
+
+    impl Test for Scripted {
+        fn directory(&self) -> std::path::PathBuf {
+            self.programs.into()
+        }
+
+        fn blank_report(&self) -> Report {
+            report(&self.result.fault, self.result.seed)
+        }
+
+        fn fingerprint(&self) -> Result<String, String> {
+            Ok(self.programs.to_owned())
+        }
+
+        async fn run(&self) -> Result<Report, String> {
+            Ok(self.result.clone())
+        }
+    }
+
+    /// Runs a series until a violation. Returns whether it passed, and how many of its tests ran.
+    async fn series(folder: &Path, programs: &'static str, results: &[Report]) -> (bool, usize) {
+        let tests = results.iter().map(|result| Scripted { programs, result: result.clone() });
+        let tests = Vec::from_iter(tests);
+        let mut runs = 0;
+        let count = |_: &Scripted, _: &Report| {
+            runs += 1;
+            Ok(())
+        };
+
+        let end = End { minutes: None, found: true };
+        let passed = run_tests(&tests, folder, end, std::future::pending(), count).await.unwrap();
+        (passed, runs)
+    }
+
+    fn with_finding(seed: u64, add: fn(&mut Finding, String)) -> Report {
+        let mut finding = Finding::new("executions");
+        add(&mut finding, "twice".to_owned());
+        Report { findings: vec![finding], ..report("loss", seed) }
+    }
+
+    #[tokio::test]
+    async fn saved_result_counts_only_for_the_same_programs() {
+        let folder = tempfile::tempdir().unwrap();
+        let passing = [report("loss", 1)];
+        let failing = [with_finding(1, Finding::violated)];
+
+        assert_eq!(series(folder.path(), "old", &passing).await, (true, 1));
+        assert_eq!(series(folder.path(), "old", &passing).await, (true, 0));
+        assert_eq!(series(folder.path(), "broken", &failing).await, (false, 1));
+        assert_eq!(series(folder.path(), "broken", &passing).await, (false, 0));
+        assert_eq!(series(folder.path(), "fixed", &passing).await, (true, 1));
+    }
+
+    #[tokio::test]
+    async fn skipped_run_is_no_pass_and_is_tried_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let skipped = Report { skipped: Some("no root".to_owned()), ..report("loss", 1) };
+
+        assert_eq!(series(folder.path(), "same", &[skipped]).await, (false, 1));
+        assert_eq!(series(folder.path(), "same", &[report("loss", 1)]).await, (true, 1));
+    }
+
+    #[tokio::test]
+    async fn search_for_a_violation_continues_after_an_undecided_run() {
+        let folder = tempfile::tempdir().unwrap();
+        let undecided = with_finding(1, Finding::undecided);
+        let results = [undecided, with_finding(2, Finding::violated), report("loss", 3)];
+
+        assert_eq!(series(folder.path(), "same", &results).await, (false, 2));
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub struct Report {
     pub date: String,
     /// The commit that was checked out.
     pub commit: String,
+    /// Identifies the programs that ran. A series reuses a result only for the same ones.
+    pub fingerprint: String,
     /// The workload.
     pub workload: String,
     /// The fault.

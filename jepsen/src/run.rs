@@ -16,6 +16,7 @@ use crate::checker::completions::acknowledged;
 use crate::checker::{Case, check};
 use crate::client::{Certainty, Client};
 use crate::cluster::{Cluster, Setup};
+use crate::fingerprint;
 use crate::history::{EventKind, Phase, Recorder};
 use crate::layout::NODES;
 use crate::nemesis::{self, Context, Fault, clock, disk};
@@ -30,7 +31,7 @@ use crate::upstream::{Ledger, Upstream};
 use crate::workload::{Load, Places, Workload, clients};
 
 /// The upstream's address when the nodes run in network namespaces.
-const NAMESPACES_GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+pub(crate) const NAMESPACES_GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 
 /// The first process number for final reads, above those of all workload clients.
 const FIRST_READER: u32 = 1001;
@@ -102,6 +103,9 @@ pub(crate) trait Test {
     /// A report that identifies the test and has no results.
     fn blank_report(&self) -> Report;
 
+    /// Identifies the programs that the test runs.
+    fn fingerprint(&self) -> Result<String, String>;
+
     /// Runs the test. An error is a failure of the harness.
     async fn run(&self) -> Result<Report, String>;
 
@@ -119,6 +123,10 @@ impl Test for Plan {
     fn blank_report(&self) -> Report {
         let (workload, fault) = (self.workload.to_string(), self.fault.to_string());
         Report { workload, fault, seed: self.seed, seconds: self.seconds, ..Report::default() }
+    }
+
+    fn fingerprint(&self) -> Result<String, String> {
+        fingerprint::of(&[&self.binary], &self.scripts, self.bug.as_deref())
     }
 
     async fn run(&self) -> Result<Report, String> {

@@ -5,6 +5,7 @@
 //! The seed assigns nodes to roles.
 
 mod clock_step;
+mod congestion;
 mod damaged_records;
 mod dead_nodes;
 mod driver;
@@ -26,11 +27,13 @@ use clap::ValueEnum;
 use self::driver::Driver;
 use self::held_links::LinkFault;
 use crate::checker::{Finding, check_scenario};
+use crate::fingerprint;
 use crate::history::{EventKind, Phase};
 use crate::layout::Size;
 use crate::nemesis::Fault;
 use crate::report::Report;
 use crate::run::{Test, reset_directory, save_report};
+use crate::script::Scripts;
 
 /// A scripted fault sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -65,6 +68,10 @@ pub(crate) enum Scenario {
     SlowLinks,
     /// A link carries 128 kbit/s for 30 s, and every client must succeed
     NarrowLink,
+    /// Every link loses 1% of its packets for 30 s, and the cluster must keep serving
+    LossyLinks,
+    /// Every link carries half of the load for 30 s, and the rest must be refused before it runs
+    FullLinks,
 }
 
 impl Scenario {
@@ -75,6 +82,7 @@ impl Scenario {
             Self::FrozenMajority => (Size::SMALL, 4),
             Self::BrokenLink | Self::FlappingLinks => (Size::SMALL, 3),
             Self::SlowLinks | Self::NarrowLink => (Size::SMALL, 3),
+            Self::LossyLinks | Self::FullLinks => (Size::SMALL, 3),
             Self::LostEntries | Self::DamagedRecords => (Size::SMALL, 1),
             Self::Sighup => (Size { gateways: 1, ..Size::SMALL }, 1),
             Self::Reconciler | Self::ClockStep => (Size { gateways: 1, ..Size::SMALL }, 4),
@@ -84,14 +92,22 @@ impl Scenario {
         }
     }
 
+    /// Whether the nodes run in network namespaces, joined by the packet forwarder.
+    fn needs_packets(self) -> bool {
+        matches!(self, Self::LossyLinks | Self::FullLinks)
+    }
+
     /// The common policy, with what the scenario needs.
     fn policy(self, upstream: SocketAddr) -> String {
         let common = crate::policy::policy(&[]);
         match self {
             Self::Reconciler => common + &reconciler::policy(upstream),
-            Self::BrokenLink | Self::FlappingLinks | Self::SlowLinks | Self::NarrowLink => {
-                held_links::policy(&common)
-            }
+            Self::BrokenLink
+            | Self::FlappingLinks
+            | Self::SlowLinks
+            | Self::NarrowLink
+            | Self::LossyLinks
+            | Self::FullLinks => held_links::policy(&common),
             _ => common,
         }
     }
@@ -117,6 +133,8 @@ impl Scenario {
             Self::FlappingLinks => held_links::run(driver, LinkFault::Flapping).await,
             Self::SlowLinks => held_links::run(driver, LinkFault::Slow).await,
             Self::NarrowLink => held_links::run(driver, LinkFault::Narrow).await,
+            Self::LossyLinks => congestion::run(driver, &congestion::LOSSY).await,
+            Self::FullLinks => congestion::run(driver, &congestion::FULL).await,
         }
     }
 }
@@ -148,8 +166,42 @@ impl Test for ScenarioPlan {
         Report { workload, fault, seed: self.seed, ..Report::default() }
     }
 
+    fn fingerprint(&self) -> Result<String, String> {
+        fingerprint::of(&[&self.binary], &self.scripts, self.bug.as_deref())
+    }
+
     async fn run(&self) -> Result<Report, String> {
+        // An interrupted run may have left its namespaces.
+        self.tear_down().await?;
         reset_directory(&self.directory())?;
+        if self.scenario.needs_packets()
+            && let Err(reason) = self.namespaces("up").await
+        {
+            return Ok(Report { skipped: Some(reason), ..self.blank_report() });
+        }
+
+        let report = self.observe().await;
+        self.tear_down().await?;
+        let report = report?;
+        save_report(&report, &self.directory(), self.keep)?;
+        Ok(report)
+    }
+
+    async fn tear_down(&self) -> Result<(), String> {
+        if self.directory().join("cluster/netns").exists() {
+            self.namespaces("down").await?;
+        }
+        Ok(())
+    }
+}
+
+impl ScenarioPlan {
+    async fn namespaces(&self, action: &str) -> Result<String, String> {
+        let scripts = Scripts::new(&self.scripts, &self.directory().join("cluster"));
+        scripts.run("netns.sh", &[action]).await
+    }
+
+    async fn observe(&self) -> Result<Report, String> {
         let mut driver = Driver::launch(self).await.map_err(|error| error.to_string())?;
         let result = self.scenario.run(&mut driver).await;
         driver.record(EventKind::Phase(Phase::End));
@@ -167,8 +219,6 @@ impl Test for ScenarioPlan {
                 undecided: vec![error],
             });
         }
-        let report = self.blank_report().with_results(&case, findings).await;
-        save_report(&report, &self.directory(), self.keep)?;
-        Ok(report)
+        Ok(self.blank_report().with_results(&case, findings).await)
     }
 }

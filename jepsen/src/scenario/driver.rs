@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::{Scenario, ScenarioPlan, clock_step};
+use super::{Scenario, ScenarioPlan, clock_step, congestion};
 use crate::checker::Case;
 use crate::client::Client;
 use crate::cluster::{Cluster, Setup};
+use crate::forwarder::{Forwarder, Impairment};
 use crate::history::{EventKind, Installation, Phase, Recorder};
 use crate::operation::{Answer, Behavior, Call, Name, Verb};
 use crate::operator::placement_errors;
 use crate::policy::TENANTS;
 use crate::readiness;
-use crate::run::{Test, final_reads};
+use crate::run::{NAMESPACES_GATEWAY, Test, final_reads};
 use crate::upstream::{Ledger, Upstream};
 
 /// Timeout for one step of a scenario.
@@ -32,6 +33,8 @@ pub(super) struct Driver {
     pub(super) cluster: Cluster,
     pub(super) setup: Setup,
     pub(super) recorder: Arc<Recorder>,
+    /// Carries the nodes' traffic in the scenarios that need real packets.
+    pub(super) forwarder: Option<Forwarder>,
     ledger: Ledger,
 }
 
@@ -49,23 +52,33 @@ impl Driver {
             }
             _ => Vec::new(),
         };
+
+        let (forwarder, ip, padding) = if plan.scenario.needs_packets() {
+            // A connection takes its congestion control from its route, so the routes come first.
+            let mut forwarder = Forwarder::start(&folder).await?;
+            congestion::set_links(&mut forwarder, Impairment::default()).await?;
+            (Some(forwarder), NAMESPACES_GATEWAY, congestion::RESPONSE_BYTES)
+        } else {
+            (None, Ipv4Addr::LOCALHOST, 0)
+        };
+
         let setup = Setup {
             binary: plan.binary.clone(),
             scripts: plan.scripts.clone(),
             folder,
             size,
             shards,
-            upstream: Upstream::new(ledger.clone(), 0).start(Ipv4Addr::LOCALHOST.into()).await?,
+            upstream: Upstream::new(ledger.clone(), padding).start(ip.into()).await?,
             seed: plan.seed,
             environment,
-            namespaces: false,
+            namespaces: forwarder.is_some(),
             bug: plan.bug.clone(),
         };
         let mut cluster = Cluster::prepare(setup.clone()).await?;
         let policy = plan.scenario.policy(setup.upstream);
         std::fs::write(cluster.folder.join("policy.toml"), policy)?;
         cluster.start_missing()?;
-        Ok(Self { cluster, setup, recorder, ledger })
+        Ok(Self { cluster, setup, recorder, forwarder, ledger })
     }
 
     /// Nodes 1 to 3, rotated by the seed.

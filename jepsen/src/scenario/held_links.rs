@@ -12,17 +12,17 @@ use super::driver::{Driver, wait_for};
 use crate::cluster::shard_status;
 use crate::history::EventKind;
 use crate::layout::region;
-use crate::operation::{Answer, Behavior};
+use crate::operation::{Answer, Behavior, Name};
 use crate::proxy::{LinkConditions, Links};
 
-const NODES: [u8; 3] = [1, 2, 3];
+pub(super) const NODES: [u8; 3] = [1, 2, 3];
 
 /// The pairs of nodes, with their round trips in milliseconds.
-const ROUND_TRIPS: [(u8, u8, u64); 3] = [(1, 2, 80), (1, 3, 120), (2, 3, 200)];
+pub(super) const ROUND_TRIPS: [(u8, u8, u64); 3] = [(1, 2, 80), (1, 3, 120), (2, 3, 200)];
 
 /// Clients begin before the fault, so that it finds requests in flight.
 const LEAD_IN: Duration = Duration::from_secs(1);
-const HOLD: Duration = Duration::from_secs(30);
+pub(super) const HOLD: Duration = Duration::from_secs(30);
 
 /// Each region has a new client this often.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -122,7 +122,8 @@ async fn serve(driver: &Driver, node: u8, must_succeed: bool) {
     let arrivals = (0..).map(|number| ARRIVAL_INTERVAL * number);
     let clients = arrivals.take_while(|arrival| *arrival < LEAD_IN + HOLD).map(async |arrival| {
         sleep(arrival).await;
-        (arrival, pay(driver, node).await)
+        let (_, answer) = pay(driver, node).await;
+        (arrival, answer)
     });
     let results = join_all(clients).await;
 
@@ -140,8 +141,8 @@ async fn serve(driver: &Driver, node: u8, must_succeed: bool) {
     }
 }
 
-/// Sends a new key with retries, and returns the last response.
-async fn pay(driver: &Driver, node: u8) -> Answer {
+/// Sends a new key with retries, and returns it with the last response.
+pub(super) async fn pay(driver: &Driver, node: u8) -> (Name, Answer) {
     let key = driver.new_keys(1);
     let attempt = async || driver.post(&[node], &key, HANDLER).await.remove(0);
     let mut answer = attempt().await;
@@ -152,5 +153,5 @@ async fn pay(driver: &Driver, node: u8) -> Answer {
         sleep(pause).await;
         answer = attempt().await;
     }
-    answer
+    (key[0].clone(), answer)
 }

@@ -20,13 +20,15 @@ use super::policy::Policy;
 use super::shrink::shrink;
 use super::world::{Programs, text};
 use super::{coverage, trial};
+use crate::fingerprint;
 use crate::history::read_lines;
 use crate::nemesis::{clock, disk};
 use crate::script::Scripts;
+use crate::skips::Skips;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SwarmArgs {
-    /// Number of runs, with consecutive seeds; those that have passed in --dir are skipped
+    /// Number of runs, with consecutive seeds; those that this binary passed in --dir are skipped
     #[arg(long, default_value_t = 1)]
     runs: u64,
     /// First seed
@@ -58,12 +60,17 @@ pub(crate) struct SwarmArgs {
     dir: PathBuf,
     #[command(flatten)]
     programs: Programs,
+    #[command(flatten)]
+    skips: Skips,
 }
 
 /// A line of `swarm.ndjson`.
 #[derive(Debug, Serialize, Deserialize)]
 struct Summary {
     plan: String,
+    /// Identifies the programs that ran.
+    #[serde(default)]
+    fingerprint: String,
     seconds: u64,
     intents: usize,
     attempts: usize,
@@ -99,12 +106,15 @@ pub(crate) async fn run(
     fs::create_dir_all(&args.dir).map_err(text)?;
     for (feature, reason) in args.unavailable().await? {
         print(&format!("{feature} is switched off: {reason}"))?;
+        args.skips.check(&feature.to_string(), &reason)?;
         args.without.push(feature);
     }
     let (mut plans, path) = (args.plans(), args.dir.join("swarm.ndjson"));
     let mut file = File::options().create(true).append(true).open(&path).map_err(text)?;
     let mut results: Vec<Summary> = read_lines(&path).map_err(text)?;
     let planned = BTreeSet::from_iter(plans.iter().map(Plan::to_string));
+    let fingerprint = args.fingerprint()?;
+    results.retain(|result| result.fingerprint == fingerprint);
     results.retain(|it| args.seeds.is_empty() && it.passed() && planned.contains(&it.plan));
     plans.retain(|plan| results.iter().all(|result| result.plan != plan.to_string()));
     let (stop, stopped) = watch::channel(false);
@@ -119,7 +129,8 @@ pub(crate) async fn run(
     let plans = plans.into_iter().take_while(|_| !*stopped.borrow());
     let mut runs = stream::iter(plans).map(start).buffer_unordered(args.jobs.get());
     while let Some(result) = runs.next().await {
-        if let Some(summary) = result.map_err(text)?? {
+        if let Some(mut summary) = result.map_err(text)?? {
+            summary.fingerprint.clone_from(&fingerprint);
             writeln!(file, "{}", serde_json::to_string(&summary).map_err(text)?).map_err(text)?;
             results.push(summary);
         }
@@ -127,7 +138,7 @@ pub(crate) async fn run(
     let report = report(&results);
     fs::write(args.dir.join("swarm.md"), &report).map_err(text)?;
     report.lines().take(2).try_for_each(print)?;
-    Ok(!*stopped.borrow() && results.iter().all(Summary::passed))
+    Ok(!*stopped.borrow() && !results.is_empty() && results.iter().all(Summary::passed))
 }
 
 fn report(results: &[Summary]) -> String {
@@ -147,6 +158,13 @@ fn report(results: &[Summary]) -> String {
 }
 
 impl SwarmArgs {
+    fn fingerprint(&self) -> Result<String, String> {
+        let Programs { binary, old_binary, scripts, bug } = &self.programs;
+        let mut binaries = vec![binary.as_path()];
+        binaries.extend(old_binary.as_deref());
+        fingerprint::of(&binaries, scripts, bug.as_deref())
+    }
+
     fn plans(&self) -> Vec<Plan> {
         let mut seeds = BTreeSet::from_iter(self.seeds.iter().copied());
         if seeds.is_empty() {
@@ -230,6 +248,7 @@ impl SwarmArgs {
         let seconds = begin.elapsed().as_secs();
         let mut summary = Summary {
             plan: plan.to_string(),
+            fingerprint: String::new(),
             seconds,
             intents,
             attempts,
