@@ -5,7 +5,7 @@
 #   static       formatting, linters, the manual, clippy, rustdoc and cargo-deny
 #   tests        all Rust tests, of which some need the programs of .ci/install; the README's command runs last
 #   quick-build  only builds what the README's command needs, so that CI can do that while other tests wait
-# Environment: EXHAUSTIVE=1 adds repeated combinations, and builds the benchmark tools even if they are unchanged.
+# Environment: EXHAUSTIVE=1 adds repeated combinations, and tests the benchmark tools even if they are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,6 +31,7 @@ benchmark_tools() {
     # Their dependencies take minutes to build, and the latest release has passed this check.
     if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet df98c4b2 -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
         cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
+        cargo test --manifest-path bench/Cargo.toml --locked --quiet
     fi
     python3 -B -m unittest discover --quiet --start-directory bench/report
 }
@@ -43,6 +44,7 @@ dependencies() {
         cargo deny --locked check advisories
     else
         echo "advisories: skipped, their database cannot be reached"
+        [[ -z ${ALLOWED_SKIPS-} ]] || grep -qFx "advisories: their database cannot be reached" "$ALLOWED_SKIPS"
     fi
 }
 

@@ -7,7 +7,11 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/tests.yml
+
   build:
+    needs: tests
     uses: ./.github/workflows/packages.yml
 
   # Each registry has its own job, so that a failed upload can be repeated alone.

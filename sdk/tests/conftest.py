@@ -2,9 +2,11 @@ import os
 import re
 import subprocess
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing
+from fnmatch import fnmatchcase
 from functools import partial
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -53,6 +55,33 @@ def is_in_sample(item: pytest.Item) -> bool:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items[:] = [it for it in items if is_selected(it) and is_in_sample(it)]
+
+
+def fail_unlisted_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
+    """CI lists the skips that it allows, so that a missing tool or commit cannot hide a test."""
+    allowed = os.environ.get("ALLOWED_SKIPS")
+    if not allowed or not report.skipped or not isinstance(report.longrepr, tuple):
+        return
+
+    reason = report.longrepr[2].removeprefix("Skipped: ")
+    skip = f"{Path(report.fspath).name}: {reason}"
+    if not any(fnmatchcase(skip, line) for line in Path(allowed).read_text().splitlines()):
+        report.outcome = "failed"
+        report.longrepr = f'{allowed} does not allow the skip "{skip}"'
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    fail_unlisted_skip(report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    fail_unlisted_skip(report)
+    return report
 
 
 @pytest.fixture(scope="session")

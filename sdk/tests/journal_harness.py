@@ -369,7 +369,7 @@ def blocked(step: str) -> str:
 
 def needs_database(app: Any, *schemes: str) -> None:
     if not app.database.startswith(schemes):
-        pytest.skip(f"needs {' or '.join(schemes)}")
+        pytest.skip(f"applies only to {' or '.join(schemes)}")
 
 
 def needs_server(app: Any) -> None:
