@@ -1,13 +1,12 @@
-//! Under the README's policy, each user of an API has keys of their own.
+//! Under the README's policy, a response goes only to the credential that has received it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::Router;
+use axum::routing::post;
 use http::{HeaderMap, Method, StatusCode};
-use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::support::cluster::Setup;
@@ -19,19 +18,16 @@ fn readme_policy() -> String {
     block.split_once("```").unwrap().0.to_owned()
 }
 
-async fn signed_in_user(headers: HeaderMap) -> Result<Json<Value>, StatusCode> {
-    match headers["authorization"].as_bytes() {
-        b"Bearer first" | b"Bearer first-refreshed" => Ok(Json(json!({ "id": 1 }))),
-        b"Bearer second" => Ok(Json(json!({ "id": 2 }))),
-        _ => Err(StatusCode::UNAUTHORIZED),
-    }
-}
-
 /// Starts an API that responds to each order with the number of orders before it.
 async fn start_api() -> SocketAddr {
     let orders = Arc::new(AtomicUsize::new(0));
-    let create = move || async move { orders.fetch_add(1, Ordering::SeqCst).to_string() };
-    let api = Router::new().route("/v1/me", get(signed_in_user)).route("/orders", post(create));
+    let create = move |headers: HeaderMap| async move {
+        if headers.get("authorization").is_some_and(|token| token == "Bearer expired") {
+            return (StatusCode::UNAUTHORIZED, "sign in again".to_owned());
+        }
+        (StatusCode::CREATED, orders.fetch_add(1, Ordering::SeqCst).to_string())
+    };
+    let api = Router::new().route("/orders", post(create));
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -40,18 +36,22 @@ async fn start_api() -> SocketAddr {
 }
 
 #[test]
-fn key_belongs_to_its_user_whichever_token_they_send() {
+fn another_credential_neither_runs_a_key_nor_gets_its_response() {
     run(async {
         let cluster = Setup::single(readme_policy(), start_api().await).start().await;
-        let order = async |token| {
-            let headers = [("authorization", token), ("idempotency-key", "k")];
+        let order = async |credential, key| {
+            let headers = [credential, ("idempotency-key", key)];
             send(cluster.gateway(0), Method::POST, "/orders", &headers, "{}").await.unwrap()
         };
+        let token = ("authorization", "Bearer test");
+        let session = ("cookie", "sessionid=1");
 
-        assert_eq!(order("Bearer first").await.text(), "0");
-        assert_eq!(order("Bearer second").await.text(), "1");
-        assert_eq!(order("Bearer first-refreshed").await.text(), "0");
-        assert_eq!(order("Bearer second").await.text(), "1");
-        assert_eq!(order("Bearer revoked").await.status, 401);
+        assert_eq!(order(("authorization", "Bearer expired"), "k").await.text(), "sign in again");
+        assert_eq!(order(token, "k").await.text(), "0");
+        for other in [("authorization", "Bearer live"), session] {
+            assert_eq!(order(other, "k").await.code(), "key-reused");
+        }
+        assert_eq!(order(token, "k").await.text(), "0");
+        assert_eq!(order(session, "new").await.text(), "1");
     });
 }
