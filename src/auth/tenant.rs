@@ -20,7 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::Timestamp;
 use ring::digest::SHA256;
 
-pub(crate) use credentials::Credentials;
+pub(crate) use credentials::{Credentials, cookies};
 pub(crate) use forward::AuthUpstream;
 use forward::Forwarder;
 use jwt::{Bearer, TokenVerifier};

@@ -22,13 +22,7 @@ impl<'a> Credentials<'a> {
                 found.extend(values.filter(|it| !it.is_empty()).map(|it| (name.as_str(), it)));
             }
         }
-        let is_wanted = |name: &[u8]| {
-            sources.iter().any(|source| match source {
-                CredentialSource::Cookie(wanted) => wanted.as_bytes() == name,
-                CredentialSource::AllCookies => true,
-                CredentialSource::Header(_) => false,
-            })
-        };
+        let is_wanted = |name: &[u8]| sources.iter().any(|source| source.reads_cookie(name));
         let mut cookies: Vec<_> = cookies(headers).filter(|(name, _)| is_wanted(name)).collect();
         // The sort is stable: among cookies of one name, the order decides which the API reads.
         cookies.sort_by_key(|(name, _)| *name);
@@ -55,7 +49,7 @@ impl<'a> Credentials<'a> {
 }
 
 /// The name and the whole `name=value` pair of each cookie that has a value.
-fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
     let lines = headers.get_all(COOKIE).into_iter();
     let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs.map(<[u8]>::trim_ascii).filter_map(|pair| {

@@ -11,7 +11,7 @@ use super::options::{
     CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget, ForwardTenant,
     Passthrough, Rotation,
 };
-use super::{exactly_one, if_set, text};
+use super::{TEXT_MAX, exactly_one, if_set, text};
 use crate::config::certificates::warn_of_expiry;
 use crate::config::operation::callers::tenant_name;
 use crate::config::operation::is_free_header;
@@ -20,6 +20,8 @@ use crate::config::syntax::section::Section;
 use crate::net::tls::ClientTls;
 
 const SOURCES_MAX: usize = 16;
+
+const CALLER_MEMBERS_MAX: usize = 8;
 
 /// Bounds how long a revoked credential stays usable.
 const CACHE_MAX: Millis = Millis::from_secs(300);
@@ -62,6 +64,7 @@ pub(super) fn forward(section: &Section<'_>) -> Option<ForwardAuth> {
         from: from?,
         tenant: tenant?,
         caller: caller?,
+        has_caller_list: section.is_list("caller"),
         cache: section.effective("cache", cache, Millis::from_secs(5))?.value.to_std(),
         timeout: section.effective("timeout", timeout, Millis::from_secs(2))?.value.to_std(),
     })
@@ -85,16 +88,34 @@ fn target(section: &Section<'_>) -> Option<ForwardTarget> {
     parsed.map(ForwardTarget::Path)
 }
 
+/// Reads `caller` and sorts it, so that its order does not affect record names.
 fn json_caller(section: &Section<'_>, setting: &'static str) -> Option<ForwardCaller> {
-    let given = text(section, setting)?.value;
-    let Some(pointer) = given.strip_prefix("json:") else {
-        let message = "must name a member of the response, such as \"json:/id\"; for a header, \
-                       use \"caller_header\"";
-        section.wrong_value(setting, message);
+    let members = section.text_or_texts(setting)?;
+    if !(1..=CALLER_MEMBERS_MAX).contains(&members.len()) {
+        section.wrong_value(setting, &format!("must list 1 to {CALLER_MEMBERS_MAX} members"));
         return None;
-    };
-    one_member(pointer).map_err(|why| section.wrong_value(setting, &why)).ok()?;
-    Some(ForwardCaller::Json(pointer.to_owned()))
+    }
+
+    let pointers: Result<Vec<_>, _> = members.iter().map(|member| pointer(member.value)).collect();
+    let mut pointers = pointers.map_err(|why| section.wrong_value(setting, &why)).ok()?;
+    pointers.sort();
+    if pointers.windows(2).any(|pair| pair[0] == pair[1]) {
+        section.wrong_value(setting, "lists a member twice");
+        return None;
+    }
+    Some(ForwardCaller::Json(pointers))
+}
+
+fn pointer(member: &str) -> Result<String, String> {
+    if member.len() > TEXT_MAX {
+        return Err(format!("must name each member in at most {TEXT_MAX} bytes"));
+    }
+    let pointer = member.strip_prefix("json:").ok_or(
+        "must name a member of the response, such as \"json:/id\"; for a header, use \
+         \"caller_header\"",
+    )?;
+    one_member(pointer)?;
+    Ok(pointer.to_owned())
 }
 
 fn response_header(section: &Section<'_>, setting: &'static str) -> Option<HeaderName> {

@@ -57,6 +57,8 @@ pub(crate) struct ForwardAuth {
     pub(crate) from: Vec<CredentialSource>,
     pub(crate) tenant: ForwardTenant,
     pub(crate) caller: ForwardCaller,
+    /// Whether `caller` is written as a list, which releases before 0.8.0 cannot read.
+    pub(crate) has_caller_list: bool,
     pub(crate) cache: Duration,
     pub(crate) timeout: Duration,
 }
@@ -73,8 +75,8 @@ pub(crate) enum ForwardTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardCaller {
     Header(HeaderName),
-    /// A valid JSON pointer into the body.
-    Json(String),
+    /// Valid JSON pointers into the body: at least one, sorted and distinct.
+    Json(Vec<String>),
 }
 
 impl ForwardTarget {
@@ -122,6 +124,14 @@ pub(crate) struct Endpoint {
 impl CredentialSource {
     pub(crate) fn is_cookie(&self) -> bool {
         !matches!(self, Self::Header(_))
+    }
+
+    pub(crate) fn reads_cookie(&self, name: &[u8]) -> bool {
+        match self {
+            Self::Cookie(wanted) => wanted.as_bytes() == name,
+            Self::AllCookies => true,
+            Self::Header(_) => false,
+        }
     }
 }
 

@@ -261,6 +261,9 @@ fn forward_auth_takes_a_path_and_a_member_of_its_response() {
     for caller in ["/id", "json:id", "json:/*", "header:X-User"] {
         assert_refused(&forward("/me", &format!("caller = '{caller}'")), 4, "wrong-value");
     }
+    for list in ["[]", "['json:/id', '/kind']", "['json:/id', 'json:/id']"] {
+        assert_refused(&forward("/me", &format!("caller = {list}")), 4, "wrong-value");
+    }
     assert_refused(&forward("/me", ""), 1, "missing");
     assert_refused(&forward("/me", "caller = 'json:/id'\ncaller_header = 'X-U'"), 5, "wrong-value");
     assert_refused(&forward("/me", "caller = 'json:/id'\nca_file = 'ca.pem'"), 5, "wrong-value");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
-    REST_ROUTES,
+    RELEASE_0_8, REST_ROUTES,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -48,6 +48,12 @@ pub(super) async fn keep_compatible(
         && !has_feature(backend, RELEASE_0_7).await
     {
         return Err(ApplyError::SettingPending(setting.to_owned(), RELEASE_0_7));
+    }
+    if policy.auth_options.forward.as_ref().is_some_and(|forward| forward.has_caller_list)
+        && !has_feature(backend, RELEASE_0_8).await
+    {
+        let setting = "auth.forward.caller = [...]".to_owned();
+        return Err(ApplyError::SettingPending(setting, RELEASE_0_8));
     }
     if policy.routes.ranks_spellings && !has_feature(backend, RELEASE_0_6).await {
         let setting = "for path spellings in a backup of 0.6.0".to_owned();

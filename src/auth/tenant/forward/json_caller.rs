@@ -13,6 +13,8 @@ use serde_json::value::RawValue;
 pub(super) enum JsonCaller {
     /// The text of a string, or the digits of an integer.
     Named(String),
+    /// A boolean, which can only be a part of a name.
+    Flag(bool),
     Missing,
     /// `null`, or a blank string.
     Empty,
@@ -64,6 +66,9 @@ fn child<'a>(parent: &'a RawValue, name: &str) -> Result<Option<&'a RawValue>, &
 }
 
 fn caller_of(value: &str) -> JsonCaller {
+    if let Ok(flag) = value.parse() {
+        return JsonCaller::Flag(flag);
+    }
     let digits = value.strip_prefix('-').unwrap_or(value);
     if digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return JsonCaller::Named(value.to_owned());
@@ -127,7 +132,7 @@ mod tests {
         for value in ["null", r#""""#, r#"" ""#] {
             assert_eq!(id(value), JsonCaller::Empty, "{value}");
         }
-        for value in ["7.0", "1e21", "true", "[7]", "{}", "07", r#"7,"id":8"#, "7}<html>"] {
+        for value in ["7.0", "1e21", "[7]", "{}", "07", r#"7,"id":8"#, "7}<html>"] {
             assert!(matches!(id(value), JsonCaller::Invalid(_)), "{value}");
         }
     }

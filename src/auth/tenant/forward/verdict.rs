@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::header::{LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use protocol::Millis;
+use serde_json::Value;
 
 use super::json_caller::{JsonCaller, read};
 use crate::auth::tenant::{Identity, named_caller, single_header, unauthenticated};
@@ -109,7 +110,7 @@ fn identity(
 
     let credential = match &settings.caller {
         ForwardCaller::Header(name) => named_caller(headers, name).ok_or_else(|| invalid(name))?,
-        ForwardCaller::Json(pointer) => caller_in(response.body(), pointer, is_former)?,
+        ForwardCaller::Json(pointers) => caller_in(response.body(), pointers, is_former)?,
     };
     let tenant = match &settings.tenant {
         ForwardTenant::Fixed(tenant) => tenant.clone(),
@@ -121,14 +122,37 @@ fn identity(
     Ok(Identity { tenant, credential })
 }
 
-fn caller_in(body: &[u8], pointer: &str, is_former: bool) -> Result<Arc<str>, Verdict> {
+/// The caller's credential name. It is part of record names, so its form must never change.
+fn caller_in(body: &[u8], pointers: &[String], is_former: bool) -> Result<Arc<str>, Verdict> {
+    let values = pointers.iter().map(|pointer| member(body, pointer, is_former));
+    let values = values.collect::<Result<Vec<_>, _>>()?;
+    let failed = |why| Verdict::Failed(format!("{} {why}", pointers.join(" with ")));
+    if values.iter().all(Value::is_boolean) {
+        return Err(failed("cannot name a caller without a string or an integer"));
+    }
+
+    let caller = match &values[..] {
+        [Value::String(only)] => only.clone(),
+        _ => joint_name(pointers, &values),
+    };
+    if !is_subject(&caller) {
+        return Err(failed("is too long, or has a control character"));
+    }
+    Ok(format!("{CALLER_PREFIX}{caller}").into())
+}
+
+/// A JSON object, so that no value can pass for two. It includes the pointers, because another list
+/// could otherwise give a caller the name that somebody else had under a former policy.
+fn joint_name(pointers: &[String], values: &[Value]) -> String {
+    let names = pointers.iter().map(|pointer| Value::from(pointer.as_str()));
+    let members = names.zip(values).map(|(name, value)| format!("{name}:{value}"));
+    format!("{{{}}}", Vec::from_iter(members).join(","))
+}
+
+fn member(body: &[u8], pointer: &str, is_former: bool) -> Result<Value, Verdict> {
     match read(body, pointer) {
-        JsonCaller::Named(caller) if is_subject(&caller) => {
-            Ok(format!("{CALLER_PREFIX}{caller}").into())
-        }
-        JsonCaller::Named(_) => {
-            Err(Verdict::Failed(format!("{pointer} is too long, or has a control character")))
-        }
+        JsonCaller::Named(text) => Ok(text.into()),
+        JsonCaller::Flag(flag) => Ok(flag.into()),
         JsonCaller::Invalid(why) => Err(Verdict::Failed(format!("cannot read {pointer}: {why}"))),
         // The API may have dropped a member that still names records. Taking their caller for a
         // new one would execute its retry.
@@ -138,5 +162,33 @@ fn caller_in(body: &[u8], pointer: &str, is_former: bool) -> Result<Arc<str>, Ve
         ))),
         JsonCaller::Missing => Err(Verdict::Nobody(format!("its response lacks {pointer}"))),
         JsonCaller::Empty => Err(Verdict::Nobody(format!("{pointer} is null or empty"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(body: &str) -> Result<String, &'static str> {
+        let caller = caller_in(body.as_bytes(), &["/a".into(), "/b".into()], false);
+        caller.map(|name| name.to_string()).map_err(|verdict| verdict.name())
+    }
+
+    #[test]
+    fn name_of_several_members_is_pinned() {
+        for (body, expected) in [
+            (r#"{"b":true,"a":7}"#, r#"caller:{"/a":"7","/b":true}"#),
+            (r#"{"a":"7","b":"true"}"#, r#"caller:{"/a":"7","/b":"true"}"#),
+            (r#"{"a":"x\",\"/b","b":"\u00e9"}"#, r#"caller:{"/a":"x\",\"/b","/b":"é"}"#),
+        ] {
+            assert_eq!(name(body).as_deref(), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn every_member_needs_a_value_and_booleans_do_not_suffice() {
+        assert_eq!(name(r#"{"a":"guest"}"#), Err("refused"));
+        assert_eq!(name(r#"{"a":"guest","b":null}"#), Err("refused"));
+        assert_eq!(name(r#"{"a":true,"b":false}"#), Err("failed"));
     }
 }
