@@ -20,6 +20,7 @@ mod headers;
 mod live_stream;
 mod loops;
 pub mod metrics;
+mod misfits;
 mod open_requests;
 mod passthrough;
 mod pipeline;

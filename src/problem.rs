@@ -44,6 +44,7 @@ const QUOTA_RETRY: Millis = Millis::from_secs(60);
 
 /// The causes that tell a problem from others with its code, because [`Code`] is frozen.
 pub(crate) const AUTH_ENDPOINT: &str = "auth-endpoint";
+pub(crate) const NO_CREDENTIAL: &str = "no-credential";
 pub(crate) const OTHER_CREDENTIAL: &str = "other-credential";
 const JOURNAL_REQUIRED: &str = "journal-required";
 
@@ -379,6 +380,7 @@ pub(crate) fn register_metrics() {
         (Code::ShardUnavailable, AUTH_ENDPOINT),
         (Code::RateLimited, AUTH_ENDPOINT),
         (Code::KeyReused, OTHER_CREDENTIAL),
+        (Code::Unauthenticated, NO_CREDENTIAL),
         (Code::OutcomeUnknown, JOURNAL_REQUIRED),
     ] {
         cause_counter(code, cause).increment(0);

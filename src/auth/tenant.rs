@@ -36,7 +36,7 @@ use crate::config::policy::reserved::{
 };
 use crate::config::{AuthOptions, Callers, Policy, TrustedHeader, is_name};
 use crate::net::listener::Client;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
 mod credentials;
 mod former;
@@ -238,13 +238,10 @@ impl Tenants {
             }
             if headers.contains_key(AUTHORIZATION) || headers.contains_key(options.api_key_header())
             {
-                return Err(self.unknown_credential(headers));
+                return Err(self.unlisted_credential(headers));
             }
         }
-        let tenant = callers.tenant.clone().ok_or_else(|| match options.delegates() {
-            true => unauthenticated("the request has no credential"),
-            false => self.unknown_credential(headers),
-        })?;
+        let tenant = callers.tenant.clone().ok_or_else(|| self.unlisted_credential(headers))?;
         self.require_complete()?;
         Ok(Identity { tenant, credential: ANONYMOUS_CREDENTIAL.into() })
     }
@@ -302,6 +299,15 @@ impl Tenants {
             return Some(key.as_bytes().into());
         }
         basic_user(headers).map(Cow::Owned).or_else(|| bearer(headers).ok().map(Cow::Borrowed))
+    }
+
+    /// Refuses a gateway request that no method has recognized.
+    fn unlisted_credential(&self, headers: &HeaderMap) -> Problem {
+        if !self.shared.options.delegates() {
+            return self.unknown_credential(headers);
+        }
+        unauthenticated("the request has no credential that the idempotency policy lists")
+            .caused_by(NO_CREDENTIAL)
     }
 
     /// Explains why no method recognized the request's credential.

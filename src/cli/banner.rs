@@ -10,7 +10,7 @@ use http::Uri;
 const MIXED_CREDENTIALS: &str = "\n\
     Without --policy, each token has its own keys. Two customers can both send order-1001, but a\n\
     retry with a refreshed token executes again, and customers with cookies share their keys.\n\
-    A policy with [auth.forward] cures both: see docs/add-keys.md.\n";
+    To choose a policy that fits your callers, see docs/add-keys.md.\n";
 
 /// The values shown in the banner.
 pub(super) struct Banner<'a> {

@@ -41,7 +41,10 @@ impl LogArgs {
         let (format, level) = (self.log.unwrap_or(format), self.log_level.unwrap_or(level));
         logs::start_buffering()
             .map_err(|error| CliError::Message(format!("cannot start the log thread: {error}")))?;
-        logs::install(format, level, self.access_log, traces.as_ref())?;
+
+        // `dev` is otherwise quiet, but it is where a policy is tried.
+        let advice_level = self.log_level.unwrap_or(Level::WARN);
+        logs::install(format, level, advice_level, self.access_log, traces.as_ref())?;
         for warning in env.warnings {
             tracing::warn!("{warning}");
         }

@@ -10,12 +10,13 @@ mod body;
 mod head;
 mod misspelled;
 
+use http::HeaderMap;
 use http::request::Parts;
 
 use self::body::FieldKey;
 pub(super) use self::body::{BodyFacts, Buffered};
-use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
+use super::{misfits, prefix};
 use crate::config::{JournalDeclaration, OperationSettings, Policy, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
@@ -213,7 +214,18 @@ impl Pass {
         self.has_ignored_header || self.has_unreadable_key
     }
 
-    pub(super) fn count(self, traffic: &OperationTraffic) {
+    pub(super) fn count(
+        self,
+        headers: &HeaderMap,
+        operation: &OperationSettings,
+        traffic: &OperationTraffic,
+    ) {
         traffic.count_passed(self.has_ignored_header, self.has_unreadable_key);
+
+        let is_misspelled =
+            self.reason == Reason::Keyless && misfits::report_misspelled_key(headers, operation);
+        if is_misspelled && !self.ignores_key() {
+            traffic.misspelled_keys.increment(1);
+        }
     }
 }

@@ -235,8 +235,13 @@ impl Forwarding {
 }
 
 /// Counts a request that has no record, and returns the headers to add to its response.
-pub(crate) fn pass(pass: Pass, traffic: &OperationTraffic) -> HeaderMap {
-    pass.count(traffic);
+pub(crate) fn pass(
+    pass: Pass,
+    sent: &HeaderMap,
+    operation: &OperationSettings,
+    traffic: &OperationTraffic,
+) -> HeaderMap {
+    pass.count(sent, operation, traffic);
     HeaderMap::from_iter(pass.ignores_key().then_some((headers::STATUS, headers::IGNORED)))
 }
 

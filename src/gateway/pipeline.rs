@@ -38,6 +38,7 @@ use super::driver::Job;
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
 use super::metrics::InFlight;
+use super::misfits::report_unlisted_credential;
 use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
@@ -192,7 +193,7 @@ impl Gateway {
         if let Err(problem) = self.admit_unprotected(&head).await {
             return route.recipient().deliver(operation.render_problem(problem)).await;
         }
-        pass.count(self.shared.traffic.of(&operation.name));
+        pass.count(&head.headers, operation, self.shared.traffic.of(&operation.name));
         let (body, watch) = match pass.reason {
             Reason::Observed => shadow::observe(self, &head, body, matched),
             _ => (body, None),
@@ -227,6 +228,7 @@ impl Gateway {
                 self.protect(head, body, route, identity, operation.answer_within).await
             }
             Err(problem) => {
+                report_unlisted_credential(&problem, operation);
                 request_log::note_request_id(&Origin::of(&head.headers).request_id.0);
                 Err(problem)
             }

@@ -280,9 +280,8 @@ fn other_credential() -> Problem {
     static LOG: LogLimit = LogLimit::new();
     if LOG.allows() {
         tracing::warn!(
-            "a key was refused because another credential has used it; with [auth.forward], each \
-             customer has keys of their own and a refreshed token gets its replay \
-             (docs/add-keys.md)"
+            "a key was refused because another credential has used it; keys must be random, and a \
+             retry must keep its credential, unless you choose another mode (docs/add-keys.md)"
         );
     }
     let detail = "this key was already used with a different credential, and the request may have \

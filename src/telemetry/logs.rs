@@ -34,6 +34,9 @@ const AUDIT_TARGETS: [&str; 2] = ["oncegate::api::admin", "oncegate::service::au
 /// How long a panic waits for its line to be written, because the process may abort next.
 const PANIC_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// The target of warnings that the policy does not fit the traffic.
+pub(crate) const POLICY_ADVICE: &str = "oncegate::policy_advice";
+
 static ACCESS_LOG: AtomicBool = AtomicBool::new(false);
 
 /// The log output format.
@@ -52,13 +55,15 @@ pub enum LogFormat {
 ///
 /// Fails if a subscriber is already installed.
 pub fn logs(format: LogFormat, level: Level) -> Result<(), TelemetryError> {
-    install(format, level, false, None)
+    install(format, level, level, false, None)
 }
 
-/// Like [`logs`], with the access log and traces, neither of which depends on `level`.
+/// Like [`logs`], with [`POLICY_ADVICE`], the access log and traces, none of which depends on
+/// `level`.
 pub(crate) fn install(
     format: LogFormat,
     level: Level,
+    advice_level: Level,
     access_log: bool,
     traces: Option<&Traces>,
 ) -> Result<(), TelemetryError> {
@@ -69,7 +74,7 @@ pub(crate) fn install(
         LogFormat::Json => output.json().flatten_event(true).boxed(),
         LogFormat::Text => output.boxed(),
     };
-    let (registry, filter) = (Registry::default(), filter(level, access_log));
+    let (registry, filter) = (Registry::default(), filter(level, advice_level, access_log));
     let installed = match traces {
         None => registry.with(output).with(filter).try_init(),
         Some(traces) => registry.with(output.with_filter(filter)).with(traces.layer()).try_init(),
@@ -113,7 +118,7 @@ pub(crate) fn is_access_log_enabled() -> bool {
 
 /// Dependencies are filtered more strictly, because their warnings are mostly routine faults that
 /// oncegate handles and reports itself.
-fn filter(level: Level, access_log: bool) -> EnvFilter {
+fn filter(level: Level, advice_level: Level, access_log: bool) -> EnvFilter {
     let others = match level {
         Level::ERROR => "off",
         Level::WARN | Level::INFO => "error",
@@ -127,7 +132,8 @@ fn filter(level: Level, access_log: bool) -> EnvFilter {
     let storage = STORAGE_LOG_TARGETS.iter().map(|it| format!(",{it}={}", level.min(Level::WARN)));
     let storage = String::from_iter(storage);
     let own = format!("oncegate={level},cluster={level},protocol={level},{ACCESS}={access}");
-    EnvFilter::new(format!("{others},{own},{RAFT_LOG_TARGET}={raft}{storage}"))
+    let advice = format!("{POLICY_ADVICE}={advice_level}");
+    EnvFilter::new(format!("{others},{own},{advice},{RAFT_LOG_TARGET}={raft}{storage}"))
 }
 
 /// Gives each event its rank.

@@ -127,7 +127,11 @@ async fn decide(
     let (started, operation) = (Instant::now(), route.settings);
     let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await? {
         Ok(located) => located,
-        Err(it) => return Ok(pass(&embedded::pass(it, api.traffic.of(&operation.name)), None)),
+        Err(unprotected) => {
+            let traffic = api.traffic.of(&operation.name);
+            let added = embedded::pass(unprotected, &incoming.head.headers, operation, traffic);
+            return Ok(pass(&added, None));
+        }
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
     let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));

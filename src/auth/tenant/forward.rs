@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{ACCEPT, ACCEPT_ENCODING, COOKIE, HOST, USER_AGENT};
+use http::header::{ACCEPT, ACCEPT_ENCODING, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use quick_cache::sync::Cache;
@@ -25,7 +25,8 @@ use crate::config::{ForwardAuth, ForwardTarget};
 use crate::net::listener::Client;
 use crate::problem::Problem;
 use crate::telemetry::log_limit::LogLimit;
-use crate::telemetry::metrics::gateway::AUTH_CALLS;
+use crate::telemetry::logs::POLICY_ADVICE;
+use crate::telemetry::metrics::gateway::{AUTH_CALLS, AUTH_COOKIES};
 
 const CACHE_ENTRIES_MAX: usize = 16_384;
 
@@ -58,6 +59,7 @@ pub(super) struct Forwarder {
     approved: Cache<[u8; 32], (Identity, Instant)>,
     failure_log: LogLimit,
     refusal_log: LogLimit,
+    cookie_log: LogLimit,
 }
 
 enum Transport {
@@ -80,6 +82,7 @@ impl Forwarder {
             approved: Cache::new(CACHE_ENTRIES_MAX),
             failure_log: LogLimit::new(),
             refusal_log: LogLimit::new(),
+            cookie_log: LogLimit::new(),
         }
     }
 
@@ -115,7 +118,10 @@ impl Forwarder {
         }
 
         let verdict = match timeout(self.settings.timeout, self.call(head, headers)).await {
-            Ok(Ok(response)) => Verdict::of(&response, &self.settings, self.is_former),
+            Ok(Ok(response)) => {
+                self.report_renewed_cookie(&response);
+                Verdict::of(&response, &self.settings, self.is_former)
+            }
             Ok(Err(error)) => Verdict::Failed(error),
             Err(_) => Verdict::Failed("the call timed out".to_owned()),
         };
@@ -155,6 +161,31 @@ impl Forwarder {
         self.settings.caller.is_json() && (host == "localhost" || host.parse::<IpAddr>().is_ok())
     }
 
+    /// No client gets the endpoint's response, so a session that it renews is lost.
+    fn report_renewed_cookie(&self, response: &Response<Bytes>) {
+        // A refusal often deletes the cookie, which was of no use anyway.
+        if !response.status().is_success() {
+            return;
+        }
+        let lines = response.headers().get_all(SET_COOKIE).into_iter();
+        let names = lines.filter_map(|line| line.as_bytes().split(|byte| *byte == b'=').next());
+        let is_listed =
+            |name: &[u8]| self.settings.from.iter().any(|source| source.reads_cookie(name));
+        if !names.map(<[u8]>::trim_ascii).any(is_listed) {
+            return;
+        }
+
+        metrics::counter!(AUTH_COOKIES).increment(1);
+        if self.cookie_log.allows() {
+            tracing::warn!(
+                target: POLICY_ADVICE,
+                "the [auth.forward] endpoint set a cookie of \"from\", which no client receives, \
+                 so users may be signed out; use an endpoint that renews no session, or \
+                 [auth.passthrough] with credentials = \"rotating\""
+            );
+        }
+    }
+
     /// Counts the call, and logs what clients must not see.
     fn report(&self, verdict: &Verdict) {
         metrics::counter!(AUTH_CALLS, "result" => verdict.name()).increment(1);
@@ -167,6 +198,7 @@ impl Forwarder {
                 tracing::warn!("the [auth.forward] endpoint answered 429, which clients get too");
             }
             Verdict::Nobody(reason) if self.refusal_log.allows() => tracing::warn!(
+                target: POLICY_ADVICE,
                 reason,
                 "the [auth.forward] endpoint named no caller, so a request got 401; if its \
                  credential is valid, check \"url\", \"caller\" and \"from\""

@@ -107,8 +107,8 @@ impl Deployment {
         if active == DEFAULT_POLICY {
             tracing::warn!(
                 "without --policy, all customers share one set of keys: the second one who sends \
-                 order-1001 gets 422, and so does a retry with a new token or cookie; a policy \
-                 with [auth.forward] cures both (docs/add-keys.md)"
+                 order-1001 gets 422, and so does a retry with a new token or cookie; to choose \
+                 a policy that fits your callers, see docs/add-keys.md"
             );
         }
     }

@@ -268,3 +268,10 @@ fn forward_auth_takes_a_path_and_a_member_of_its_response() {
     assert_refused(&forward("/me", "caller = 'json:/id'\ncaller_header = 'X-U'"), 5, "wrong-value");
     assert_refused(&forward("/me", "caller = 'json:/id'\nca_file = 'ca.pem'"), 5, "wrong-value");
 }
+
+#[test]
+fn tenant_that_looks_like_a_pointer_gets_a_warning() {
+    let text = "[auth.forward]\nurl = '/me'\ncaller = 'json:/id'\ntenant = 'json:/env'";
+    let (_, warnings) = Policy::parse(&folder().path().join("policy.toml"), text).unwrap();
+    assert_eq!(Vec::from_iter(warnings.iter().map(|warning| warning.rule)), ["literal-tenant"]);
+}

@@ -22,9 +22,9 @@ const INTRODUCTION: &str = "\
 # role = \"operator\"
 # token_sha256 = \"DIGEST\"
 
-# DECIDE: if a route of your API returns the signed-in user as JSON, use this table in place of
-# [auth.passthrough]. Each user then has keys of their own, and a refreshed token gets its replay.
-# Copy \"from\" into it, and let \"caller\" point to the user's ID.
+# DECIDE: to replay to a refreshed token, use this table in place of [auth.passthrough], and copy
+# \"from\" into it. That is safe only if the route accepts every credential and renews none, and if
+# \"caller\" lists all that distinguishes callers, such as a token's mode and permissions.
 # [auth.forward]
 # url = \"/v1/me\"
 # caller = \"json:/id\"

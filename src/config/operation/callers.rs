@@ -10,6 +10,9 @@ use crate::config::policy::reserved::{
 use crate::config::syntax::section::Section;
 use crate::config::{AuthOptions, Rotation};
 
+/// How other settings refer to a part of a request or a response.
+const FIELD_PREFIXES: [&str; 6] = ["json:", "header:", "cookie:", "query:", "form:", "path:"];
+
 /// An operation's settings for callers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Callers {
@@ -78,9 +81,20 @@ impl CallerKind {
 
 /// Reads `tenant`, if present.
 pub(crate) fn tenant_name(section: &Section<'_>) -> Option<Arc<str>> {
-    let name = section.text("tenant")?.value;
+    let given = section.text("tenant")?;
+    let name = given.value;
     if !lint::is_name(name) {
         section.wrong_value("tenant", &lint::name_rule());
+    }
+
+    let looks_like_field = FIELD_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    if looks_like_field && given.own {
+        let message = format!(
+            "\"tenant\" is a fixed name, so every caller belongs to the one tenant {name:?}; to \
+             separate callers, list a member of the auth endpoint's response in \"caller\", or a \
+             field of the request in \"scope_by\""
+        );
+        section.findings.warn(&given.at, "literal-tenant", message);
     }
     Some(name.into())
 }

@@ -18,7 +18,7 @@ impl Policy {
             return None;
         }
         let message = "the policy identifies no caller, so every request with a key gets 401; add \
-                       [auth.forward] with an endpoint of your API that names the user, another \
+                       [auth.passthrough] to leave authentication to your API, another \
                        [auth] method, or a [[tenant]] with \"credentials\"";
         let finding = Diagnostic::of_file(file, "no-callers", message);
         Some(Diagnostic { severity: Severity::Warning, ..finding })

@@ -63,7 +63,7 @@ pub const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
 pub fn describe() {
     describe_counter!(PROBLEMS, "Problem responses, by code");
     describe_counter!(PROBLEM_CAUSES, "Problem responses that name a cause, by code and cause");
-    describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with an ignored or unreadable key");
+    describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with a key that had no effect");
     describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");

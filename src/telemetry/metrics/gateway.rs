@@ -59,6 +59,9 @@ pub(crate) const WAITS: &str = "oncegate_gateway_waits_total";
 /// Calls to the endpoint of forward auth, by `result`.
 pub(crate) const AUTH_CALLS: &str = "oncegate_auth_endpoint_calls_total";
 
+/// Responses of that endpoint that set a cookie of `from`.
+pub(crate) const AUTH_COOKIES: &str = "oncegate_auth_endpoint_dropped_cookies_total";
+
 /// Open WebSocket tunnels.
 pub(crate) const WEBSOCKETS: &str = "oncegate_gateway_websockets";
 
@@ -80,6 +83,7 @@ pub fn describe() {
     describe_counter!(UPSTREAM_EJECTIONS, "Ejections of a failing upstream replica");
     describe_counter!(UPSTREAM_REFUSED_KEYS, "New keys refused while their service was failing");
     describe_counter!(AUTH_CALLS, "Calls to the auth endpoint, by result");
+    describe_counter!(AUTH_COOKIES, "Responses of the auth endpoint that set a listed cookie");
     describe_gauge!(WEBSOCKETS, "Open WebSocket tunnels");
     metrics::gauge!(WEBSOCKETS).increment(0);
     describe_gauge!(IN_FLIGHT, "Executions in flight");
@@ -94,7 +98,7 @@ pub fn describe() {
         "Latency of each claim submission, by whether it received a response"
     );
     // Export zeros so that alerts detect the first increment.
-    for name in [EXECUTED, REPLAYED, RELEASED, PASSED, ANSWERED_HERE] {
+    for name in [EXECUTED, REPLAYED, RELEASED, PASSED, ANSWERED_HERE, AUTH_COOKIES] {
         counter!(name).increment(0);
     }
     for result in ["finished", "timeout", "refused"] {
