@@ -239,13 +239,32 @@ impl Problem {
         if !is_open {
             return self;
         }
-        let is_denial = |it: &&str| it.contains("nothing was") || it.contains("not executed");
-        let causes =
-            self.detail.split("; ").filter(|it| !is_denial(it) && !it.starts_with("retry"));
         let advice =
             "a request with this key may still be finished, so retry only with the same key";
+        self.with_advice(advice).may_have_executed()
+    }
+
+    /// Says that a temporary refusal knows nothing of earlier attempts. A client that took its
+    /// `executed: "no"` for the request's outcome would pay again under a new key.
+    #[must_use]
+    pub(crate) fn limited_to_attempt(self) -> Self {
+        let precedes_record = matches!(self.code, Code::ShardUnavailable | Code::RateLimited);
+        if !precedes_record || self.executed != Executed::No {
+            return self;
+        }
+        self.with_advice(
+            "this attempt was not executed, but an earlier one may have been, so retry only with \
+             the same key",
+        )
+    }
+
+    /// Keeps the causes in the detail, and replaces what it says about executing and retrying.
+    fn with_advice(self, advice: &str) -> Self {
+        let is_denial = |part: &str| part.contains("nothing was") || part.contains("not executed");
+        let causes =
+            self.detail.split("; ").filter(|part| !is_denial(part) && !part.starts_with("retry"));
         let detail = Vec::from_iter(causes.chain([advice])).join("; ");
-        Self { detail, ..self.may_have_executed() }
+        Self { detail, ..self }
     }
 
     /// Replaces the human-readable detail.

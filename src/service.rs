@@ -3,6 +3,7 @@
 
 pub(crate) mod audit;
 pub mod backend;
+pub(crate) mod blocked_key;
 pub(crate) mod claim;
 pub(crate) mod claim_input;
 pub(crate) mod details;

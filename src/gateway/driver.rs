@@ -44,6 +44,7 @@ use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
+use crate::service::blocked_key;
 use crate::service::claim_input::ClaimInput;
 use crate::service::misrouted;
 use crate::service::{journal, submit};
@@ -340,6 +341,7 @@ impl Driver {
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))
             }
+            (ClientResponse::Indeterminate, _) => return self.report_blocked(client),
             (reply @ ClientResponse::Unreachable { .. }, _) if self.job.upstream.is_refused => {
                 self.job.terms.render_problem(response::service_failing(&reply))
             }
@@ -368,6 +370,20 @@ impl Driver {
             let bytes = input.bytes();
             let problem = offload::run(bytes, move || input.reused(&stored)).await;
             let _ = client.send(style.render(problem).into());
+            drop(in_flight);
+        });
+    }
+
+    /// Responds with `outcome-indeterminate`, and says when the key expires.
+    fn report_blocked(&self, client: oneshot::Sender<Reply>) {
+        let backend = self.job.backend.clone();
+        let name = self.job.claim.name.clone();
+        let terms = self.job.terms.clone();
+        let in_flight = Arc::clone(&self.in_flight);
+        tokio::spawn(async move {
+            let problem = response::problem(ClientResponse::Indeterminate, &terms);
+            let problem = blocked_key::with_expiry(problem, &backend, &name).await;
+            let _ = client.send(terms.render_problem(problem).into());
             drop(in_flight);
         });
     }

@@ -152,7 +152,7 @@ fn stored(stored: StoredResponse) -> Response {
 }
 
 /// Maps a result without an upstream response to a problem.
-fn problem(response: ClientResponse, terms: &ResponseOptions) -> Problem {
+pub(super) fn problem(response: ClientResponse, terms: &ResponseOptions) -> Problem {
     // These results carry durations, so any reference time works.
     let now = Timestamp::ZERO;
     let refused = match response {

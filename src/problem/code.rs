@@ -269,7 +269,7 @@ impl Code {
             Self::KeyInProgress => IN_PROGRESS,
             Self::OutcomeIndeterminate => {
                 "The request may or may not have been executed. It will not be executed again \
-                 until an operator resolves the key."
+                 until an operator resolves the key, or until it expires if the error says so."
             }
             Self::ResponseNotReplayable => {
                 "The request was executed, but its response was too large or too slow to store. \

@@ -45,6 +45,9 @@ const ACCEPT_QUEUE: u32 = 4096;
 /// The version of the policy that a listener serves.
 type PolicyVersion = watch::Receiver<u64>;
 
+/// The policy that the API serves, once it has one.
+type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
+
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
     client: Client,
@@ -156,13 +159,14 @@ impl StartingNode {
             let clock = Arc::new(SystemClock);
             match Node::start_with_options(plan.config, options, plan.peers, clock).await {
                 Ok(node) => {
-                    let (router, policy) = reloading_api(node.client().clone(), &shared);
+                    let (router, version, policy) = reloading_api(node.client().clone(), &shared);
                     // `StartingNode::wait` receives this.
-                    let _ = started_sender.send(Ok((node.client().clone(), policy)));
+                    let _ = started_sender.send(Ok((node.client().clone(), version)));
                     let client = node.client().clone();
                     backup::start(client, cluster.clone(), &shared.options, stop.clone());
                     if let Some(settings) = shared.options.webhook.clone() {
-                        tokio::spawn(super::webhook::run(node.client().clone(), cluster, settings));
+                        let client = node.client().clone();
+                        tokio::spawn(super::webhook::run(client, cluster, settings, policy));
                     }
                     run_node(node, api, router, http, shared, stop, ended_sender).await;
                 }
@@ -324,13 +328,16 @@ pub(crate) fn serve_api(
     context: &ProcessContext,
 ) -> Result<tokio::task::JoinHandle<bool>, ServerError> {
     let listener = port(listener, context.limits.api)?;
-    let (router, _) = reloading_api(client, context);
+    let (router, ..) = reloading_api(client, context);
     tokio::spawn(telemetry::upkeep(context.metrics.clone()));
     Ok(tokio::spawn(listener::serve_routes(listener, router, context.edge.clone(), DRAIN)))
 }
 
 /// Starts the reconciler and returns the API router. Both reload on policy changes.
-fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVersion) {
+fn reloading_api(
+    client: Client,
+    context: &ProcessContext,
+) -> (Routes, PolicyVersion, LoadedPolicy) {
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
@@ -340,7 +347,7 @@ fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVer
     tokio::spawn(audit::retention::run(client.clone(), retention));
     tokio::spawn(quarantine::upkeep::run(client.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(next::monitor::run(client.clone(), policy.clone(), context.edge.clone()));
-    tokio::spawn(compare_traffic(client, policy, context.clone()));
+    tokio::spawn(compare_traffic(client, policy.clone(), context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
     let router =
@@ -363,15 +370,11 @@ fn reloading_api(client: Client, context: &ProcessContext) -> (Routes, PolicyVer
         }
         reload.await;
     });
-    (router, version)
+    (router, version, policy)
 }
 
 /// Compares this process with the others, for `/readyz/traffic`, until it starts to shut down.
-async fn compare_traffic(
-    client: Client,
-    policy: watch::Receiver<Option<Arc<Policy>>>,
-    mut context: ProcessContext,
-) {
+async fn compare_traffic(client: Client, policy: LoadedPolicy, mut context: ProcessContext) {
     let backend = context.backend(client.clone());
     let has_fault = || {
         let policy = policy.borrow().clone();

@@ -1,22 +1,28 @@
 //! Posts an event when the indeterminate queue grows, signed as Standard Webhooks specifies.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use cluster::internal::RecordClient;
 use cluster::{Client, QueueGrowth};
 use http::Request;
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use protocol::Timestamp;
+use protocol::internal::next::Actor;
 use ring::hmac;
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::api::record_view::time;
+use crate::config::Policy;
 use crate::config::process::webhook::WebhookSettings;
 use crate::net::outbound::Outbound;
+use crate::service::next::Forecast;
 use crate::telemetry::metrics::process::WEBHOOKS;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,9 +34,18 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
+/// How long an event may wait for the queue to be read.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+const PAGE: usize = 100;
+
 /// Runs on every node with a `[webhook]`; the cluster client picks the one that sends. Nothing is
 /// queued: a retry describes the queue as it is then.
-pub(crate) async fn run(client: Client, cluster: String, settings: WebhookSettings) {
+pub(crate) async fn run(
+    client: Client,
+    cluster: String,
+    settings: WebhookSettings,
+    policy: watch::Receiver<Option<Arc<Policy>>>,
+) {
     let http = Outbound::external(settings.tls.as_ref());
     let mut backoff = POLL_INTERVAL;
     loop {
@@ -39,7 +54,9 @@ pub(crate) async fn run(client: Client, cluster: String, settings: WebhookSettin
         }
         sleep(GATHER_DELAY).await;
         let Some(growth) = client.queue_growth().await else { continue };
-        match deliver(&http, &settings, event(&cluster, &growth), client.wall()).await {
+        let active = policy.borrow().clone();
+        let body = event(&cluster, &growth, count_for_operator(&client, active).await);
+        match deliver(&http, &settings, body, client.wall()).await {
             Ok(()) => {
                 client.acknowledge_growth(&growth);
                 metrics::counter!(WEBHOOKS, "result" => "delivered").increment(1);
@@ -56,10 +73,30 @@ pub(crate) async fn run(client: Client, cluster: String, settings: WebhookSettin
     }
 }
 
-fn event(cluster: &str, growth: &QueueGrowth) -> String {
+/// How many records of the queue wait for an operator, or `None` if they cannot all be read.
+async fn count_for_operator(client: &Client, policy: Option<Arc<Policy>>) -> Option<usize> {
+    let forecast = Forecast::new(&client.clone().into(), &policy?);
+    let deadline = Instant::now() + COUNT_TIMEOUT;
+    let mut count = 0;
+    let mut after = None;
+    while Instant::now() < deadline {
+        let page = RecordClient(client).unsettled(after, PAGE, deadline).await.ok()?;
+        let now = client.time();
+        let waiting =
+            page.iter().filter_map(|queued| forecast.next(&queued.name, &queued.record, now));
+        count += waiting.filter(|next| next.actor() == Actor::Operator).count();
+
+        let Some(last) = page.get(PAGE - 1) else { return Some(count) };
+        after = Some((last.since, last.name.clone()));
+    }
+    None
+}
+
+fn event(cluster: &str, growth: &QueueGrowth, needs_operator: Option<usize>) -> String {
     let data = json!({
         "cluster": cluster,
         "records": growth.summary.records,
+        "needs_operator": needs_operator,
         "oldest_since": growth.summary.oldest.map(time),
         "complete": growth.summary.complete,
     });

@@ -8,6 +8,7 @@ mod census;
 mod diff;
 mod document;
 pub(crate) mod drain;
+mod earlier_keys;
 pub(crate) mod edits;
 mod last;
 mod plan;

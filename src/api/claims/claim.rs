@@ -23,6 +23,7 @@ use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::blocked_key;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::journal::{Proof, note_grant, wire};
 use crate::service::naming::{self, Located};
@@ -124,6 +125,10 @@ pub(super) async fn decide(
         }
         Outcome::InProgress { lease_until } => {
             Err(api.lease_stats.in_progress(&operation, lease_until.since(now)))
+        }
+        Outcome::Indeterminate => {
+            let problem = outcome::refused(&decided, indeterminate);
+            Err(blocked_key::with_expiry(problem, &store, pending.name()).await)
         }
         _ => Err(outcome::refused(&decided, indeterminate)),
     };

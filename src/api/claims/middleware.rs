@@ -28,6 +28,7 @@ use crate::gateway::grant_proof;
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
+use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
 use crate::service::journal::{blocked, note_grant, wire};
@@ -203,6 +204,10 @@ async fn decide(
                 return Ok(pass(added, held.journal.as_deref().map(header)));
             }
             return Err(api.lease_stats.in_progress(&operation.name, lease_until.since(now)));
+        }
+        Outcome::Indeterminate if operation.resume.is_none() => {
+            let problem = outcome::refused(&decided, operation.indeterminate_status);
+            return Err(blocked_key::with_expiry(problem, &store, pending.name()).await);
         }
         _ => return Err(refused(route, input, decided).await),
     };

@@ -44,6 +44,6 @@ impl Redelivery {
         let is_cut_off = self.resumes && problem.code() == Code::ShardUnavailable;
         let problem =
             if self.stores_requests || is_cut_off { problem.may_be_stored() } else { problem };
-        problem.with_status(status)
+        problem.limited_to_attempt().with_status(status)
     }
 }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
 
 use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
-use super::audit;
 use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
+use super::{audit, earlier_keys};
 use crate::config::naming::{
     Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
 };
@@ -89,6 +89,9 @@ impl Plan {
         } else if let Some(active) = active.filter(|_| !is_active) {
             plan.keep(active, stored, &update)?;
             plan.warn_of_stale_refusals(&file);
+            if let Some(old) = &plan.replaced {
+                plan.report.warnings.extend(earlier_keys::warnings(old, &plan.policy, &file));
+            }
         }
         if !is_active {
             plan.next = Some(document(&plan.policy, update.text, update.author));
