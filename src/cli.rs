@@ -54,6 +54,7 @@ mod records;
 mod request_args;
 mod response;
 mod serve;
+mod setting;
 mod terms;
 mod tls_args;
 mod toml_text;

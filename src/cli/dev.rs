@@ -2,6 +2,7 @@
 
 mod data_dir;
 pub(crate) mod sample_api;
+mod settings;
 pub(super) mod temporary;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use self::sample_api::SampleApi;
 use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
 use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
+use crate::config::process::edge::EdgeSettings;
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, ProcessOptions, parse_upstream};
 use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown::{self, Stop};
@@ -89,6 +91,10 @@ pub(super) struct DevArgs {
     /// are passed through]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
+    /// A setting of a process file's tables gateway, memory, reconciler and webhook, such as
+    /// gateway.answers_from=proxy; repeatable
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
     #[command(flatten)]
     log: LogArgs,
 }
@@ -145,6 +151,16 @@ async fn serve(
     let limits = ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() })?;
     let (edge, stop) = shutdown::channel();
     let Ports { gateway, nodes } = ports;
+    let sample = match args.upstream {
+        Some(_) => None,
+        None => Some(SampleApi::start().await.map_err(failed_to("serve the sample API"))?),
+    };
+    let upstream = args.upstream.or_else(|| sample.as_ref().and_then(sample_uri));
+    let upstream = upstream.expect("there is an upstream, or the sample API stands in for it");
+    let listen = gateway.local_addr().map_err(failed_to("read the gateway's address"))?;
+    let EdgeSettings { gateway: settings, body_memory, mut options } =
+        settings::apply(&args.set, gateway_settings(listen, &upstream)?, options())?;
+
     let folder = args.policy.as_deref().map(folder).unwrap_or_default();
     let apis: Vec<SocketAddr> =
         nodes.iter().filter_map(|ports| ports.api.local_addr().ok()).collect();
@@ -155,12 +171,12 @@ async fn serve(
 
     // As under `serve`, a policy without admins still lets its author use the console.
     let token = policy.admins.is_empty().then(|| admin_token(&args.data_dir)).transpose()?;
-    if let Some((_, digest)) = &token {
-        shared.options = ProcessOptions { local_admin: Some(*digest), ..options() }.into();
-    }
+    options.local_admin = token.as_ref().map(|(_, digest)| *digest);
+    shared.options = options.into();
+    shared.memory = BodyMemory::new(body_memory);
     let nodes = start_nodes(plans, &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
-    let mut signals = handle_signals(&stop, FINISH_WITHIN.to_std())?;
+    let mut signals = handle_signals(&stop, settings.finish_within)?;
     let ready = tokio::select! {
         () = signals.next() => None,
         ready = all_ready(nodes.iter().map(HostedNode::client).cloned().collect()) => Some(ready),
@@ -176,14 +192,6 @@ async fn serve(
         stop_nodes(nodes);
         return Err(error);
     }
-    let sample = match args.upstream {
-        Some(_) => None,
-        None => Some(SampleApi::start().await.map_err(failed_to("serve the sample API"))?),
-    };
-    let upstream = args.upstream.or_else(|| sample.as_ref().and_then(sample_uri));
-    let upstream = upstream.expect("there is an upstream, or the sample API stands in for it");
-    let listen = gateway.local_addr().map_err(failed_to("read the gateway's address"))?;
-    let settings = gateway_settings(listen, &upstream)?;
     let client = nodes[0].client().clone();
     let version = active_version(&client).await;
     let front = HostedGateway::start(client, gateway.into(), settings, &shared)?;

@@ -1,6 +1,7 @@
 //! Reads `oncegate.toml`.
 
 pub(super) mod address;
+pub(crate) mod edge;
 pub(super) mod environment;
 pub(super) mod network;
 pub(super) mod options;

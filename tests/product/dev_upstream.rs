@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::passthrough_auth::post;
+use crate::support::http::Order;
 use crate::support::run;
 use crate::support::upstream::Upstream;
 
@@ -86,5 +87,31 @@ fn keys_of_stable_cookies_replay_after_an_upgrade() {
             }
         }
         assert_eq!(upstream.executions("k"), 3);
+    });
+}
+
+#[test]
+fn set_changes_the_gateway_and_refuses_what_it_cannot_change() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let folder = tempfile::tempdir().unwrap();
+        for (setting, error) in [
+            ("gateway.answer_from=proxy", "answers_from"),
+            ("gateway.listen=127.0.0.1:0", "cannot change"),
+            ("node.id=2", "cannot change"),
+            ("proxy", "NAME=VALUE"),
+        ] {
+            let output = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+                .args(["dev", "--listen=127.0.0.1:0", "--api=127.0.0.1:0", "--set", setting])
+                .current_dir(&folder)
+                .output()
+                .unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
+        }
+
+        let dev = Dev::start(folder.path(), &upstream, &["--set=gateway.max_request_body=1KiB"]);
+        assert_eq!(post(dev.gateway, "/small", &[ALICE]).await.status, 201);
+        let large = Order::new("large").body(&"1".repeat(2000));
+        assert_eq!(large.post(dev.gateway).await.code(), "body-too-large");
     });
 }

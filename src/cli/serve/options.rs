@@ -7,6 +7,7 @@ use clap::Args;
 use cluster::Address;
 
 use crate::cli::listen::parse_socket_addr;
+use crate::cli::setting::setting;
 use crate::cli::{CliError, variable};
 use crate::config::process::upstream::parse_upstream_url;
 use crate::config::{API_PORT, is_loopback, parse_peer_address};
@@ -179,19 +180,4 @@ fn backup(text: &str) -> Result<Location, String> {
         }
         bucket => Ok(bucket),
     }
-}
-
-/// Parses `NAME=VALUE`. A value that is not TOML is a string.
-fn setting(text: &str) -> Result<(String, String), String> {
-    let is_word = |it: &str| {
-        !it.is_empty() && it.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it))
-    };
-    let parts = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
-    let parts = parts.filter(|(name, _)| name.split('.').all(is_word));
-    let (name, value) = parts.ok_or("must be NAME=VALUE, as in gateway.answers_from=proxy")?;
-    let value = match value.parse::<toml::Value>() {
-        Ok(_) => value.to_owned(),
-        Err(_) => serde_json::Value::from(value).to_string(),
-    };
-    Ok((name.to_owned(), value))
 }
