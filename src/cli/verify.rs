@@ -7,25 +7,32 @@
 //! The gateway is the ordinary one. Only the relays cut connections and ask for interruptions, so
 //! no server has code that could.
 //!
-//! `scenarios`, `crashes`, `lookups` and `prefix` choose what to test. `rig` and `faults` play one
-//! request and leave a `trace`, which `verdict` and `refusals` judge, and `causes` explains.
-//! `clean` measures the request without a fault, for comparison.
+//! `scenarios`, `crashes`, `callers`, `proxy`, `lookups` and `prefix` choose what to test. `rig`
+//! and `faults` play one request and leave a `trace`, which `verdict` and `refusals` judge, and
+//! `causes` explains. `clean` measures the request without a fault, for comparison. `admission`
+//! compares the gateway with the API alone, and `cures` writes the settings that a finding needs.
 
+mod admission;
 mod advice;
 mod application;
 mod body;
+mod callers;
 mod calls;
 mod causes;
 mod clean;
 mod counts;
 mod crashes;
+mod cures;
 mod faults;
 mod gaps;
+mod headers;
 mod listener;
 mod lookups;
 mod pattern;
 mod prefix;
+mod processes;
 mod providers;
+mod proxy;
 mod refusals;
 mod relay;
 mod report;
@@ -35,6 +42,7 @@ mod server;
 mod shell;
 mod template;
 mod trace;
+mod variant;
 mod verdict;
 
 use std::path::PathBuf;
@@ -52,6 +60,7 @@ use self::report::Report;
 use self::rig::Rig;
 use self::server::Server;
 use self::template::Template;
+use self::variant::Variant;
 use super::CliError;
 use super::dev::parse_upstream_arg;
 use super::dev::temporary::TemporaryCluster;
@@ -83,7 +92,8 @@ pub(super) struct VerifyArgs {
     #[arg(long, value_name = "URL", value_parser = parse_upstream_arg)]
     upstream: Uri,
     /// A shell command that prints how many effects exist, such as rows or charges; repeatable
-    #[arg(long = "count", value_name = "COMMAND", required = true)]
+    /// [default: count the requests that the API accepts]
+    #[arg(long = "count", value_name = "COMMAND")]
     counts: Vec<String>,
     /// A shell command that serves the API at --upstream. It gets ONCEGATE_VERIFY=1, and its
     /// process group is killed and started again. Implies --strict
@@ -91,13 +101,13 @@ pub(super) struct VerifyArgs {
     run: Option<String>,
     /// Relay a loopback port to a provider's test server, and inject faults into each call. Point
     /// the API at http://127.0.0.1:PORT; repeatable
-    #[arg(long = "provider", value_name = "PORT=URL")]
+    #[arg(long = "provider", value_name = "PORT=URL", requires = "counts")]
     providers: Vec<String>,
     /// Also fail if a crash that applies was not tested, or if the journal's library warns
     #[arg(long)]
     strict: bool,
     /// The request must end in a refusal with no counted effect, as with a declined card
-    #[arg(long)]
+    #[arg(long, requires = "counts")]
     expect_refusal: bool,
     /// Confirm that dozens of real requests may execute, some of them twice or in part
     #[arg(long)]
@@ -108,6 +118,11 @@ pub(super) struct VerifyArgs {
     /// Another caller's credential; repeatable
     #[arg(long, value_name = "NAME: VALUE", value_parser = Unquoted(parse_header))]
     second_caller: Vec<Header>,
+    /// A header with which the request must get no replay, such as a read-only token or another
+    /// account. Repeat the option for each variant, and separate the headers of one with newlines.
+    /// An empty value removes a header
+    #[arg(long = "variant", value_name = "NAME: VALUE", value_parser = Unquoted(Variant::parse))]
+    variants: Vec<Variant>,
     /// A shell command to run before each scenario, for example to create order {id}. It gets the
     /// body as input, and can print headers to add, such as a signature
     #[arg(long, value_name = "COMMAND")]
@@ -187,10 +202,10 @@ async fn verify(
 
     // The application may call a provider while it starts, and may create the counted tables.
     let providers = Providers::start(providers, args.timeout).await?;
-    let application = Application::start(args, api.clone()).await?;
-    let counts = Counts::start(args).await?;
-
+    let application = Application::start(args, api.clone(), template.probe(&api)?).await?;
     let relay = Relay::start(args, api).await?;
+    let counts = Counts::start(args, relay.accepted.clone()).await?;
+
     let reconciler = ReconcilerSettings { secrets_dir: args.secrets_dir.clone(), tls };
     let cluster = TemporaryCluster::start(&args.request.policy, &policy, text, reconciler).await?;
     let gateway = cluster.gateway(&relay.url, args.request.source()).await?;

@@ -111,6 +111,40 @@ pub(super) const API_SHARES_KEYS: &str = "The API or its provider took the secon
 pub(super) const BAD_CREDENTIAL: &str = "Pass a valid credential that differs from the one in \
     --header.";
 
+pub(super) const NOT_ADMITTED: &str = "The API accepts this request, but oncegate refuses it when \
+    it has a key. If the cause is its credential, let the API judge that. In \"from\", list every \
+    header and cookie that identifies a caller, and no other.";
+
+pub(super) const ALTERED: &str = "The API refuses this request only behind the gateway. Check \
+    whether \"forward\" changes a header that it needs or that is signed, and whether the auth \
+    endpoint uses the credential up.";
+
+pub(super) const OTHER_ERROR: &str = "The client gets oncegate's error in the place of the API's. \
+    If it reads that error, as it may to refresh a token or a nonce, let the API judge the \
+    request.";
+
+pub(super) const RENEWED_COOKIE: &str = "The auth endpoint sets a cookie of \"from\", which no \
+    client receives. If that ends the old session, a key signs its user out.";
+
+pub(super) const LEAKED: &str = "The API refuses this request, but with a used key it gets the \
+    first request's response. Make the policy tell the two apart.";
+
+pub(super) const VARIANT_REPLAYED: &str = "This request was reported as done, and never ran. Make \
+    the policy tell it from the first one.";
+
+pub(super) const SAME_VARIANT: &str = "Pass a --variant that differs from the headers in --header.";
+
+pub(super) const UNREAD_HEADERS: &str = "A request that differs only in these gets the first one's \
+    response. Add a credential to \"from\", an account to \"scope_by\", and anything else that \
+    changes the effect to \"fingerprint.headers\"; --variant prints the lines. Leave out what \
+    changes between attempts, such as a retry counter.";
+
+pub(super) const PROXY_FREES_KEY: &str = "A proxy sends this error when the application dies, even \
+    after its commit. The key was freed, and the retry reached the handler again. Declare the \
+    proxy, and let no \"store\" rule release its errors.";
+
+pub(super) const NOT_ACCEPTED: &str = "Send a request and a credential that the API accepts.";
+
 pub(super) const LOOKUP_MISSES: &str = "The lookup does not find a request that ran. Make the \
     handler save the value that \"url\" asks for, and check \"found\" against the answer. If the \
     lookup only lags, pass that time as --settle.";

@@ -7,18 +7,23 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use http::Request;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::server::Server;
-use super::{VerifyArgs, failed};
+use super::{VerifyArgs, failed, processes};
 use crate::cli::CliError;
 
 const POLL: Duration = Duration::from_millis(25);
 
 /// How long killed processes may take to close their sockets.
 const DEATH_WAIT: Duration = Duration::from_secs(10);
+
+/// A proxy without an application answers at once.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How much of the application's output explains a failure.
 const TAIL_BYTES: u64 = 1500;
@@ -28,20 +33,28 @@ pub(super) struct Application<'a> {
     args: &'a VerifyArgs,
     server: Server,
     group: Option<ProcessGroup>,
+    /// Whether a proxy listens at `--upstream`, so that an open port proves nothing.
+    pub(super) has_proxy: bool,
+    /// A request without an effect, which such a proxy would pass on.
+    probe: Request<Bytes>,
 }
 
 impl<'a> Application<'a> {
     /// Returns once the application listens, whoever has started it.
-    pub(super) async fn start(args: &'a VerifyArgs, server: Server) -> Result<Self, CliError> {
+    pub(super) async fn start(
+        args: &'a VerifyArgs,
+        server: Server,
+        probe: Request<Bytes>,
+    ) -> Result<Self, CliError> {
+        let mut application = Self { args, server, group: None, has_proxy: false, probe };
         if args.run.is_none() {
-            server.wait_until_reachable().await?;
-        } else if server.is_listening().await {
+            application.server.wait_until_reachable().await?;
+        } else if application.is_served().await {
             return Err(failed(
                 "something already listens at --upstream, and no kill would reach it. Stop it, or \
                  give the application in --run a port of its own",
             ));
         }
-        let mut application = Self { args, server, group: None };
         application.keep_running().await?;
         Ok(application)
     }
@@ -61,7 +74,7 @@ impl<'a> Application<'a> {
         let group = ProcessGroup::spawn(command);
         let mut group = group.map_err(|error| failed(format!("cannot start --run: {error}")))?;
         let deadline = Instant::now() + self.args.timeout;
-        while !self.server.is_listening().await {
+        while !self.has_started().await {
             if let Some(status) = group.failure() {
                 return Err(group.error(&format!("failed ({status})")));
             }
@@ -74,11 +87,12 @@ impl<'a> Application<'a> {
         Ok(())
     }
 
-    /// Waits until the port is closed, which proves that the kill has reached the server.
+    /// Waits until the port is closed or only a proxy answers, which proves that the kill has
+    /// reached the server.
     pub(super) async fn stop(&mut self) -> Result<(), CliError> {
         self.kill();
         let deadline = Instant::now() + DEATH_WAIT.min(self.args.timeout);
-        while self.args.run.is_some() && self.server.is_listening().await {
+        while self.args.run.is_some() && self.is_served().await {
             if Instant::now() > deadline {
                 return Err(failed(
                     "the server at --upstream has survived the kill, and is still running. --run \
@@ -89,6 +103,46 @@ impl<'a> Application<'a> {
         }
         Ok(())
     }
+
+    /// Starts over after a proxy's error, because that proxy may only have listened sooner than
+    /// its application. Returns `false` if that cannot be the reason.
+    pub(super) fn restart_behind_proxy(&mut self) -> bool {
+        if self.args.run.is_none() || self.has_proxy {
+            return false;
+        }
+        self.has_proxy = true;
+        self.kill();
+        true
+    }
+
+    /// The command's processes, apart from those that listen at `--upstream`.
+    pub(super) fn behind_listener(&self) -> Vec<Pid> {
+        let Some(group) = &self.group else { return Vec::new() };
+        let watchdog = group.watchdog.as_ref().map(|child| child.id().cast_signed());
+        let mut members = processes::not_listening(group.id(), self.server.port());
+        members.retain(|member| Some(member.as_raw()) != watchdog);
+        members
+    }
+
+    async fn has_started(&mut self) -> bool {
+        if self.has_proxy { self.is_served().await } else { self.server.is_listening().await }
+    }
+
+    /// Whether anything listens, other than a proxy that has no application behind it.
+    async fn is_served(&mut self) -> bool {
+        match timeout(PROBE_TIMEOUT, self.server.send(self.probe.clone())).await {
+            Ok(Ok(Some(response))) if is_proxy_error(response.status().as_u16()) => {
+                self.has_proxy = true;
+                false
+            }
+            Ok(result) => result.is_ok(),
+            Err(_) => self.server.is_listening().await,
+        }
+    }
+}
+
+pub(super) fn is_proxy_error(status: u16) -> bool {
+    matches!(status, 502..=504)
 }
 
 /// Dropping it sends SIGKILL to the command and to all its descendants in the group.

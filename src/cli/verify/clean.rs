@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::application::is_proxy_error;
 use super::counts::{self, Amount, WATCH};
 use super::report::{Line, Report, Verdict};
 use super::rig::Rig;
@@ -25,6 +26,10 @@ pub(super) async fn measure(
     while seen.len() < 3 {
         let mut trace = rig.play(&Scenario::Clean).await?.trace;
         let attempt = trace.last();
+        let is_unanswered = is_proxy_error(attempt.status) && attempt.marker.is_none();
+        if is_unanswered && rig.application.restart_behind_proxy() {
+            continue;
+        }
         if !attempt.is_finished() || trace.is_unserved() {
             return stop(causes::unfinished_clean(&trace, expects_refusal));
         }
@@ -36,7 +41,9 @@ pub(super) async fn measure(
         let watch = if seen.is_empty() { WATCH * 2 } else { Duration::ZERO };
         trace.moved = rig.counts.measure(watch, is_complete).await?;
         require_response(&trace)?;
-        if !expects_refusal {
+        if rig.args.counts.is_empty() {
+            require_acceptance(&trace, seen.is_empty())?;
+        } else if !expects_refusal {
             require_effect(&trace, seen.is_empty())?;
         } else if let Some(line) = judge_refusal(&attempt, &trace.moved) {
             return stop(line);
@@ -64,6 +71,15 @@ fn require_response(trace: &Trace) -> Result<(), CliError> {
         message.extend(["\n", advice::UNSTORED_REDIRECT]);
     }
     Err(failed(message))
+}
+
+fn require_acceptance(trace: &Trace, is_first: bool) -> Result<(), CliError> {
+    if !trace.moved.contains(&0) {
+        return Ok(());
+    }
+    let (which, advice) =
+        if is_first { ("a", advice::NOT_ACCEPTED) } else { ("another", advice::NEEDS_ID) };
+    Err(failed(format!("{which} clean request got {}\n{advice}", trace.last().describe())))
 }
 
 fn require_effect(trace: &Trace, is_first: bool) -> Result<(), CliError> {

@@ -1,5 +1,7 @@
 //! Reads the `--count` commands, and waits for effects that follow their response.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
@@ -12,6 +14,8 @@ use crate::cli::CliError;
 /// A count in millionths, so that a balance can be one.
 pub(super) type Amount = i128;
 
+const ONE: Amount = 1_000_000;
+
 const POLL: Duration = Duration::from_millis(100);
 
 /// How long an effect may be missing before it counts as lost, unless effects are known to lag.
@@ -20,21 +24,35 @@ const MISSING_WAIT: Duration = Duration::from_secs(5);
 /// How long the counts are watched where no later scenario would show a late effect.
 pub(super) const WATCH: Duration = Duration::from_secs(1);
 
+/// How many requests the API has accepted. It is the only count of a run without `--count`.
+#[derive(Clone, Default)]
+pub(super) struct Accepted(Arc<AtomicU32>);
+
+impl Accepted {
+    /// Counts a success, or the redirect with which a form ends.
+    pub(super) fn note(&self, status: u16) {
+        if matches!(status, 200..300 | 302 | 303) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 pub(super) struct Counts<'a> {
     args: &'a VerifyArgs,
+    accepted: Accepted,
     last: Vec<Amount>,
     /// The longest time for which an effect has followed its response.
     lag: Duration,
 }
 
 impl<'a> Counts<'a> {
-    pub(super) async fn start(args: &'a VerifyArgs) -> Result<Self, CliError> {
+    pub(super) async fn start(args: &'a VerifyArgs, accepted: Accepted) -> Result<Self, CliError> {
         let deadline = Instant::now() + START_WAIT.min(args.timeout);
         loop {
-            match read_all(args).await {
+            match read_all(args, &accepted).await {
                 // A server such as gunicorn listens before its application has created any table.
                 Err(_) if args.run.is_some() && Instant::now() < deadline => sleep(POLL).await,
-                result => return Ok(Self { args, last: result?, lag: Duration::ZERO }),
+                result => return Ok(Self { args, accepted, last: result?, lag: Duration::ZERO }),
             }
         }
     }
@@ -63,11 +81,11 @@ impl<'a> Counts<'a> {
         is_complete: impl Fn(&[Amount]) -> bool,
     ) -> Result<Vec<Amount>, CliError> {
         let (began, quiet, timeout) = (Instant::now(), self.quiet().max(watch), self.timeout());
-        let (mut values, mut changed_at) = (read_all(self.args).await?, Duration::ZERO);
+        let (mut values, mut changed_at) = (self.read().await?, Duration::ZERO);
         loop {
             sleep((began.elapsed() / 4).clamp(POLL, WATCH)).await;
             let read_at = began.elapsed();
-            let next = read_all(self.args).await?;
+            let next = self.read().await?;
             if next != values {
                 if changed_at > timeout * 2 {
                     return Err(unsteady());
@@ -90,7 +108,7 @@ impl<'a> Counts<'a> {
             return Ok(false);
         }
         sleep(POLL * 2).await;
-        let values = read_all(self.args).await?;
+        let values = self.read().await?;
         let is_expected = self.movement(&values) == expected;
         if is_expected {
             self.last = values;
@@ -101,7 +119,11 @@ impl<'a> Counts<'a> {
     /// How far each count has moved so far. The next measurement includes that.
     pub(super) async fn peek(&self) -> Result<Vec<Amount>, CliError> {
         sleep(self.quiet().saturating_sub(POLL)).await;
-        Ok(self.movement(&read_all(self.args).await?))
+        Ok(self.movement(&self.read().await?))
+    }
+
+    async fn read(&self) -> Result<Vec<Amount>, CliError> {
+        read_all(self.args, &self.accepted).await
     }
 
     fn movement(&self, values: &[Amount]) -> Vec<Amount> {
@@ -119,7 +141,10 @@ fn unsteady() -> CliError {
     failed(format!("a count moved while no request was running. {}", super::advice::UNSTEADY))
 }
 
-async fn read_all(args: &VerifyArgs) -> Result<Vec<Amount>, CliError> {
+async fn read_all(args: &VerifyArgs, accepted: &Accepted) -> Result<Vec<Amount>, CliError> {
+    if args.counts.is_empty() {
+        return Ok(vec![Amount::from(accepted.0.load(Ordering::Relaxed)) * ONE]);
+    }
     let reads = args.counts.iter().enumerate().map(|(index, command)| async move {
         // The command itself may hold a password.
         let count = read(command, args.timeout).await;

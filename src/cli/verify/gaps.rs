@@ -80,3 +80,15 @@ pub(super) fn crashes() -> Gap {
 pub(super) fn proxies() -> Gap {
     gap("the path rules of a proxy before this upstream", "pass that proxy as --upstream")
 }
+
+pub(super) fn effects() -> Gap {
+    gap("effects that the API itself repeats or loses", "add --count")
+}
+
+pub(super) fn recovery() -> Gap {
+    gap("the recovery from a crash", "add --count")
+}
+
+pub(super) fn proxy_errors() -> Gap {
+    gap("the errors of a proxy before the application", "run this on Linux")
+}

@@ -5,6 +5,7 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use protocol::internal::journal::{PREFIX, parameter};
 use tokio::sync::mpsc;
 
+use super::counts::Accepted;
 use super::listener::{Exchange, listen};
 use super::server::Server;
 use super::{VerifyArgs, failed};
@@ -17,6 +18,7 @@ const SCENARIO: HeaderName = HeaderName::from_static("oncegate-verify-scenario")
 
 pub(super) struct Relay<'a> {
     pub(super) url: Uri,
+    pub(super) accepted: Accepted,
     args: &'a VerifyArgs,
     api: Server,
     exchanges: mpsc::Receiver<Exchange>,
@@ -27,7 +29,8 @@ impl<'a> Relay<'a> {
     pub(super) async fn start(args: &'a VerifyArgs, api: Server) -> Result<Self, CliError> {
         let (address, exchanges) = listen(0).await.map_err(failed)?;
         let url = format!("http://{address}").parse::<Uri>().map_err(failed)?;
-        Ok(Self { url, args, api, exchanges, scenario: HeaderValue::from(0_u64) })
+        let accepted = Accepted::default();
+        Ok(Self { url, accepted, args, api, exchanges, scenario: HeaderValue::from(0_u64) })
     }
 
     /// From now on, only this request and its copies reach the API.
@@ -66,7 +69,13 @@ impl<'a> Relay<'a> {
             let value = [journal.as_bytes(), b"; verify", parameters.as_bytes()].concat();
             *journal = HeaderValue::from_bytes(&value).map_err(failed)?;
         }
-        self.api.send(request).await
+
+        let may_have_effect = !request.method().is_safe();
+        let response = self.api.send(request).await?;
+        if let Some(response) = response.as_ref().filter(|_| may_have_effect) {
+            self.accepted.note(response.status().as_u16());
+        }
+        Ok(response)
     }
 
     /// Sends a request without its journal, and with `prefix` in the place of the journal's.

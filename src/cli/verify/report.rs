@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::VerifyArgs;
 use super::counts::{self, Amount};
-use super::gaps::Gap;
+use super::gaps::{self, Gap};
 use crate::cli::CliError;
 use crate::cli::output::wrap;
 use crate::telemetry::text::printable;
@@ -21,6 +21,12 @@ pub(super) enum Verdict {
     Delivered,
     /// A request that nothing should serve has reached the handler.
     Admitted,
+    /// The API has served another caller's request.
+    Accepted,
+    /// The request works only without the gateway.
+    Hindered,
+    /// A caller whom the API refuses has got a replay.
+    Leaked,
     Twice,
     Lost,
     Waits,
@@ -28,11 +34,14 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
         Self::Once,
         Self::Refused,
         Self::Delivered,
         Self::Admitted,
+        Self::Accepted,
+        Self::Hindered,
+        Self::Leaked,
         Self::Twice,
         Self::Lost,
         Self::Waits,
@@ -45,6 +54,9 @@ impl Verdict {
             Self::Refused => "refused",
             Self::Delivered => "reached the library",
             Self::Admitted => "reached the handler",
+            Self::Accepted => "accepted",
+            Self::Hindered => "failed only with a key",
+            Self::Leaked => "got another caller's response",
             Self::Twice => "ran twice",
             Self::Lost => "lost an effect",
             Self::Waits => "would wait for an operator",
@@ -67,6 +79,10 @@ pub(super) struct Line {
     pub(super) failed: bool,
     pub(super) detail: Option<String>,
     pub(super) advice: Option<String>,
+    /// Whether it needs a look, although it does not fail the run.
+    warning: bool,
+    /// Lines for the user to copy.
+    cure: Option<String>,
     moved: Option<Vec<f64>>,
     #[serde(skip)]
     pub(super) fails_if_strict: bool,
@@ -82,6 +98,8 @@ impl Line {
             failed: false,
             detail: None,
             advice: None,
+            warning: false,
+            cure: None,
             moved: None,
             fails_if_strict: false,
             gaps: Vec::new(),
@@ -104,6 +122,14 @@ impl Line {
         Self { failed: true, ..self.advise(advice) }
     }
 
+    pub(super) fn warn(self, advice: impl Into<String>) -> Self {
+        Self { warning: true, ..self.advise(advice) }
+    }
+
+    pub(super) fn cure(self, lines: impl Into<String>) -> Self {
+        Self { cure: Some(lines.into()), ..self }
+    }
+
     pub(super) fn failing_if_strict(self) -> Self {
         Self { fails_if_strict: true, ..self }
     }
@@ -118,6 +144,7 @@ impl Line {
 pub(super) struct Report {
     is_json: bool,
     is_strict: bool,
+    has_counts: bool,
     began: Instant,
     clean: Value,
     lines: Vec<Line>,
@@ -129,6 +156,7 @@ impl Report {
         Self {
             is_json: args.json,
             is_strict: args.strict || args.run.is_some(),
+            has_counts: !args.counts.is_empty(),
             began: Instant::now(),
             clean: Value::Null,
             lines: Vec::new(),
@@ -141,10 +169,15 @@ impl Report {
             json!({"operation": operation, "status": status, "moved": counts::numbers(moved)});
         if !self.is_json {
             println!("Operation: {}", printable(operation));
-            println!(
-                "A clean request gets {status}, and moves the counts by {}.\n",
-                counts::text(moved)
-            );
+            if self.has_counts {
+                let moved = counts::text(moved);
+                println!("A clean request gets {status}, and moves the counts by {moved}.\n");
+            } else {
+                println!("A clean request gets {status}. Each success counts as one effect.\n");
+            }
+        }
+        if !self.has_counts {
+            self.leave_untested(gaps::effects());
         }
         if moved.iter().all(|moved| *moved == 0) {
             return;
@@ -173,7 +206,8 @@ impl Report {
         if !self.is_json {
             let mark = match line.verdict {
                 _ if line.failed => "FAIL",
-                Verdict::Once | Verdict::Refused | Verdict::Delivered => "ok",
+                _ if line.warning => "WARN",
+                Verdict::Once | Verdict::Accepted | Verdict::Refused | Verdict::Delivered => "ok",
                 _ => "-",
             };
             let mut text = format!("{mark:<5}{name:<34} {}", line.verdict.text());
@@ -182,6 +216,10 @@ impl Report {
             let is_new = self.lines.iter().all(|it| it.advice != line.advice);
             if let Some(advice) = line.advice.as_ref().filter(|_| is_new) {
                 println!("{:6}{}", "", wrap(advice, 6));
+            }
+            let is_new = self.lines.iter().all(|earlier| earlier.cure != line.cure);
+            for setting in line.cure.iter().filter(|_| is_new).flat_map(|cure| cure.lines()) {
+                println!("{:11}{}", "", printable(setting));
             }
         }
         self.lines.push(Line { name: name.to_owned(), ..line });

@@ -70,6 +70,19 @@ impl Run {
 impl Rig<'_> {
     /// Sends a new request, and holds its first attempt back from the API.
     pub(super) async fn begin(&mut self, gateway: SocketAddr) -> Result<(Run, Exchange), CliError> {
+        let mut run = self.new_run().await?;
+        let exchange = self.next_attempt(&mut run, gateway).await?;
+        run.trace.declaration = Declaration::of(&exchange.request);
+        Ok((run, exchange))
+    }
+
+    /// Makes a request that bypasses the gateway.
+    pub(super) async fn new_request(&self) -> Result<Request<Bytes>, CliError> {
+        self.template.prepare(&Ids::new()).await
+    }
+
+    /// Makes the request that the relay admits from now on.
+    pub(super) async fn new_run(&mut self) -> Result<Run, CliError> {
         self.application.keep_running().await?;
         let ids = Ids::new();
         let mut request = self.template.prepare(&ids).await?;
@@ -79,11 +92,9 @@ impl Rig<'_> {
         // The calls so far belong to no request.
         self.providers.take_calls()?;
 
+        let trace = Trace { headers: request.headers().clone(), ..Trace::default() };
         self.relay.admit(&mut request);
-        let mut run = Run { request, clients: Clients::new(), trace: Trace::default(), ids };
-        let exchange = self.next_attempt(&mut run, gateway).await?;
-        run.trace.declaration = Declaration::of(&exchange.request);
-        Ok((run, exchange))
+        Ok(Run { request, clients: Clients::new(), trace, ids })
     }
 
     pub(super) async fn next_attempt(
@@ -91,18 +102,27 @@ impl Rig<'_> {
         run: &mut Run,
         gateway: SocketAddr,
     ) -> Result<Exchange, CliError> {
+        self.try_attempt(run, gateway).await?.map_err(|response| refused(&response))
+    }
+
+    /// The inner error is the response of a gateway that does not forward the request.
+    pub(super) async fn try_attempt(
+        &mut self,
+        run: &mut Run,
+        gateway: SocketAddr,
+    ) -> Result<Result<Exchange, Response<Bytes>>, CliError> {
         let deadline = Instant::now() + self.counts.timeout();
         loop {
             if run.clients.is_empty() {
                 run.send(gateway);
             }
             let response = tokio::select! {
-                exchange = self.relay.next() => return Ok(exchange),
+                exchange = self.relay.next() => return Ok(Ok(exchange)),
                 response = next_response(&mut run.clients) => response?,
             };
             let is_retryable = problem(&response).is_some_and(|(_, is_retryable)| is_retryable);
             if !is_retryable || Instant::now() > deadline {
-                return Err(refused(&response));
+                return Ok(Err(response));
             }
             sleep(RETRY_PAUSE).await;
         }

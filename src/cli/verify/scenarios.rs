@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use http::HeaderMap;
-
 use super::counts::{self, Amount, WATCH};
 use super::report::{Line, Report, Verdict};
-use super::rig::{Rig, Run};
+use super::rig::Rig;
 use super::trace::{Attempt, Declaration, Point, Scenario, Trace};
 use super::verdict::Baseline;
-use super::{Header, advice, clean, gaps};
+use super::{advice, clean, gaps};
 use crate::cli::CliError;
 
 pub(super) struct Session<'a> {
@@ -23,10 +21,16 @@ pub(super) struct Session<'a> {
 
 pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), CliError> {
     rig.counts.expect_still(Duration::ZERO).await?;
-    let Some([earlier, latest]) = clean::measure(&mut rig, report).await? else {
+    let measured = clean::measure(&mut rig, report).await;
+    if measured.is_err() {
+        rig.explain_failed_clean(report).await;
+        rig.report_renewed_cookies(report);
+    }
+    let Some([earlier, latest]) = measured? else {
         return rig.application.stop().await;
     };
-    let has_prefix = latest.declaration == Declaration::Required;
+    let has_counts = !rig.args.counts.is_empty();
+    let has_prefix = latest.declaration == Declaration::Required && has_counts;
     let warnings = BTreeSet::from_iter(earlier.last().report.warnings);
     let clean = Baseline::new(rig.template.settings.clone(), earlier, latest);
     report.begin(&rig.template.operation, clean.attempt.status, &clean.moved);
@@ -41,16 +45,15 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
     {
         session.report_on(&scenario).await?;
     }
-    // A refused request leaves nothing for a lookup to find.
-    if session.clean.settings.reconcile.is_some() && !session.clean.is_refused() {
-        session.check_lookup().await?;
+    // Only a count tells a handler that rightly runs again from one that repeats its effects.
+    if has_counts || !session.clean.may_run_again() {
+        session.check_faults().await?;
+    } else {
+        let line = Line::new(Verdict::Unchecked).detail("needs --count");
+        session.report.add("crashes", line.leaving(gaps::recovery()).failing_if_strict());
     }
-    let mut recovers = false;
-    for scenario in [Scenario::CutBefore, Scenario::CutAfter, Scenario::GatewayDies] {
-        recovers |= !session.report_on(&scenario).await?.waits;
-    }
-    session.check_crashes(recovers).await?;
-    session.check_credentials().await?;
+    session.check_callers().await?;
+    session.rig.report_renewed_cookies(session.report);
     if has_prefix {
         session.check_prefix().await?;
     }
@@ -66,6 +69,21 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
 }
 
 impl Session<'_> {
+    async fn check_faults(&mut self) -> Result<(), CliError> {
+        // A refused request leaves nothing for a lookup to find.
+        if self.clean.settings.reconcile.is_some() && !self.clean.is_refused() {
+            self.check_lookup().await?;
+        }
+        // It precedes the kills, after which a proxy listens sooner than its application.
+        self.check_proxy().await?;
+
+        let mut recovers = false;
+        for scenario in [Scenario::CutBefore, Scenario::CutAfter, Scenario::GatewayDies] {
+            recovers |= !self.report_on(&scenario).await?.waits;
+        }
+        self.check_crashes(recovers).await
+    }
+
     /// Checks a scenario, and adds its line to the report.
     pub(super) async fn report_on(&mut self, scenario: &Scenario) -> Result<Trace, CliError> {
         let (line, trace) = self.check(scenario).await?;
@@ -99,14 +117,14 @@ impl Session<'_> {
     }
 
     /// Blames no handler for counts that also move by themselves.
-    async fn confirm(&mut self, line: Line) -> Result<Line, CliError> {
+    pub(super) async fn confirm(&mut self, line: Line) -> Result<Line, CliError> {
         if line.verdict == Verdict::Twice {
             self.rig.counts.expect_still(WATCH / 2).await?;
         }
         Ok(line)
     }
 
-    async fn measure(&mut self, trace: &mut Trace) -> Result<(), CliError> {
+    pub(super) async fn measure(&mut self, trace: &mut Trace) -> Result<(), CliError> {
         let clean = &self.clean;
         let has_run = |it: &Attempt| it.is_finished() && it.status == clean.attempt.status;
         // After a fault, a handler may accept the request and leave the rest to its queue.
@@ -129,63 +147,5 @@ impl Session<'_> {
         self.report.add("lookup before the request ran", before);
         self.report.add("lookup after the request ran", if plain.failed { plain } else { after });
         Ok(())
-    }
-
-    async fn check_credentials(&mut self) -> Result<(), CliError> {
-        let args = self.rig.args;
-        for (scenario, headers, option) in [
-            (Scenario::Refreshed, &args.refreshed, "--refreshed"),
-            (Scenario::SecondCaller, &args.second_caller, "--second-caller"),
-        ] {
-            let name = scenario.name();
-            if !headers.is_empty() {
-                let line = self.change_credential(&scenario, headers).await?;
-                self.report.add(&name, line);
-            } else if !self.clean.settings.callers.ignores_credentials {
-                let line = Line::new(Verdict::Unchecked).detail(format!("needs {option}"));
-                self.report.add(&name, line.leaving(gaps::credential(&name, option)));
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends the run's request again, and traces only that.
-    async fn repeat(&mut self, run: &mut Run) -> Result<(), CliError> {
-        run.trace = Trace::default();
-        self.rig.finish(run).await?;
-        self.measure(&mut run.trace).await
-    }
-
-    async fn change_credential(
-        &mut self,
-        scenario: &Scenario,
-        headers: &[Header],
-    ) -> Result<Line, CliError> {
-        let mut run = self.rig.play(scenario).await?;
-        self.measure(&mut run.trace).await?;
-        let first = self.clean.compare(&Scenario::Clean, &run.trace);
-        if first.failed {
-            return Ok(first);
-        }
-        if headers.iter().all(|(name, value)| run.request.headers().get(name) == Some(value)) {
-            return Ok(Line::new(Verdict::Unchecked).fail(advice::BAD_CREDENTIAL));
-        }
-        run.request.headers_mut().extend(headers.iter().cloned().collect::<HeaderMap>());
-        self.repeat(&mut run).await?;
-        let line = self.clean.compare_credential(scenario, &run.trace);
-        // The API may know the order, which is fine, or only the key, which loses the request.
-        let has_effect = |trace: &Trace| trace.moved == self.clean.moved;
-        if *scenario == Scenario::SecondCaller
-            && !(line.failed || run.trace.attempts.is_empty() || has_effect(&run.trace))
-            && let Some(request) = self.rig.template.with_new_key(&run.request)
-        {
-            let (moved, status) = (run.trace.moved.clone(), run.trace.status());
-            run.request = request;
-            self.repeat(&mut run).await?;
-            if run.trace.moved == self.clean.moved && status.is_some_and(|it| it < 400) {
-                return Ok(Line::new(Verdict::Lost).moved(&moved).fail(advice::API_SHARES_KEYS));
-            }
-        }
-        self.confirm(line).await
     }
 }

@@ -29,6 +29,10 @@ impl Server {
         self.url.path().trim_end_matches('/')
     }
 
+    pub(super) fn port(&self) -> u16 {
+        self.url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 })
+    }
+
     pub(super) async fn wait_until_reachable(&self) -> Result<(), CliError> {
         let deadline = Instant::now() + START_WAIT.min(self.timeout);
         while let Err(error) = self.connect().await {

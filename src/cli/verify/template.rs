@@ -7,6 +7,7 @@ use cluster::{Clock, SystemClock};
 use http::header::{CONTENT_LENGTH, HOST};
 use http::{HeaderMap, HeaderValue, Request};
 
+use super::server::Server;
 use super::{VerifyArgs, failed, shell};
 use crate::cli::policy::explain::report;
 use crate::cli::request_args::parse_header;
@@ -14,13 +15,14 @@ use crate::cli::{CliError, hex, key_field};
 use crate::config::{Field, OperationSettings, Policy, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
+use crate::problem::Code;
 
 pub(super) struct Template<'a> {
     pub(super) settings: Arc<OperationSettings>,
     /// The operation, in words.
     pub(super) operation: String,
     args: &'a VerifyArgs,
-    policy: &'a Policy,
+    pub(super) policy: &'a Policy,
     request: Request<Bytes>,
     /// `None` if the placeholders already give each request its own key.
     key: Option<Field>,
@@ -103,6 +105,21 @@ impl<'a> Template<'a> {
         Ok(request)
     }
 
+    /// The `match` of the request's operation, or one for a new operation.
+    pub(super) fn route(&self) -> String {
+        match &self.settings.route {
+            Some(route) => route.to_string(),
+            None => format!("{} {}", self.request.method(), self.request.uri().path()),
+        }
+    }
+
+    /// A `GET` without credentials, which a proxy routes as it does the request.
+    pub(super) fn probe(&self, api: &Server) -> Result<Request<Bytes>, CliError> {
+        let path = Ids::new().fill(self.request.uri().path());
+        let probe = Request::get(format!("{}{path}", api.base_path()));
+        probe.header(HOST, &self.request.headers()[HOST]).body(Bytes::new()).map_err(failed)
+    }
+
     /// The same request under another key, if the key is not a part of its meaning.
     pub(super) fn with_new_key(&self, request: &Request<Bytes>) -> Option<Request<Bytes>> {
         self.key.as_ref().filter(|_| self.settings.keys.natural.is_empty())?;
@@ -156,7 +173,10 @@ impl<'a> Template<'a> {
 
     async fn expect_protected(&self, request: &Request<Bytes>) -> Result<(), CliError> {
         let run = dry_run(self.policy, request).await;
-        if matches!(run.verdict, Ok(Verdict::Protect)) {
+        // The run goes on to compare the gateway's refusal of a caller with the API's response.
+        let is_stranger =
+            run.verdict.as_ref().is_err_and(|problem| problem.code() == Code::Unauthenticated);
+        if is_stranger || matches!(run.verdict, Ok(Verdict::Protect)) {
             return Ok(());
         }
         let reason = report::result(&run).1.replace(report::BELOW, "");

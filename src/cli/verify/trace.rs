@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::header::LOCATION;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use protocol::internal::journal::{has_flag, parameter, word};
 use serde::Deserialize;
 
@@ -147,6 +147,8 @@ impl Scenario {
 
 #[derive(Default)]
 pub(super) struct Trace {
+    /// The headers that the client has sent.
+    pub(super) headers: HeaderMap,
     /// The requests that reached the API.
     pub(super) attempts: Vec<Attempt>,
     /// The client's last response; `None` if the handler could not finish the request.
@@ -233,6 +235,11 @@ impl Trace {
     /// The code of oncegate's own error, if the client got one.
     pub(super) fn problem(&self) -> Option<&str> {
         Some(problem(self.response.as_ref()?)?.0)
+    }
+
+    /// Whether the client got a response of the API, although nothing has reached the API.
+    pub(super) fn has_replayed_response(&self) -> bool {
+        self.attempts.is_empty() && self.status().is_some()
     }
 
     /// The status that the client got from the API.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderMap;
+use protocol::record::OnUnknown;
 use serde_json::Value;
 
 use super::calls::CleanCalls;
@@ -17,6 +19,7 @@ use crate::config::OperationSettings;
 /// What a request does without a fault.
 pub(super) struct Baseline {
     pub(super) settings: Arc<OperationSettings>,
+    pub(super) headers: HeaderMap,
     pub(super) attempt: Attempt,
     pub(super) moved: Vec<Amount>,
     pub(super) calls: CleanCalls,
@@ -44,6 +47,7 @@ impl Baseline {
         let page = PathPattern::common(&earlier.last().location, &attempt.location);
         Self {
             settings,
+            headers: latest.headers,
             redirect: page.filter(|_| attempt.status / 100 == 3),
             attempt,
             moved: latest.moved,
@@ -56,6 +60,31 @@ impl Baseline {
     /// Whether it has no effect, which only `--expect-refusal` allows.
     pub(super) fn is_refused(&self) -> bool {
         self.moved.iter().all(|moved| *moved == 0)
+    }
+
+    /// Whether the API has treated a request like the clean one.
+    pub(super) fn resembles(&self, attempt: &Attempt) -> bool {
+        if self.attempt.status >= 400 {
+            return attempt.status == self.attempt.status;
+        }
+        attempt.status / 100 == self.attempt.status / 100 && !self.is_refusal(attempt)
+    }
+
+    /// Whether the policy can send a request again after an unknown outcome.
+    pub(super) fn may_run_again(&self) -> bool {
+        self.settings.resume.is_some()
+            || self.settings.reconcile.is_some()
+            || matches!(self.settings.on_unknown, OnUnknown::Takeover { .. })
+    }
+
+    /// The line of a request whose key stays blocked.
+    pub(super) fn blocked_line(&self) -> Line {
+        let line = Line::new(Verdict::Waits);
+        if self.settings.expiry.covers_requests() {
+            line.detail("or for its key to expire")
+        } else {
+            line
+        }
     }
 
     pub(super) fn compare(&self, scenario: &Scenario, trace: &Trace) -> Line {
@@ -152,7 +181,7 @@ impl Baseline {
             return stuck.fail(self.stuck(scenario, &last));
         }
         if trace.waits {
-            let waits = Line::new(Verdict::Waits);
+            let waits = self.blocked_line();
             return match (&last.marker, blocked(scenario, &last)) {
                 (_, Some(advice)) => stuck.fail(advice),
                 (Some(Marker::Blocked), None) => waits.advise(advice::CALL_ONCE),

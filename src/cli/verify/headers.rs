@@ -1,0 +1,80 @@
+//! Sorts a request's headers by what they mean to the policy, and probably to the API.
+
+use http::header::{AUTHORIZATION, COOKIE};
+use http::{HeaderMap, HeaderName};
+use protocol::policy::check_compared_header;
+
+use super::body::mentions;
+use crate::auth::tenant::cookies;
+use crate::config::{CredentialSource, OperationSettings, Policy};
+
+/// The headers that clients send by themselves, apart from those that no policy can compare.
+const ROUTINE: [&str; 9] = [
+    "cache-control",
+    "content-length",
+    "dnt",
+    "origin",
+    "pragma",
+    "priority",
+    "referer",
+    "upgrade-insecure-requests",
+    "user-agent",
+];
+const ROUTINE_PREFIXES: [&str; 2] = ["accept", "sec-"];
+
+const CREDENTIAL_WORDS: [&str; 10] =
+    ["auth", "credential", "hmac", "jwt", "key", "passw", "secret", "session", "sig", "token"];
+
+/// The application's headers in which a retry can differ, and still get a replay.
+pub(super) fn unread<'h>(
+    headers: &'h HeaderMap,
+    policy: &Policy,
+    operation: &OperationSettings,
+) -> Vec<&'h str> {
+    let is_read = |name: &HeaderName| {
+        operation.read_headers().any(|read| read == name)
+            || operation.fingerprint.headers().any(|compared| compared == name.as_str())
+            || identifies_caller(name, policy)
+    };
+    let names = headers.keys().filter(|name| !is_read(name)).map(HeaderName::as_str);
+    let mut unread = Vec::from_iter(names.filter(|name| !is_routine(name)));
+
+    // Most cookies mean nothing, but if none is listed, the session's may be misnamed.
+    let sources = policy.auth_options.delegated_sources();
+    let is_listed = |name: &[u8]| sources.iter().any(|source| source.reads_cookie(name));
+    if headers.contains_key(COOKIE) && !cookies(headers).any(|(name, _)| is_listed(name)) {
+        unread.push("cookie");
+    }
+    unread
+}
+
+fn is_routine(name: &str) -> bool {
+    check_compared_header(name).is_err()
+        || ROUTINE.contains(&name)
+        || ROUTINE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn identifies_caller(name: &HeaderName, policy: &Policy) -> bool {
+    let auth = &policy.auth_options;
+    let has_api_keys = policy.tenants.iter().any(|tenant| !tenant.credentials.is_empty());
+    let is_from_proxy = policy.auth.trusted_header.as_ref().is_some_and(|proxy| {
+        proxy.name == *name || proxy.secret.as_ref().is_some_and(|secret| secret.header == *name)
+    });
+    auth.delegated_sources().contains(&CredentialSource::Header(name.to_string()))
+        || (has_api_keys && name == auth.api_key_header())
+        || is_from_proxy
+        || auth.trusted_caller.as_ref() == Some(name)
+}
+
+/// Whether a header holds a secret, which `scope_by` would copy into records. Unless the policy
+/// lists the header, its name decides.
+pub(super) fn is_credential(name: &HeaderName, policy: &Policy) -> bool {
+    let has_telling_name =
+        mentions(name.as_str(), &CREDENTIAL_WORDS) && !mentions(name.as_str(), &["idempoten"]);
+    name == AUTHORIZATION || name == COOKIE || identifies_caller(name, policy) || has_telling_name
+}
+
+/// Whether a header or a cookie guards a session against forged requests. It names no caller.
+pub(super) fn is_forgery_token(name: &str) -> bool {
+    mentions(name, &["csrf", "xsrf", "nonce"])
+}
