@@ -2,7 +2,7 @@
 # Fault tests: real processes break under load, and checkers judge what was written down. See docs/internals/testing.md.
 #
 # usage: scripts/jepsen.sh --ci|--scenarios|--nightly|--members|--swarm|--release|--bugs [--dir DIR] [--minutes M] [--first SEED]
-#   --ci       the scenarios, three plans of w6 and six runs over different faults, about five minutes; EXHAUSTIVE=1 runs more
+#   --ci       the scenarios, five plans of w6 and six runs over different faults, about five minutes; EXHAUSTIVE=1 runs more
 #   --scenarios  only the scripted fault sequences, about four minutes; --nightly and --release run them too
 #   --nightly  500 seeds and every planted bug in the simulation, then every fault with several workloads; about an hour
 #   --members  44 runs of 60 s in which nodes, shards and the policy change, about an hour; broken off, it goes on where it was
@@ -120,6 +120,10 @@ case $amount in
     swarm --seeds $seeds --without disk --shrink 0
     swarm --seeds 1 --shrink 0 --features api-key,middleware,worker,journal,path,crash,fail,required,path-check,shortcut,stored \
         --steps send:1,old-code:2,mixed-fleet:3,failover:4,retry:5
+    for callers in rotating,expire forward-auth; do
+        swarm --seeds 2 --shrink 0 --features "passthrough,path,host,crash,reject,shared-keys,$callers" \
+            --steps send:1,kill:2,api-down:3,retry:4
+    done
     # One more first, in which nodes come and go. What comes of it counts at the end, with the others.
     jepsen --dir "$dir" --runs 1 --seconds 20 --workloads w5 --faults mix || passed=
     arguments=(--runs 5 --seconds "$seconds" --workloads w2,w3,w4,w1)

@@ -10,8 +10,9 @@ use super::application::{Application, Delivery, Deployment, JOURNAL_HEADER};
 use super::feature::{Caller, Route};
 use super::intent::Intent;
 use super::ledger::Answer;
-use super::policy::{PROXY_SECRET, passthrough_token};
+use super::policy::PROXY_SECRET;
 use super::responses;
+use super::tokens::token;
 use super::wire::{Request, Response};
 use crate::client::Endpoint;
 
@@ -31,6 +32,8 @@ pub(super) struct Call {
     pub(super) attempt: usize,
     pub(super) to: Endpoint,
     pub(super) api_key: String,
+    /// Whether a passthrough caller sends its other token.
+    pub(super) is_refreshed: bool,
 }
 
 impl Call {
@@ -53,7 +56,7 @@ impl Call {
         let Intent { caller, tenant, user, .. } = self.intent;
         let mut request = self.intent.request(self.attempt);
         request.headers.extend(match caller {
-            Caller::Passthrough => vec![("authorization", passthrough_token(user))],
+            Caller::Passthrough => vec![("authorization", token(user, self.is_refreshed))],
             Caller::Proxy => [("x-tenant", tenant), ("x-user", user), ("x-secret", PROXY_SECRET)]
                 .map(|(name, value)| (name, value.to_owned()))
                 .into(),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use super::feature::{Action, Feature, Route, Setting};
+use super::feature::{Action, Caller, Feature, Route, Setting};
 use super::oracle::Violation;
 use super::plan::{Plan, Step};
 use super::policy::Policy;
@@ -194,7 +194,9 @@ impl SwarmArgs {
                     | Setting::Stored
                     | Setting::Early
                     | Setting::Required
-                    | Setting::Always,
+                    | Setting::Always
+                    | Setting::ForwardAuth
+                    | Setting::Expire,
                 ) => self.rejection(feature, &scratch).await?,
                 Feature::Action(Action::Upgrade) if self.programs.old_binary.is_none() => {
                     Some("there is no --old-binary".to_owned())
@@ -222,6 +224,7 @@ impl SwarmArgs {
         let route = if is_of_journal { Route::Journal } else { Route::Host };
         let features = [feature, Feature::Route(route), Feature::Setting(Setting::Derived)];
         let mut plan = Plan { seed: 0, features: features.into(), steps: Vec::new() };
+        plan.features.insert(Feature::Caller(Caller::Passthrough));
         plan.features.extend(is_always.then_some(Feature::Setting(Setting::Required)));
         let policy =
             Policy::initial(&plan).render(&plan, SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));

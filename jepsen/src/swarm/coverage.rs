@@ -38,6 +38,8 @@ fn can_meet(one: Feature, other: Feature) -> bool {
             Feature::Setting(Setting::Always),
             Feature::Action(Action::OldCode | Action::MixedFleet),
         )
+        | (Feature::Setting(Setting::Money), Feature::Setting(Setting::Expire))
+        | (Feature::Setting(Setting::Rotating), Feature::Setting(Setting::ForwardAuth))
         | (Feature::Action(Action::SecondDatabase), Feature::Action(Action::Failover))
         | (Feature::Action(Action::Replace), Feature::Action(Action::Disk)) => false,
         _ => one != other,

@@ -99,6 +99,12 @@ pub(super) enum Setting {
     PathCheck,
     /// The handler with a journal reports success before it begins, if it finds its charge
     Shortcut,
+    /// Passthrough callers refresh their tokens, under the README's policy
+    Rotating,
+    /// They refresh their tokens, and a route of the API names them
+    ForwardAuth,
+    /// Unknown outcomes expire, on one route within the run
+    Expire,
 }
 
 /// What an operator, or a fault, does in one step.
@@ -224,6 +230,9 @@ impl Setting {
     /// The settings of the journal's route.
     pub(super) const OF_JOURNAL: [Self; 4] =
         [Self::Stored, Self::Early, Self::Required, Self::Shortcut];
+
+    /// The settings of the manual's first policies.
+    pub(super) const TAUGHT: [Self; 3] = [Self::Rotating, Self::ForwardAuth, Self::Expire];
 
     /// The settings that vary a required journal.
     pub(super) const OF_REQUIRED: [Self; 2] = [Self::Always, Self::PathCheck];

@@ -53,6 +53,8 @@ pub(super) struct Intent {
     pub(super) under_root_path: bool,
     /// Whether a proxy behind the gateway refuses the caller on the request's own path.
     pub(super) is_refused: bool,
+    /// Whether another user sends the same key, and only one of them can have it.
+    pub(super) has_rival: bool,
     pub(super) mishap: Option<Mishap>,
     /// Selects the point in the handler at which the mishap strikes.
     pub(super) point: usize,
@@ -96,6 +98,7 @@ impl Intent {
                 && !matches!(caller, Caller::Import | Caller::Worker),
             under_root_path: (random.random_bool(0.5) && odd && caller == Caller::Middleware)
                 || route == Route::Mounted,
+            has_rival: false,
             mishap: (strikes && caller != Caller::Import).then_some(mishap),
             point: random.random_range(0..60),
             form: random.random_range(0..60),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 
-use super::feature::{Action, Route};
+use super::feature::{Action, Route, Setting};
 use super::intent::{Intent, TENANTS};
 use super::ledger::{Answer, Entry};
 use super::oracle::{Rule, Violation};
@@ -58,7 +58,7 @@ impl World {
     }
 
     /// A protected request that belongs to no intent.
-    fn probe(&self) -> Request {
+    pub(super) fn probe(&self) -> Request {
         let api_key = api_key(TENANTS[0], *self.policy.api_keys.end());
         let headers = vec![
             ("host", "shop.example".to_owned()),
@@ -96,7 +96,8 @@ impl World {
         Ok(())
     }
 
-    /// Waits, with no client left, until every unfinished request names the client or an operator.
+    /// Waits, with no client left, until every unfinished request names the client or an operator,
+    /// or is left to expire.
     pub(super) async fn await_next_actors(&mut self) -> Result<(), String> {
         // Releases before 0.6.0 refuse the filter.
         if self.admin("records?next=any", None).await?.is_err() {
@@ -106,8 +107,10 @@ impl World {
         for _ in 0..STORED_POLLS_MAX {
             let mut unfinished = self.list("&next=any").await?;
             unfinished.extend(self.queue().await?);
-            let is_promised = |record: &&Value| {
-                !matches!(record["next"]["actor"].as_str(), Some("client" | "operator"))
+            let is_promised = |record: &&Value| match record["next"]["actor"].as_str() {
+                Some("client" | "operator") => false,
+                Some("nobody") => !self.plan.sets(Setting::Expire),
+                _ => true,
             };
             let Some(record) = unfinished.iter().find(is_promised) else { return Ok(()) };
             detail = format!("its next actor does not finish it: {record}");
@@ -192,6 +195,7 @@ fn is_final(intent: &Intent, answer: &Answer) -> bool {
         // Its refusal is not stored if the caller is unverified, or if an attempt may have run.
         Answer::Failure { .. } if intent.is_refused => true,
         _ if intent.is_refused && answer.is_problem(&["outcome-unknown"]) => true,
+        _ if intent.has_rival && answer.is_problem(&["key-reused"]) => true,
         Answer::Receipt(_) | Answer::Failure { replayed: true } => true,
         Answer::Problem { executed: Some(true), .. } => true,
         _ => intent.odd_field && answer.is_problem(&["key-missing"]),

@@ -38,7 +38,8 @@ impl Plan {
         let mut features = BTreeSet::from_iter(routes.into_iter().map(Feature::Route));
         features.extend(callers.into_iter().map(Feature::Caller));
         let settings = every()
-            .filter(|it| !Setting::OF_JOURNAL.contains(it) && !Setting::OF_REQUIRED.contains(it));
+            .filter(|it| !Setting::OF_JOURNAL.contains(it) && !Setting::OF_REQUIRED.contains(it))
+            .filter(|setting| !Setting::TAUGHT.contains(setting));
         let optional = every().map(Feature::Mishap).chain(settings.map(Feature::Setting));
         features.extend(optional.filter(|_| random.random_bool(0.5)));
         let mut actions = actions(random);
@@ -63,6 +64,11 @@ impl Plan {
         if features.contains(&Feature::Setting(Setting::Always)) {
             actions.retain(|action| !matches!(action, Action::OldCode | Action::MixedFleet));
         }
+        if features.contains(&Feature::Caller(Caller::Passthrough)) && random.random_bool(0.7) {
+            let modes = [Setting::Rotating, Setting::ForwardAuth].map(Feature::Setting);
+            features.extend(modes.choose(random));
+        }
+        features.extend(random.random_bool(0.5).then_some(Feature::Setting(Setting::Expire)));
         let steps = actions.into_iter().zip(1..);
         Self {
             seed,
@@ -86,6 +92,9 @@ impl Plan {
             Feature::Setting(Setting::Encryption) if self.sets(Setting::Stored) => true,
             // The previous release lets the refused caller pay.
             Feature::Setting(Setting::PathCheck) if self.does(Action::Upgrade) => false,
+            // A policy cannot have both.
+            Feature::Setting(Setting::Expire) if self.sets(Setting::Money) => false,
+            Feature::Setting(Setting::Rotating) if self.sets(Setting::ForwardAuth) => false,
             _ => self.features.contains(&feature),
         }
     }

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use super::feature::{Action, Caller, Feature, Route, Setting, every};
 use super::intent::{ROOT_PATH, TENANTS, pattern};
 use super::plan::Plan;
+use super::{expiry, tokens};
 use crate::layout::REGIONS;
 use crate::policy::{ADMIN, digest};
 
@@ -23,10 +24,6 @@ const EDITS: [Action; 5] =
 
 pub(super) fn api_key(tenant: &str, generation: u32) -> String {
     format!("api-key-{generation}-of-{tenant}")
-}
-
-pub(super) fn passthrough_token(user: &str) -> String {
-    format!("Token of-{user}")
 }
 
 /// The parts of the policy that change during a run.
@@ -60,7 +57,7 @@ impl Policy {
             renames: 0,
             derived: plan.sets(Setting::Derived),
             scoped: true,
-            account_scope: false,
+            account_scope: tokens::are_refreshed(plan),
             home: false,
         }
     }
@@ -114,11 +111,13 @@ impl Policy {
             (self.isolated, "isolate = 'credential'\n"),
             (self.account_scope, "scope = 'account'\n"),
             (plan.sets(Setting::Money), "money = true\n"),
+            (plan.sets(Setting::Expire), "on_unknown = 'expire'\n"),
             (plan.sets(Setting::Wait), "wait = '300ms'\n"),
         ];
         text.extend(defaults.iter().filter(|(on, _)| *on).map(|(_, line)| *line));
         let routes = every().filter(|route| plan.has(Feature::Route(*route)));
         text.extend(routes.filter_map(|route| self.operation(plan, route, api)));
+        text.extend(plan.sets(Setting::Expire).then(expiry::operation));
         text
     }
 
@@ -136,8 +135,7 @@ impl Policy {
             );
         }
         if plan.has(Feature::Caller(Caller::Passthrough)) {
-            text +=
-                &format!("[auth.passthrough]\ntenant = '{}'\ncredentials = 'stable'\n", TENANTS[0]);
+            text += &tokens::auth_table(plan);
         }
         if plan.has(Feature::Caller(Caller::Proxy)) {
             text += &format!(

@@ -3,10 +3,11 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::feature::{Caller, Route};
+use super::feature::{Caller, Route, Setting};
 use super::intent::Intent;
-use super::policy::{CREDENTIAL, passthrough_token};
+use super::policy::CREDENTIAL;
 use super::responses::success;
+use super::tokens::{caller_name, token};
 use super::world::World;
 
 impl World {
@@ -62,9 +63,11 @@ impl World {
         });
         line["credential"] = match intent.caller {
             Caller::Middleware | Caller::Proxy => format!("caller:{}", intent.user).into(),
+            Caller::Passthrough if self.plan.sets(Setting::ForwardAuth) => {
+                caller_name(&self.plan, intent.user).into()
+            }
             Caller::Passthrough => {
-                let body =
-                    json!({ "headers": { "Authorization": passthrough_token(intent.user) } });
+                let body = json!({ "headers": { "Authorization": token(intent.user, false) } });
                 self.insist("credential", Some(&body)).await?["credential"].take()
             }
             Caller::ApiKey | Caller::Worker | Caller::Import => CREDENTIAL.into(),

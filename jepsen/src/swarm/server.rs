@@ -21,9 +21,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::application::{Application, Delivery, JOURNAL_HEADER};
+use super::expiry::CRASH_HEADER;
 use super::intent::ATTEMPT_HEADER;
 use super::journal::pin;
 use super::responses::{CONNECTION_AGE, receipt};
+use super::tokens;
 use super::wire::Response;
 use crate::http::AbortOnDrop;
 
@@ -105,6 +107,12 @@ async fn respond(
         return encode(Response::json(200, &json!({ "data": rows })));
     }
     let header = |name| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
+    if head.uri.path() == tokens::ENDPOINT {
+        return encode(tokens::describe_user(header("authorization").as_deref()));
+    }
+    if head.headers.contains_key(CRASH_HEADER) {
+        return Err(io::Error::other("crashed"));
+    }
     let Some(attempt) = header(ATTEMPT_HEADER).and_then(|attempt| attempt.parse().ok()) else {
         return encode(Response::json(200, &json!({})));
     };

@@ -11,6 +11,7 @@ use super::intent::{Intent, Retries};
 use super::ledger::{Answer, Entry};
 use super::policy::api_key;
 use super::spelling::Spelling;
+use super::tokens;
 use super::world::{Patience, World};
 
 /// The time over which the requests of a step are spread.
@@ -71,6 +72,9 @@ impl World {
                     intent.spelling = intent.spelling_on_old_release(plan);
                 }
                 if random.random_bool(0.3) && plan.sets(Setting::SharedKeys) {
+                    intent.has_rival = caller == Caller::Passthrough
+                        && plan.sets(Setting::Rotating)
+                        && route != Route::Host;
                     intents.push(intent.twin());
                 }
                 intents.push(intent);
@@ -124,6 +128,7 @@ impl World {
             attempt,
             to: self.context.cluster.endpoint(process),
             api_key: api_key(intent.tenant, *self.policy.api_keys.end()),
+            is_refreshed: tokens::are_refreshed(&self.plan) && self.jitter.random_bool(0.4),
             intent,
         }
     }

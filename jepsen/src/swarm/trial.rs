@@ -117,6 +117,7 @@ impl World {
         self.await_stored().await?;
         self.await_next_actors().await?;
         self.finish_intents().await?;
+        self.check_expiry().await?;
         let executed = self.application.ledger().entries.iter().any(|it| it.handled);
         if executed { Ok(()) } else { Err("no request has reached the API".to_owned()) }
     }

@@ -17,6 +17,7 @@ use crate::http::AbortOnDrop;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A `POST` request.
+#[derive(Clone)]
 pub(super) struct Request {
     pub(super) target: String,
     pub(super) content_type: &'static str,
