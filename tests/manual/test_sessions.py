@@ -16,6 +16,9 @@ $ export ONCEGATE_TOKEN=dev-admin
 $ oncegate dev &
 oncegate is running…
 """
+# The pages whose shell another page continues in.
+SEQUELS = {"add-keys.md": "three-nodes.md"}
+PAGES = sorted({block.page for block in blocks_in("console")} - set(SEQUELS.values()))
 # A command includes its continuation lines and its here-document.
 STEP = re.compile(
     r"^\$ (?P<command>.*<<'?EOF'?\n(?:.*\n)*?EOF|(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)",
@@ -75,9 +78,11 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         shell.kill()
 
 
-@pytest.mark.parametrize("page", sorted({block.page for block in blocks_in("console")}))
+@pytest.mark.parametrize("page", PAGES)
 def test_commands_print_what_the_page_shows(page: str, terminal: Terminal) -> None:
     blocks = blocks_of(page)
+    if page in SEQUELS:
+        blocks += blocks_of(SEQUELS[page])
     terminal.run("ip link set lo up")
     if not any("$ oncegate dev" in block.text for block in blocks):
         terminal.follow(DEV_CLUSTER)

@@ -29,6 +29,7 @@ mod event_recipes;
 mod expect;
 mod files;
 mod fingerprint_rules;
+mod first_policy;
 mod from_openapi;
 mod full_disk;
 mod graphql;

@@ -88,14 +88,14 @@ fn events(cluster: &Cluster, node: usize, field: &str, prefix: &str) -> Vec<Valu
 
 /// An HTTP server that keeps the requests posted to one path.
 #[derive(Clone)]
-struct Receiver {
-    address: SocketAddr,
+pub(crate) struct Receiver {
+    pub(crate) address: SocketAddr,
     status: Arc<AtomicU16>,
     requests: Arc<Mutex<Vec<(HeaderMap, Bytes)>>>,
 }
 
 impl Receiver {
-    async fn start(path: &str) -> Self {
+    pub(crate) async fn start(path: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let receiver = Self { address, status: Arc::new(200.into()), requests: Arc::default() };
@@ -109,7 +109,7 @@ impl Receiver {
         receiver
     }
 
-    fn requests(&self) -> Vec<(HeaderMap, Bytes)> {
+    pub(crate) fn requests(&self) -> Vec<(HeaderMap, Bytes)> {
         self.requests.lock().unwrap().clone()
     }
 }
