@@ -30,6 +30,7 @@ mod claiming;
 mod deciding;
 mod early;
 mod event;
+mod renewal;
 pub mod resend;
 mod retry;
 mod running;
@@ -39,8 +40,8 @@ mod tests;
 pub use action::{Action, ClientResponse, UnknownCause};
 pub use claiming::{CLAIM_TIMEOUT, COPIES_MAX, COPY_PAUSE_MAX, ELECTION_TIMEOUT, ROUNDS_MAX};
 pub use event::{Disposition, Event, Failure, RecordAt, Upstream};
+pub use renewal::HEARTBEAT;
 pub use retry::{BACKOFF_FIRST, BACKOFF_MAX};
-pub use running::HEARTBEAT;
 
 use crate::internal::command::{Claim, Grant, ShardPosition};
 use crate::lease::Fence;
@@ -75,6 +76,8 @@ pub struct Execution {
     early: Early,
     /// Whether to renew the lease at least every [`HEARTBEAT`].
     has_heartbeat: bool,
+    /// See [`Self::renew_until_stored`].
+    renews_until_stored: bool,
     /// The number of the next submission or read.
     next_number: u32,
     /// Copies of the claim made so far, over all rounds.
@@ -151,6 +154,7 @@ impl Execution {
             awaits_election: false,
             early: Early::Off,
             has_heartbeat: false,
+            renews_until_stored: false,
             next_number: number,
             copies: 0,
             rounds: 0,
@@ -180,7 +184,10 @@ impl Execution {
                         self.claim_reply(now, number, reply, &mut actions);
                     }
                     Phase::Running(_) => self.renewal_reply(now, number, &reply),
-                    Phase::Deciding(_) => self.decision_reply(now, number, reply, &mut actions),
+                    Phase::Deciding(_) => {
+                        self.renewal_reply(now, number, &reply);
+                        self.decision_reply(now, number, reply, &mut actions);
+                    }
                     Phase::Connecting(_) | Phase::Lingering { .. } | Phase::Finished => {}
                 }
             }
@@ -219,6 +226,7 @@ impl Execution {
         }
         self.keep_claiming(now, actions);
         self.keep_running(now, actions);
+        self.keep_renewing(now, actions);
         self.keep_deciding(now, actions);
     }
 

@@ -24,6 +24,7 @@ impl World {
         let claim = self.claim(config, gateway, knowing);
         let (mut execution, actions) =
             Execution::begin(claim, Millis::new(config.answer_within), Millis::new(self.now));
+        execution.renew_until_stored();
         if config.early {
             execution.allow_early_response();
         }

@@ -67,6 +67,12 @@ impl Execution {
         }
     }
 
+    /// Lets the claim wait until [`ELECTION_TIMEOUT`], because its shard works but is slow. A copy
+    /// that timed out sooner would probably be granted, and have to be released.
+    pub fn expect_delay(&mut self) {
+        self.awaits_election = true;
+    }
+
     /// Whether another round may start after a confirmed release.
     pub(super) fn may_claim_again(&self, now: Millis) -> bool {
         !self.responded

@@ -10,6 +10,7 @@ use crate::time::{Millis, Timestamp};
 
 use super::action::UnknownCause;
 use super::event::{Disposition, Failure, Upstream};
+use super::renewal::Lease;
 use super::retry::{BACKOFF_MAX, RetryLoop};
 use super::running::means_in_use;
 use super::{Action, ClientResponse, Execution, Phase};
@@ -24,6 +25,8 @@ pub(super) struct Deciding {
     open: Option<OpenUpstream>,
     /// Whether the cluster has the request, and would send it if a release were lost.
     is_stored: bool,
+    /// The lease of a completion, if that is still renewed.
+    pub(super) lease: Option<Lease>,
 }
 
 /// A terminal decision about a grant.
@@ -60,10 +63,11 @@ pub(super) struct OpenUpstream {
 }
 
 impl Deciding {
-    /// Returns when to retry or close the open connection, whichever is first.
+    /// Returns when to retry, renew or close the open connection, whichever is first.
     pub(super) fn due_at(&self) -> Option<Millis> {
         let closing = self.open.map(|open| open.until);
-        [self.retry.due_at(), closing].into_iter().flatten().min()
+        let renewal = self.lease.and_then(|lease| lease.due_at());
+        [self.retry.due_at(), renewal, closing].into_iter().flatten().min()
     }
 
     /// Whether the claim is retried once the decision is acknowledged.
@@ -148,7 +152,8 @@ impl Execution {
         let number = self.take_number();
         let command = self.command_of(grant, &decision);
         let (retry, is_stored) = (RetryLoop::sent(number), self.claim.stored_request().is_some());
-        self.phase = Phase::Deciding(Deciding { grant, decision, retry, open, is_stored });
+        self.phase =
+            Phase::Deciding(Deciding { grant, decision, retry, open, is_stored, lease: None });
         actions.push(Action::Submit { number, command });
     }
 

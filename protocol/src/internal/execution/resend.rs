@@ -145,6 +145,7 @@ impl Resender {
         let within = deadline.map_or(schedule.answer_within, |_| NO_TIMEOUT);
         let (mut execution, actions) = Execution::begin(claim, within, now);
         execution.has_heartbeat = execution.claim.outlives_holder();
+        execution.renew_until_stored();
         if schedule.responds_early && execution.claim.journal.is_none() {
             execution.allow_early_response();
         }
@@ -228,6 +229,11 @@ impl Resender {
     /// See [`Execution::wait_through_election`].
     pub fn wait_through_election(&mut self, now: Millis, is_electing: impl FnOnce(&Claim) -> bool) {
         self.execution.wait_through_election(now, is_electing);
+    }
+
+    /// See [`Execution::expect_delay`].
+    pub fn expect_delay(&mut self) {
+        self.execution.expect_delay();
     }
 
     /// The current attempt.
@@ -465,7 +471,7 @@ impl Resender {
         // The numbers continue, so that late replies to earlier attempts are obsolete.
         let number = self.execution.next_number;
         let (execution, actions) = Execution::begin_at(number, claim, NO_TIMEOUT, now);
-        self.execution = Execution { has_heartbeat: true, ..execution };
+        self.execution = Execution { has_heartbeat: true, renews_until_stored: true, ..execution };
         (self.stage, self.attempt) = (Stage::Attempting, Attempt::default());
         actions
     }

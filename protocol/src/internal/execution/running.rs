@@ -1,26 +1,17 @@
-//! The running phase: sends the upstream request and renews the lease.
+//! The running phase: sends the upstream request and waits for its response.
 
-use crate::internal::command::{Command, CommandOutput, Outcome};
 use crate::lease::send_window;
 use crate::time::Millis;
 
 use super::action::UnknownCause;
 use super::deciding::{Decision, OpenUpstream, Release};
-use super::event::{Disposition, Failure, Upstream};
-use super::retry::RetryLoop;
+use super::event::{Disposition, Upstream};
+use super::renewal::Lease;
 use super::{Action, ActiveGrant, Execution, Phase};
 
 /// Status codes that an idempotency layer uses for "key in use".
 const CONFLICT: u16 = 409;
 const TOO_EARLY: u16 = 425;
-
-/// Renewals per lease duration. Renewing early leaves time to retry after a failure.
-const RENEWALS_PER_LEASE: u64 = 3;
-
-/// How often a gateway renews a claim that [outlives](crate::internal::Claim::outlives_holder) it,
-/// so that a duplicate can tell a dead gateway from a slow API. Stripe's libraries may make their
-/// last retry one second after a failure.
-pub const HEARTBEAT: Millis = Millis::new(750);
 
 /// An execution whose request may have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,25 +19,14 @@ pub(super) struct Running {
     held: ActiveGrant,
     /// When sending was permitted.
     sent_at: Millis,
-    /// The earliest time at which the lease can expire.
-    lease_ends: Millis,
-    /// Renewal state, or `None` after the shard rejects a renewal.
-    renewal: Option<Renewal>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Renewal {
-    retry: RetryLoop,
-    /// When the last renewal was submitted.
-    requested_at: Millis,
+    pub(super) lease: Lease,
 }
 
 impl Running {
     /// Returns the time of the next renewal or the execution timeout, whichever is first.
     pub(super) fn due_at(&self, max_execution: Millis) -> Millis {
         let ends = self.sent_at.plus(max_execution);
-        let renewal = self.renewal.and_then(|renewal| renewal.retry.due_at());
-        renewal.map_or(ends, |at| at.min(ends))
+        self.lease.due_at().map_or(ends, |at| at.min(ends))
     }
 
     pub(super) fn is_first_attempt(&self) -> bool {
@@ -56,8 +36,8 @@ impl Running {
     /// Whether the lease lasts for at least `margin`. After `max_execution`, a renewal may have
     /// been capped.
     pub(super) fn is_leased(&self, now: Millis, margin: Millis, max_execution: Millis) -> bool {
-        self.renewal.is_some()
-            && now.plus(margin) < self.lease_ends
+        !self.lease.is_rejected()
+            && now.plus(margin) < self.lease.ends
             && now < self.sent_at.plus(max_execution)
     }
 }
@@ -114,32 +94,7 @@ impl Execution {
         }
     }
 
-    /// Handles the reply to a renewal. A rejection stops renewals, but the execution continues
-    /// because it may still complete the record.
-    pub(super) fn renewal_reply(
-        &mut self,
-        now: Millis,
-        number: u32,
-        reply: &Result<CommandOutput, Failure>,
-    ) {
-        let interval = self.renewal_interval();
-        let lease = self.claim.lease;
-        let Phase::Running(running) = &mut self.phase else { return };
-        let Some(renewal) = &mut running.renewal else { return };
-        if !renewal.retry.takes(number, now) {
-            return;
-        }
-        match reply.as_ref().map(|decided| &decided.outcome) {
-            Ok(Outcome::Renewed { .. }) => {
-                running.lease_ends = running.lease_ends.max(renewal.requested_at.plus(lease));
-                renewal.retry.succeeded(renewal.requested_at.plus(interval));
-            }
-            Ok(Outcome::Stale { .. }) => running.renewal = None,
-            Ok(_) | Err(_) => renewal.retry.failed(now, interval),
-        }
-    }
-
-    /// Renews the lease or applies a timeout if either is due.
+    /// Applies a timeout if one is due.
     pub(super) fn keep_running(&mut self, now: Millis, actions: &mut Vec<Action>) {
         match &self.phase {
             Phase::Connecting(held) if now >= self.send_before() => {
@@ -149,50 +104,23 @@ impl Execution {
                 let running = *running;
                 if now >= running.sent_at.plus(self.claim.terms.max_execution) {
                     self.time_out(running, actions);
-                } else if running.renewal.is_some_and(|renewal| renewal.retry.is_due(now)) {
-                    self.renew(now, running, actions);
                 }
             }
             _ => {}
         }
     }
 
-    fn renewal_interval(&self) -> Millis {
-        let interval = Millis::new(self.claim.lease.get() / RENEWALS_PER_LEASE);
-        if self.has_heartbeat { interval.min(HEARTBEAT) } else { interval }
-    }
-
     fn send(&mut self, now: Millis, held: ActiveGrant, actions: &mut Vec<Action>) {
-        let first_renewal = self.first_send.plus(self.renewal_interval());
-        self.phase = Phase::Running(Running {
-            held,
-            sent_at: now,
-            lease_ends: self.first_send.plus(self.claim.lease),
-            renewal: Some(Renewal { retry: RetryLoop::due(first_renewal), requested_at: now }),
-        });
+        let lease = self.begin_lease(held.grant, now);
+        self.phase = Phase::Running(Running { held, sent_at: now, lease });
         actions.push(Action::Send);
-    }
-
-    fn renew(&mut self, now: Millis, mut running: Running, actions: &mut Vec<Action>) {
-        let number = self.take_number();
-        if let Some(renewal) = &mut running.renewal {
-            renewal.retry.resent(number);
-            renewal.requested_at = now;
-        }
-        let command = Command::Renew {
-            name: self.claim.name.clone(),
-            grant: running.held.grant,
-            lease: self.claim.lease,
-        };
-        self.phase = Phase::Running(running);
-        actions.push(Action::Submit { number, command });
     }
 
     /// Reports the outcome as unknown after `max_execution`. A complete response that arrives
     /// before the lease expires is still stored.
     fn time_out(&mut self, running: Running, actions: &mut Vec<Action>) {
         let ActiveGrant { grant, attempt_no, .. } = running.held;
-        let open = OpenUpstream { attempt_no, until: running.lease_ends };
+        let open = OpenUpstream { attempt_no, until: running.lease.ends };
         self.decide(grant, Decision::Unknown(UnknownCause::TimedOut), Some(open), actions);
     }
 
@@ -232,6 +160,7 @@ impl Execution {
         let completes = matches!(decision, Decision::Complete(_));
         self.decide(held.grant, decision, None, actions);
         if completes {
+            self.keep_lease(running.lease);
             self.respond_early(now, running, status, actions);
         }
     }

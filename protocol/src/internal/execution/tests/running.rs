@@ -234,3 +234,21 @@ fn timed_out(mut life: Life) -> Life {
         }
     }
 }
+
+#[test]
+fn lease_is_renewed_until_the_completion_is_acknowledged() {
+    let mut life = Life::sent(1);
+    life.execution.renew_until_stored();
+    life.on_response(201, stored(201));
+    life.completes();
+    let completion = life.number;
+
+    life.sleep();
+    assert_eq!(life.now, THIRD);
+    life.renews();
+
+    // The completion has reached the shard first. Only its own reply decides the outcome.
+    life.reply(Outcome::Stale { record: None });
+    life.reply_to(completion, Outcome::Completed);
+    life.ends_with(ClientResponse::Own);
+}
