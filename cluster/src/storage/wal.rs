@@ -222,6 +222,11 @@ impl Wal {
         self.queue.stalled_for()
     }
 
+    /// The duration of the last write and sync, or of the current ones if they take longer.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.queue.sync_time()
+    }
+
     /// Resolves when a write or sync fails. The node must then stop.
     pub(crate) async fn failed(&self) -> WalError {
         self.alarm.wait().await.into()

@@ -1,6 +1,7 @@
 //! A WAL without threads, for simulation. The caller steps the writer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::super::disk::Disk;
 use super::queue::{Batch, Queue};
@@ -39,6 +40,11 @@ impl Driver {
     pub(crate) fn wanted(&self) -> impl Future<Output = ()> + Send + use<> {
         let queue = Arc::clone(&self.queue);
         async move { queue.hurried().await }
+    }
+
+    /// Records the simulated duration of a write.
+    pub(crate) fn note_write(&self, took: Duration) {
+        self.queue.note_write(took);
     }
 
     /// Commits the queued frames as one group and runs their callbacks. Call after

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use crate::clock;
+
 /// Called on the writer thread with the result of the sync. Must be fast, since it blocks the
 /// writer.
 pub(crate) type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -17,6 +19,9 @@ const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// Frames without a callback trigger a write once they exceed this size. It is large enough to
 /// justify a sync and small enough not to delay the next waiter.
 const LAZY_BYTES_MAX: usize = 64 << 10;
+
+/// How long a write stands for the disk's speed. Only a single node is ever idle for longer.
+const RECENT: Duration = Duration::from_secs(10);
 
 /// Frames in the order in which they will be written.
 pub(super) struct Queue {
@@ -37,6 +42,8 @@ struct Waiting {
     closed: bool,
     /// When the writer thread began the batch that it is writing.
     writing_since: Option<Instant>,
+    /// When the last batch was synced, and how long it took.
+    last_write: Option<(Instant, Duration)>,
 }
 
 /// The frames and callbacks of one commit group.
@@ -123,9 +130,25 @@ impl Queue {
 
     /// Runs `write`, and times it for [`Queue::stalled_for`].
     pub(super) fn timed(&self, write: impl FnOnce()) {
-        self.lock().writing_since = Some(Instant::now());
+        let began = Instant::now();
+        self.lock().writing_since = Some(began);
         write();
-        self.lock().writing_since = None;
+        self.note_write(began.elapsed());
+    }
+
+    pub(super) fn note_write(&self, took: Duration) {
+        let mut waiting = self.lock();
+        waiting.writing_since = None;
+        waiting.last_write = Some((clock::now(), took));
+    }
+
+    pub(super) fn last_sync_time(&self) -> Duration {
+        self.lock().last_write.map_or(Duration::ZERO, |(_, took)| took)
+    }
+
+    pub(super) fn sync_time(&self) -> Duration {
+        let recent = self.lock().last_write.filter(|(at, _)| clock::now() < *at + RECENT);
+        recent.map_or(Duration::ZERO, |(_, took)| took).max(self.stalled_for())
     }
 
     pub(super) fn stalled_for(&self) -> Duration {

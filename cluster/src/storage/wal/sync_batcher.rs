@@ -4,14 +4,21 @@
 //! wake the engine separately. This requests one sync once the thread's ready tasks have run, and
 //! calls the callbacks on that thread.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::closed;
 use super::queue::{Queue, SyncCallback};
 use crate::runtime::task;
+
+/// While a sync takes longer than this, the next one is requested at this interval. If it waited
+/// for the last one, another thread's request would come between them and cost a whole sync.
+const OVERLAP_AFTER: Duration = Duration::from_millis(20);
 
 /// Clones share the batch. They must be used with one WAL and on one runtime.
 #[derive(Clone, Default)]
@@ -36,19 +43,34 @@ impl SyncBatcher {
     }
 
     async fn run(self, queue: Arc<Queue>) {
+        let mut requested = VecDeque::new();
         loop {
             tokio::task::yield_now().await;
             // Taken before the sync is requested, so that it covers the frames of them all.
             let callbacks = std::mem::take(&mut self.lock().waiting);
-            let (report, synced) = oneshot::channel();
-            drop(queue.push(|_| {}, Some(Box::new(move |result| drop(report.send(result))))));
-            let result = synced.await.unwrap_or_else(|_| Err(closed()));
+            if !callbacks.is_empty() {
+                let (report, synced) = oneshot::channel();
+                drop(queue.push(|_| {}, Some(Box::new(move |result| drop(report.send(result))))));
+                requested.push_back((synced, callbacks));
+            }
+
+            let (mut synced, callbacks) = requested.pop_front().expect("it runs only with work");
+            let result = if queue.last_sync_time() <= OVERLAP_AFTER {
+                synced.await
+            } else if let Ok(result) = timeout(OVERLAP_AFTER, &mut synced).await {
+                result
+            } else {
+                requested.push_front((synced, callbacks));
+                continue;
+            };
+
+            let result = result.unwrap_or_else(|_| Err(closed()));
             let copy = |error: &io::Error| io::Error::new(error.kind(), error.to_string());
             for callback in callbacks {
                 callback(result.as_ref().copied().map_err(copy));
             }
             let mut state = self.lock();
-            if state.waiting.is_empty() {
+            if state.waiting.is_empty() && requested.is_empty() {
                 state.running = false;
                 return;
             }

@@ -344,7 +344,9 @@ async fn write(
     loop {
         driver.wanted().await;
         let took = Duration::from_micros(random::rng().random_range(sync_us.clone()));
-        tokio::time::sleep(took * slowness.load(Ordering::Relaxed)).await;
+        let took = took * slowness.load(Ordering::Relaxed);
+        tokio::time::sleep(took).await;
+        driver.note_write(took);
         machine.disk_responds().await;
         let goes_on = driver.step();
         if disk.is_halted() {
