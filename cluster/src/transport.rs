@@ -1,8 +1,9 @@
 //! Request-response transport between nodes.
 //!
 //! Bodies are opaque to the transport. It guarantees:
-//! - **Ordering.** Requests on one connection arrive in call order. Connections are numbered, and
-//!   [`Service::closed`] is called before any request on the peer's next connection is served.
+//! - **Ordering.** Requests in the data [`Lane`] arrive in call order, and those in the control
+//!   lane in any order. Connections are numbered, and [`Service::closed`] is called for all of a
+//!   peer's connections before any request on its next data connection is served.
 //! - **Accurate errors.** A [`CallError`] is definite only if the request never left this node or
 //!   the peer confirmed that it had no effect. The transport never resends a request.
 //! - **Bounded memory.** Every buffer and table has a limit, at which calls fail immediately.
@@ -11,6 +12,8 @@
 //!   trusted.
 
 mod accept;
+mod channel;
+mod congestion;
 mod connect;
 mod connection;
 mod dial;
@@ -26,8 +29,11 @@ mod keepalive;
 pub(crate) mod memory;
 mod outgoing;
 mod pending;
+mod pings;
+mod places;
 mod refusals;
 pub(crate) mod rpc;
+mod segments;
 mod tcp;
 
 use std::sync::Arc;
@@ -56,6 +62,37 @@ pub(crate) const OWN_KINDS: u8 = 128;
 /// The cap on call timeouts, sized for installing a large snapshot.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
+/// A shorter round trip is not worth saving. The nodes of one region are closer than this.
+pub(crate) const NEARBY: Duration = Duration::from_millis(10);
+
+/// What load can add to every round trip between nearby nodes.
+pub(crate) const LOAD_MAX: Duration = Duration::from_millis(50);
+
+/// How often the backlog and the loss of a distant link are sampled.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A class of traffic. On a distant or slow link, each has a connection of its own, because TCP
+/// delivers nothing past a queued or lost packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    /// Log entries, commands, and whatever must stay behind them.
+    Data,
+    /// Small requests that keep a leader or a lease alive.
+    Control,
+}
+
+/// How well the connections with a peer deliver what this process sends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    /// How long a request in the data lane waits behind earlier ones.
+    pub(crate) backlog: Duration,
+    /// The packets sent so far, including `resent`. Zero if the kernel does not report them.
+    pub(crate) sent: u64,
+    pub(crate) resent: u64,
+    /// Whether the host refused BBR when a connection last needed it.
+    pub(crate) lacks_bbr: bool,
+}
+
 /// A request to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -81,6 +118,9 @@ pub(crate) enum CallError {
     /// The peer rejected the request without executing it. Definite.
     #[error("refused by the peer")]
     Refused,
+    /// The call timed out while its request was still queued here. Definite.
+    #[error("timed out before it was sent")]
+    Expired,
     /// The connection failed during the call, or the peer dropped the response. Indefinite.
     #[error("response lost")]
     Lost,
@@ -98,12 +138,30 @@ pub(crate) trait Transport: Send + Sync {
     /// Sends a request to `to`. The request is queued, or has failed, by the time this returns; the
     /// future only awaits the response, for up to `timeout` from now. The timeout is sent too, so
     /// that the peer can skip expired requests ([`Reply::is_closed`]).
+    ///
+    /// A [cancellable](rpc::Opcode::is_cancellable) request leaves the queue when the call times
+    /// out or its future is dropped.
     fn call(
         &self,
         to: NodeId,
         request: Request,
         timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>> {
+        let lane = rpc::Opcode::from_wire(request.kind).map_or(Lane::Data, rpc::Opcode::lane);
+        self.call_in(lane, to, request, timeout)
+    }
+
+    /// Like [`Transport::call`], in a lane of the caller's choice.
+    fn call_in(
+        &self,
+        lane: Lane,
+        to: NodeId,
+        request: Request,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>>;
+
+    /// The backlog and the loss on the way to a peer.
+    fn delivery(&self, to: NodeId) -> Delivery;
 
     /// The connected peers, sorted by ID.
     fn connected(&self) -> Vec<NodeId>;
@@ -172,6 +230,8 @@ pub(crate) struct PeerHello {
     pub(crate) node: NodeId,
     /// The random ID assigned to the peer's data directory at creation.
     pub(crate) instance: [u8; 16],
+    /// What a dialing peer opens the connection for.
+    pub(crate) lane: Lane,
     /// The negotiated [wire version](crate::codec::WIRE).
     pub(crate) version: u16,
 }

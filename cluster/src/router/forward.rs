@@ -119,6 +119,7 @@ impl RemoteLeader<'_> {
         reply.map_err(|error| match error {
             CallError::NotSent | CallError::Refused => SubmitError::NoLeader,
             CallError::Full => SubmitError::Overloaded,
+            CallError::Expired => SubmitError::Expired,
             CallError::TimedOut => SubmitError::TimedOut,
             CallError::Lost => SubmitError::Lost,
         })

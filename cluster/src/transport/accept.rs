@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::io::AsyncRead;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
@@ -20,12 +20,13 @@ use super::inflight::InflightRequests;
 use super::keepalive::PeerActivity;
 use super::outgoing::{EnqueueError, Outgoing};
 use super::tcp::{Local, Tasks};
-use super::{Caller, OWN_KINDS, PeerHello, Reply, Request, Response, Route, Service};
+use super::{
+    Caller, Lane, OWN_KINDS, PROBE_INTERVAL, PeerHello, Reply, Request, Response, Route, Service,
+};
 use crate::types::NodeId;
 
-/// The limit on unauthenticated connections. A cluster needs one per connecting peer; anyone who
-/// can reach the port can occupy the rest.
-const UNPROVEN_MAX: usize = 64;
+/// A read of this size, about one full packet, may be part of a long upload.
+const UPLOAD_BYTES_MIN: usize = 512;
 
 /// The limit on connected stateless gateways. Each can have as much in flight as a node, so this
 /// bounds memory. Nodes decide every claim, so many more gateways than nodes add little throughput.
@@ -38,7 +39,6 @@ pub(super) async fn accept_all(
     slots: Arc<ConnectionSlots>,
     tasks: Weak<Tasks>,
 ) {
-    let places = Arc::new(Semaphore::new(UNPROVEN_MAX));
     let mut backoff = Backoff::default();
     loop {
         let accepted = tokio::select! {
@@ -55,7 +55,7 @@ pub(super) async fn accept_all(
             }
         };
         backoff = Backoff::default();
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Some(place) = local.places.for_handshake() else {
             local.refusals.stranger(from, "too many without proof");
             continue;
         };
@@ -79,9 +79,14 @@ async fn welcome(
     };
     drop(place);
     local.refusals.admitted(peer.node);
-    let slot = ConnectionSlot::take(slots, peer, local).await;
-    tracing::info!(node = peer.node.0, %from, "peer connected");
-    serve(stream, &slot).await;
+
+    if peer.lane == Lane::Data {
+        let slot = ConnectionSlot::take(slots, peer, local).await;
+        tracing::info!(node = peer.node.0, %from, "peer connected");
+        serve(stream, &slot).await;
+    } else if let Some(_place) = local.places.for_control(peer.node.is_gateway()) {
+        serve(stream, &ConnectionSlot::take(slots, peer, local).await).await;
+    }
 }
 
 async fn shake(
@@ -142,7 +147,8 @@ impl Service for Acceptor {
 /// Serves requests until the connection fails or a newer one from the same peer replaces it.
 async fn serve(stream: Connection, slot: &ConnectionSlot) {
     let node = slot.caller.node.0;
-    let (read, mut write) = stream.into_split();
+    let read = stream.clone();
+    let mut write = stream.clone();
     let signs = PeerActivity::default();
     tokio::select! {
         biased;
@@ -156,6 +162,7 @@ async fn serve(stream: Connection, slot: &ConnectionSlot) {
             tracing::warn!(node, %error, "inbound peer connection failed");
         }
         () = signs.silent(|| {}) => tracing::warn!(node, "peer timed out; closing connection"),
+        never = slot.local.tune(&stream, slot.caller.node) => match never {},
     }
 }
 
@@ -165,15 +172,25 @@ async fn read_requests(
     signs: &PeerActivity,
 ) -> Result<(), FrameError> {
     let inbound = &slot.inbound;
+    let pong = |call| {
+        let wall = slot.local.guard.wall().as_millis().to_le_bytes();
+        inbound.push_word(Head::of(frame::PONG, call), &wall);
+    };
+
+    let mut acknowledged = Instant::now();
     while reader.fill().await? {
         signs.seen();
         let received = Instant::now();
+
+        // The peer's ping waits behind its upload, so it needs another sign that its bytes arrive.
+        if reader.buffered() >= UPLOAD_BYTES_MIN && received >= acknowledged + PROBE_INTERVAL {
+            acknowledged = received;
+            pong(frame::NO_CALL);
+        }
+
         while let Some(Frame { head, body }) = reader.take()? {
             match head.kind {
-                frame::PING => {
-                    let wall = slot.local.guard.wall().as_millis().to_le_bytes();
-                    inbound.push_word(Head::of(frame::PONG, head.call), &wall);
-                }
+                frame::PING => pong(head.call),
                 kind if kind >= OWN_KINDS => return Err(FrameError::Kind(kind)),
                 kind if inbound.serving.begin(kind, body.len()).await => {
                     let until = received + Duration::from_millis(head.timeout_ms.into());
@@ -226,10 +243,10 @@ impl Route for Inbound {
     }
 }
 
-/// The active inbound connections, at most one per peer.
+/// The active inbound connections, at most one per peer and lane.
 #[derive(Default)]
 pub(super) struct ConnectionSlots {
-    taken: Mutex<BTreeMap<NodeId, SlotOwner>>,
+    taken: Mutex<BTreeMap<(NodeId, Lane), SlotOwner>>,
     gateways: Mutex<BTreeMap<NodeId, GatewayPermit>>,
     last_connection: AtomicU64,
     finishing: Notify,
@@ -258,7 +275,7 @@ impl ConnectionSlots {
         fits.then(|| permits.entry(gateway).or_default().clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, SlotOwner>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Lane), SlotOwner>> {
         self.taken.lock().expect("connection slots lock is not poisoned")
     }
 }
@@ -266,6 +283,7 @@ impl ConnectionSlots {
 /// Registers a connection as its peer's active one, until dropped.
 struct ConnectionSlot {
     caller: Caller,
+    lane: Lane,
     inbound: Arc<Inbound>,
     leave: Arc<Notify>,
     slots: Arc<ConnectionSlots>,
@@ -279,11 +297,12 @@ struct ConnectionSlot {
 impl ConnectionSlot {
     /// Takes the slot of `peer`, closing any previous connection and waiting for it to finish.
     async fn take(slots: &Arc<ConnectionSlots>, peer: PeerHello, local: &Arc<Local>) -> Self {
-        let PeerHello { node, version, .. } = peer;
+        let PeerHello { node, version, lane, .. } = peer;
         let connection = slots.last_connection.fetch_add(1, Ordering::Relaxed) + 1;
         let (left_sender, left) = oneshot::channel();
         let mut slot = Self {
             caller: Caller { node, connection, version },
+            lane,
             inbound: Arc::default(),
             leave: Arc::default(),
             slots: slots.clone(),
@@ -293,8 +312,12 @@ impl ConnectionSlot {
         };
         let (inbound, leave) = (slot.inbound.clone(), slot.leave.clone());
         let sitter = SlotOwner { connection, inbound, leave, left };
-        let former = slots.lock().insert(node, sitter);
-        if let Some(former) = former {
+        let replaced = {
+            // A new data connection also ends the control connection of the previous one.
+            let mut taken = slots.lock();
+            [taken.remove(&(node, Lane::Control)), taken.insert((node, lane), sitter)]
+        };
+        for former in replaced.into_iter().flatten() {
             former.leave.notify_one();
             // The sender is only ever dropped, so an error is the expected result.
             let _ = former.left.await;
@@ -311,9 +334,10 @@ impl Drop for ConnectionSlot {
             self.local.service.closed(self.caller);
         }
         let mut taken = self.slots.lock();
-        let ours = taken.get(&self.caller.node);
+        let key = (self.caller.node, self.lane);
+        let ours = taken.get(&key);
         if ours.is_some_and(|sitter| sitter.connection == self.caller.connection) {
-            taken.remove(&self.caller.node);
+            taken.remove(&key);
         }
     }
 }

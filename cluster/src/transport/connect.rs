@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, select_all};
 use futures_util::{FutureExt, StreamExt};
-use tokio::net::TcpStream;
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::connection::Connection;
 use super::handshake::HandshakeError;
 use super::tcp::Local;
+use super::{Lane, PeerHello};
 use crate::config::PeerTls;
 use crate::types::NodeId;
 use crate::types::address::Address;
@@ -28,6 +30,22 @@ struct Target<'a> {
     /// What `socket` was resolved from. The peer's certificate must be valid for it.
     address: &'a Address,
     socket: SocketAddr,
+    options: Options,
+}
+
+/// The kind of connection to open.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) lane: Lane,
+    /// The largest TCP segment, in both directions.
+    pub(super) segment_limit: Option<u32>,
+}
+
+pub(super) struct Connected {
+    pub(super) stream: Connection,
+    pub(super) addr: SocketAddr,
+    /// The negotiated wire version.
+    pub(super) version: u16,
 }
 
 /// Why there is no connection to a peer.
@@ -35,6 +53,8 @@ struct Target<'a> {
 pub(super) enum ConnectError {
     /// Nothing listens at any of its addresses.
     Down,
+    /// It accepted a connection, but the handshake timed out.
+    Stalled,
     Unreachable,
 }
 
@@ -45,7 +65,8 @@ pub(super) async fn connect(
     local: &Local,
     peer: NodeId,
     addresses: &[Address],
-) -> Result<(Connection, SocketAddr), ConnectError> {
+    options: Options,
+) -> Result<Connected, ConnectError> {
     let mut attempts = Vec::new();
     for (rank, address) in addresses.iter().enumerate() {
         let resolved = async move {
@@ -56,7 +77,7 @@ pub(super) async fn connect(
             });
             let attempt = move |(rank, socket)| async move {
                 wait_for_turn(rank).await;
-                (Target { peer, address, socket }, open(socket).await)
+                (Target { peer, address, socket, options }, open(socket, options).await)
             };
             sockets.into_iter().enumerate().map(attempt).collect::<FuturesUnordered<_>>()
         };
@@ -64,17 +85,27 @@ pub(super) async fn connect(
     }
     let mut attempts = select_all(attempts);
     let mut all_refused = None;
+    let mut has_stalled = false;
     while let Some((target, stream)) = attempts.next().await {
         *all_refused.get_or_insert(true) &= matches!(
             &stream,
             Err(HandshakeError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused
         );
+        let is_open = stream.is_ok();
         match async { target.authenticate(stream?, local).await }.await {
-            Ok(connection) => return Ok((connection, target.socket)),
-            Err(error) => local.report(error, target.socket, Some(peer)),
+            Ok(connected) => return Ok(connected),
+            Err(error) => {
+                has_stalled |= is_open && matches!(error, HandshakeError::TimedOut);
+                local.report(error, target.socket, Some(peer));
+            }
         }
     }
-    Err(if all_refused == Some(true) { ConnectError::Down } else { ConnectError::Unreachable })
+
+    Err(match all_refused {
+        Some(true) => ConnectError::Down,
+        _ if has_stalled => ConnectError::Stalled,
+        _ => ConnectError::Unreachable,
+    })
 }
 
 async fn wait_for_turn(rank: usize) {
@@ -83,8 +114,15 @@ async fn wait_for_turn(rank: usize) {
     }
 }
 
-async fn open(socket: SocketAddr) -> Result<TcpStream, HandshakeError> {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(socket)).await;
+async fn open(addr: SocketAddr, options: Options) -> Result<TcpStream, HandshakeError> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(limit) = options.segment_limit
+        && let Err(error) = SockRef::from(&socket).set_tcp_mss(limit)
+    {
+        tracing::debug!(%error, "cannot limit the segment size of a peer connection");
+    }
+
+    let connected = timeout(CONNECT_TIMEOUT, socket.connect(addr)).await;
     let stream = connected.map_err(|_| HandshakeError::TimedOut)??;
     stream.set_nodelay(true)?;
     Ok(stream)
@@ -97,7 +135,7 @@ impl Target<'_> {
         &self,
         mut stream: TcpStream,
         local: &Local,
-    ) -> Result<Connection, HandshakeError> {
+    ) -> Result<Connected, HandshakeError> {
         let Local { identity, guard, service, .. } = local;
         let (mut tls, mut secret) = (local.tls.as_ref(), 0);
         loop {
@@ -111,9 +149,17 @@ impl Target<'_> {
                 }
                 Err(error) => return Err(error),
                 Ok(mut connection) => {
-                    let dial = identity.dial(&mut connection, self.peer, secret, guard, &**service);
+                    let lane = self.options.lane;
+                    let dial =
+                        identity.dial(&mut connection, self.peer, lane, secret, guard, &**service);
                     match dial.await {
-                        Ok(_) => return Ok(connection),
+                        Ok(PeerHello { version, .. }) => {
+                            return Ok(Connected {
+                                stream: connection,
+                                addr: self.socket,
+                                version,
+                            });
+                        }
                         Err(HandshakeError::Spurned) if secret + 1 < identity.secrets() => {
                             secret += 1;
                         }
@@ -121,7 +167,7 @@ impl Target<'_> {
                     }
                 }
             }
-            stream = open(self.socket).await?;
+            stream = open(self.socket, self.options).await?;
         }
     }
 }

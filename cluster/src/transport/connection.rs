@@ -6,7 +6,8 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -31,9 +32,6 @@ const LABEL: &[u8] = b"EXPORTER-oncegate peer handshake 1";
 /// A channel binding: unique to a TLS session and known only to its endpoints.
 pub(super) type SessionId = [u8; 32];
 
-pub(super) type Reading = Box<dyn AsyncRead + Send + Unpin>;
-pub(super) type Writing = Box<dyn AsyncWrite + Send + Unpin>;
-
 /// A stream that may use TLS.
 pub(super) trait Session {
     /// The channel binding; `None` for plaintext.
@@ -42,15 +40,24 @@ pub(super) trait Session {
     }
 }
 
-/// A connection to a peer.
+/// A connection to a peer. Clones share it, so that its reader, its writer and its tuner can use it
+/// in turn.
+#[derive(Clone)]
 pub(super) struct Connection {
-    stream: Box<dyn Stream>,
+    shared: Arc<Mutex<Shared>>,
     session: Option<SessionId>,
 }
 
+struct Shared {
+    stream: Box<dyn Stream>,
+    /// How many more bytes may be written; `None` leaves that to the kernel.
+    credit: Option<usize>,
+    /// The writer, while it waits for credit.
+    writer: Option<Waker>,
+}
+
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Splits the stream into independent read and write halves.
-    fn halves(self: Box<Self>) -> (Reading, Writing);
+    fn socket(&self) -> &TcpStream;
 }
 
 impl Connection {
@@ -71,7 +78,7 @@ impl Connection {
         let stream =
             shaken.await.map_err(|_| HandshakeError::TimedOut)?.map_err(HandshakeError::Tls)?;
         let session = session(stream.get_ref().1)?;
-        Ok(Self { stream: Box::new(TlsStream::from(stream)), session: Some(session) })
+        Ok(Self::new(TlsStream::from(stream), Some(session)))
     }
 
     /// Wraps an inbound stream, with TLS if configured. The peer's certificate may have any name.
@@ -96,16 +103,34 @@ impl Connection {
         let stream =
             shaken.await.map_err(|_| HandshakeError::TimedOut)?.map_err(HandshakeError::Tls)?;
         let session = session(stream.get_ref().1)?;
-        Ok(Self { stream: Box::new(TlsStream::from(stream)), session: Some(session) })
+        Ok(Self::new(TlsStream::from(stream), Some(session)))
     }
 
     fn in_clear(stream: TcpStream) -> Self {
-        Self { stream: Box::new(stream), session: None }
+        Self::new(stream, None)
     }
 
-    /// Splits the stream into independent read and write halves.
-    pub(super) fn into_split(self) -> (Reading, Writing) {
-        self.stream.halves()
+    fn new(stream: impl Stream + 'static, session: Option<SessionId>) -> Self {
+        let shared = Shared { stream: Box::new(stream), credit: None, writer: None };
+        Self { shared: Arc::new(Mutex::new(shared)), session }
+    }
+
+    /// Sets how many more bytes may be written, and returns whether the writer had run out.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux is tuned"))]
+    pub(super) fn set_credit(&self, credit: Option<usize>) -> bool {
+        let mut shared = self.lock();
+        shared.credit = credit;
+        shared.writer.take().map(Waker::wake).is_some()
+    }
+
+    /// Gives access to the socket's addresses and options.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux is tuned"))]
+    pub(super) fn with_socket<T>(&self, access: impl FnOnce(&TcpStream) -> T) -> T {
+        access(self.lock().stream.socket())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().expect("no holder panics")
     }
 }
 
@@ -126,43 +151,52 @@ impl Session for TcpStream {}
 impl Session for tokio::io::DuplexStream {}
 
 impl Stream for TcpStream {
-    fn halves(self: Box<Self>) -> (Reading, Writing) {
-        let (read, write) = self.into_split();
-        (Box::new(read), Box::new(write))
+    fn socket(&self) -> &TcpStream {
+        self
     }
 }
 
 impl Stream for TlsStream<TcpStream> {
-    fn halves(self: Box<Self>) -> (Reading, Writing) {
-        let (read, write) = tokio::io::split(*self);
-        (Box::new(read), Box::new(write))
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
     }
 }
 
 impl AsyncRead for Connection {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        Pin::new(&mut self.lock().stream).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        let mut shared = self.lock();
+        if shared.credit == Some(0) {
+            shared.writer = Some(cx.waker().clone());
+            // TLS may still hold bytes that the last credit has paid for.
+            ready!(Pin::new(&mut shared.stream).poll_flush(cx))?;
+            return Poll::Pending;
+        }
+
+        let allowed = shared.credit.map_or(buf.len(), |credit| credit.min(buf.len()));
+        let written = ready!(Pin::new(&mut shared.stream).poll_write(cx, &buf[..allowed]))?;
+        shared.credit = shared.credit.map(|credit| credit - written);
+        Poll::Ready(Ok(written))
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_shutdown(cx)
     }
 }

@@ -1,31 +1,40 @@
-//! Maintains the outbound connection to one peer and sends calls over it.
+//! Maintains the outbound connections to one peer and sends calls over them.
+//!
+//! The data connection is the link. A control connection only accompanies it, and ends with it, so
+//! that heartbeats cannot keep a leader whose entries no longer arrive.
 
+use std::convert::Infallible;
 use std::future::ready;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
-use futures_util::future::BoxFuture;
-use protocol::Timestamp;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join};
 use rand::RngExt;
-use tokio::io::AsyncRead;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::connect::{ConnectError, connect};
-use super::connection::{Connection, Session};
-use super::frame::{self, Frame, FrameError, FrameReader, Head};
-use super::keepalive::PeerActivity;
-use super::outgoing::{EnqueueError, Outgoing};
+use super::channel::{Channel, Ending};
+use super::connect::{ConnectError, Connected, Options, connect};
+use super::connection::Session;
+use super::frame::Head;
+use super::outgoing::EnqueueError;
 use super::pending::{Pending, Waiting};
+use super::rpc::Opcode;
+use super::segments::Segments;
 use super::tcp::Local;
-use super::{CallError, OWN_KINDS, Request, Response, deadline};
-use crate::clock::PingRound;
+use super::{CallError, LOAD_MAX, Lane, OWN_KINDS, PROBE_INTERVAL, Request, deadline, pings};
+use crate::features::RELEASE_0_8;
 use crate::runtime::random;
 use crate::types::NodeId;
 use crate::types::address::Address;
+
+/// A single ping that takes this long shows that a nearby link has become slow.
+const SLOW_PING: Duration = Duration::from_millis(500);
+
+/// The longest pause between attempts to open a control connection. The peer may have no place.
+const CONTROL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The initial reconnect delay. It doubles after each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -38,17 +47,42 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Link {
     peer: NodeId,
     addresses: watch::Sender<Vec<Address>>,
-    live: Mutex<Option<LiveConnection>>,
+    live: Mutex<Option<Arc<LiveConnection>>>,
     is_down: AtomicBool,
     /// Notified when the link is shut down.
     given_up: Notify,
 }
 
 /// An established outbound connection.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct LiveConnection {
-    outgoing: Arc<Outgoing>,
+    data: Channel,
+    control: Mutex<Option<Arc<Channel>>>,
     pending: Arc<Pending>,
+}
+
+impl LiveConnection {
+    fn control(&self) -> MutexGuard<'_, Option<Arc<Channel>>> {
+        self.control.lock().expect("no holder panics")
+    }
+
+    /// How much longer a ping takes behind the queued data than beside it.
+    fn backlog(&self) -> Duration {
+        // A ping that waits while the peer is silent shows an outage, not a queue.
+        let Some(at) = self.pending.active_at() else { return Duration::ZERO };
+        let control = self.control().as_ref().map(|control| control.pings.delay(at));
+        let unqueued = control.max(self.data.pings.shortest());
+        unqueued.map_or(Duration::ZERO, |delay| self.data.pings.delay(at).saturating_sub(delay))
+    }
+
+    /// Pings both lanes at the same moments, so that their delays can be compared.
+    async fn probe(&self, local: &Local) -> Infallible {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            self.data.ping(local);
+            self.control().iter().for_each(|control| control.ping(local));
+        }
+    }
 }
 
 impl Link {
@@ -61,27 +95,34 @@ impl Link {
     /// See [`Transport::call`](super::Transport::call).
     pub(super) fn call(
         &self,
+        lane: Lane,
         request: Request,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let (deadline, timeout) = deadline(timeout);
-        match self.send(request, timeout) {
+        match self.send(lane, request, timeout) {
             Ok(waiting) => Box::pin(waiting.until(deadline)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
-    fn send(&self, request: Request, timeout: Duration) -> Result<Waiting, CallError> {
+    fn send(&self, lane: Lane, request: Request, timeout: Duration) -> Result<Waiting, CallError> {
         assert!(request.kind < OWN_KINDS, "the kinds from {OWN_KINDS} are the transport's own");
         let live = self.lock().clone().ok_or(CallError::NotSent)?;
-        let waiting = live.pending.begin(request.kind)?;
+        let mut waiting = live.pending.begin(request.kind)?;
         let head = Head {
             call: waiting.call(),
             kind: request.kind,
             shard: request.shard,
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         };
-        match live.outgoing.push(head, &request.body) {
+
+        let control = if lane == Lane::Control { live.control().clone() } else { None };
+        let outgoing = &control.as_deref().unwrap_or(&live.data).outgoing;
+        if Opcode::from_wire(request.kind).is_some_and(Opcode::is_cancellable) {
+            waiting.cancel_in(outgoing.clone());
+        }
+        match outgoing.push(head, &request.body) {
             Ok(()) => Ok(waiting),
             Err(EnqueueError::Full) => Err(CallError::Full),
             Err(EnqueueError::Closed) => Err(CallError::NotSent),
@@ -103,11 +144,16 @@ impl Link {
         self.lock().as_ref().map_or(Duration::ZERO, |live| live.pending.silence())
     }
 
+    /// See [`Delivery::backlog`](super::Delivery::backlog).
+    pub(super) fn backlog(&self) -> Duration {
+        self.lock().as_ref().map_or(Duration::ZERO, |live| live.backlog())
+    }
+
     /// Waits until all queued requests are written to the socket.
     pub(super) async fn flushed(&self) {
         let live = self.lock().clone();
         if let Some(live) = live {
-            live.outgoing.flushed().await;
+            live.data.outgoing.flushed().await;
         }
     }
 
@@ -133,49 +179,121 @@ impl Link {
 
     async fn dial_for_ever(&self, local: &Local) {
         let mut backoff = Backoff::default();
+        let mut segments = Segments::default();
         let mut addresses = self.addresses.subscribe();
         loop {
-            let current = addresses.borrow_and_update().clone();
+            addresses.mark_unchanged();
+            let options = Options { lane: Lane::Data, segment_limit: segments.limit() };
             let connected = tokio::select! {
                 biased;
-                connected = connect(local, self.peer, &current) => connected,
+                connected = self.open(local, options) => connected,
                 _ = addresses.changed() => continue,
             };
+
             self.is_down.store(matches!(connected, Err(ConnectError::Down)), Ordering::Relaxed);
-            if let Ok((stream, addr)) = connected {
-                local.refusals.admitted(self.peer);
-                backoff = Backoff::default();
-                self.converse(stream, addr, local).await;
+            match connected {
+                Ok(connected) => {
+                    local.refusals.admitted(self.peer);
+                    backoff = Backoff::default();
+                    let ending = self.converse(connected, options, local).await;
+                    segments.connection_ended(matches!(ending, Ending::Stalled));
+                }
+                Err(ConnectError::Stalled) => segments.attempt_stalled(),
+                Err(ConnectError::Down) => segments = Segments::default(),
+                Err(ConnectError::Unreachable) => {}
             }
             sleep(backoff.next()).await;
         }
     }
 
-    /// Sends requests and reads responses until the connection fails.
-    async fn converse(&self, stream: Connection, addr: SocketAddr, local: &Local) {
-        let live = LiveConnection::default();
+    async fn open(&self, local: &Local, options: Options) -> Result<Connected, ConnectError> {
+        let addresses = self.addresses.borrow().clone();
+        let mut connected = connect(local, self.peer, &addresses, options).await?;
+
+        // After a stall, the link stays broken until it carries full packets. A control connection
+        // is in doubt because a peer without a place for it closes it after the handshake.
+        let is_in_doubt = options.segment_limit.is_some() || options.lane == Lane::Control;
+        if is_in_doubt && !pings::prove(&mut connected.stream).await {
+            return Err(ConnectError::Stalled);
+        }
+        Ok(connected)
+    }
+
+    /// Sends requests and reads responses until the data connection ends.
+    async fn converse(&self, connected: Connected, options: Options, local: &Local) -> Ending {
+        let Connected { stream, addr, version } = connected;
+        let live = Arc::new(LiveConnection::default());
+        if options.segment_limit.is_none() {
+            pings::send_full_size(&live.data.outgoing);
+        }
         let _up = ConnectionGuard::new(self, live.clone());
+
         let node = self.peer.0;
-        tracing::info!(node, %addr, tls = stream.session().is_some(), "connected to peer");
-        let (read, mut write) = stream.into_split();
-        let signs = PeerActivity::default();
-        let pings = Pings { peer: self.peer, local, pending: Mutex::default() };
-        tokio::select! {
-            biased;
-            end = read_replies(FrameReader::new(read), &live.pending, &pings, &signs) => match end {
-                Ok(()) => tracing::info!(node, "peer closed the connection"),
-                Err(error) => tracing::warn!(node, %error, "outbound peer connection failed"),
-            },
-            Err(error) = live.outgoing.write_to(&mut write, &signs) => {
-                tracing::warn!(node, %error, "outbound peer connection failed");
+        let tls = stream.session().is_some();
+        tracing::info!(node, %addr, tls, segment_limit = options.segment_limit, "connected to peer");
+
+        let accompany = async {
+            self.until_distant_or_slow(&live, local).await;
+            // An older peer would take a second connection for a replacement of the first.
+            if version < RELEASE_0_8 {
+                return live.probe(local).await;
             }
-            () = signs.silent(|| pings.send(&live.outgoing)) => {
-                tracing::warn!(node, "peer timed out; reconnecting");
+            join(live.probe(local), self.keep_control(&live, options, local)).await.0
+        };
+        let ending = tokio::select! {
+            biased;
+            ending = live.data.run(stream, self.peer, &live.pending, local) => ending,
+            never = accompany => match never {},
+        };
+
+        match &ending {
+            Ending::Closed => tracing::info!(node, "peer closed the connection"),
+            Ending::Failed(error) => {
+                tracing::warn!(node, %error, "outbound peer connection failed")
+            }
+            Ending::Stalled => tracing::warn!(node, "peer timed out; reconnecting"),
+        }
+        ending
+    }
+
+    /// Within a region, one connection and one ping a second are normally enough.
+    async fn until_distant_or_slow(&self, live: &LiveConnection, local: &Local) {
+        let pings = &live.data.pings;
+        loop {
+            // The handshake alone may have met a busy moment.
+            sleep(PROBE_INTERVAL).await;
+            let is_slow =
+                pings.lasting_delay() >= LOAD_MAX || pings.delay(Instant::now()) >= SLOW_PING;
+            if is_slow || local.is_distant(self.peer) {
+                return;
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<LiveConnection>> {
+    /// Keeps a control connection open. Without one, its requests use the data connection.
+    async fn keep_control(&self, live: &LiveConnection, options: Options, local: &Local) {
+        let options = Options { lane: Lane::Control, ..options };
+        let mut pause = PROBE_INTERVAL;
+        loop {
+            if let Some(_place) = local.places.for_control(local.identity.id().is_gateway())
+                && let Ok(connected) = self.open(local, options).await
+            {
+                let control = live.control().insert(Arc::default()).clone();
+                let ending = control.run(connected.stream, self.peer, &live.pending, local).await;
+                tracing::debug!(node = self.peer.0, ?ending, "control connection ended");
+
+                // The calls that it has lost end with their timeouts, which are short.
+                live.control().take();
+                control.outgoing.close();
+                pause = PROBE_INTERVAL;
+            }
+
+            sleep(pause).await;
+            pause = (2 * pause).min(CONTROL_PAUSE_MAX);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<LiveConnection>>> {
         self.live.lock().expect("nothing panics while it holds the link")
     }
 }
@@ -183,11 +301,11 @@ impl Link {
 /// Makes a connection available for calls. Dropping it fails all pending calls.
 struct ConnectionGuard<'a> {
     link: &'a Link,
-    live: LiveConnection,
+    live: Arc<LiveConnection>,
 }
 
 impl<'a> ConnectionGuard<'a> {
-    fn new(link: &'a Link, live: LiveConnection) -> Self {
+    fn new(link: &'a Link, live: Arc<LiveConnection>) -> Self {
         *link.lock() = Some(live.clone());
         Self { link, live }
     }
@@ -196,75 +314,8 @@ impl<'a> ConnectionGuard<'a> {
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         *self.link.lock() = None;
-        self.live.outgoing.close();
+        self.live.data.outgoing.close();
         self.live.pending.close();
-    }
-}
-
-async fn read_replies(
-    mut reader: FrameReader<impl AsyncRead + Unpin>,
-    pending: &Pending,
-    pings: &Pings<'_>,
-    signs: &PeerActivity,
-) -> Result<(), FrameError> {
-    while reader.fill().await? {
-        signs.seen();
-        while let Some(Frame { head, body }) = reader.take()? {
-            match head.kind {
-                frame::RESPONSE => pending.respond(head.call, Response::Body(body)),
-                frame::REFUSED => pending.respond(head.call, Response::Refused),
-                frame::LOST => pending.respond(head.call, Response::Lost),
-                frame::PONG if body.len() == 8 => {
-                    pending.record_activity();
-                    pings.on_pong(head.call, body);
-                }
-                kind => return Err(FrameError::Kind(kind)),
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Samples the peer's wall clock, with at most one ping in flight.
-struct Pings<'a> {
-    peer: NodeId,
-    local: &'a Local,
-    pending: Mutex<PendingPing>,
-}
-
-#[derive(Default)]
-struct PendingPing {
-    last: u64,
-    at: Option<Duration>,
-}
-
-impl Pings<'_> {
-    fn send(&self, outgoing: &Outgoing) {
-        let mut ping = self.lock();
-        if ping.at.is_some() {
-            return;
-        }
-        ping.last += 1;
-        ping.at = Some(self.local.guard.boot());
-        if outgoing.push(Head::of(frame::PING, ping.last), &[]).is_err() {
-            ping.at = None;
-        }
-    }
-
-    fn on_pong(&self, call: u64, mut wall: Bytes) {
-        let mut ping = self.lock();
-        if call != ping.last {
-            return;
-        }
-        let Some(at) = ping.at.take() else { return };
-        drop(ping);
-        let wall = Timestamp::from_millis(wall.get_u64_le());
-        let received_at = self.local.guard.boot();
-        self.local.guard.sample(self.peer, PingRound { sent_at: at, wall, received_at });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PendingPing> {
-        self.pending.lock().expect("ping lock is not poisoned")
     }
 }
 

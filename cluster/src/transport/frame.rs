@@ -5,6 +5,7 @@
 //! format requires a new wire version.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
@@ -16,7 +17,7 @@ use crate::types::ShardId;
 /// The maximum body size: the codec's largest value plus an envelope.
 pub(crate) const BODY_BYTES_MAX: usize = codec::BYTES_MAX + (1 << 20);
 
-/// Requests the peer's wall clock. Has no body.
+/// Requests the peer's wall clock. Its body is only padding.
 pub(super) const PING: u8 = super::OWN_KINDS;
 /// The response to a ping: milliseconds since the Unix epoch, in 8 bytes.
 pub(super) const PONG: u8 = super::OWN_KINDS + 1;
@@ -26,6 +27,9 @@ pub(super) const RESPONSE: u8 = super::OWN_KINDS + 2;
 pub(super) const REFUSED: u8 = super::OWN_KINDS + 3;
 /// The response was lost, so the outcome is unknown.
 pub(super) const LOST: u8 = super::OWN_KINDS + 4;
+
+/// The call ID of a ping or a pong that nobody waits for.
+pub(super) const NO_CALL: u64 = 0;
 
 const LENGTH_BYTES: usize = 4;
 const HEAD_BYTES: usize = 15;
@@ -93,6 +97,20 @@ pub(super) const fn frame_bytes(body_bytes: usize) -> usize {
     LENGTH_BYTES + HEAD_BYTES + body_bytes
 }
 
+/// The position of the request `call` among whole, encoded `frames`.
+pub(super) fn find_request(frames: &[u8], call: u64) -> Option<Range<usize>> {
+    let mut start = 0;
+    while start < frames.len() {
+        let mut frame = &frames[start..];
+        let end = start + LENGTH_BYTES + frame.get_u32_le() as usize;
+        if frame.get_u64_le() == call && frame.get_u8() < super::OWN_KINDS {
+            return Some(start..end);
+        }
+        start = end;
+    }
+    None
+}
+
 /// Reads frames.
 pub(super) struct FrameReader<R> {
     source: R,
@@ -114,6 +132,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             0 => Err(FrameError::Truncated),
             _ => Ok(true),
         }
+    }
+
+    /// The number of bytes that have been read and not taken.
+    pub(super) fn buffered(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Takes the next frame if it is complete. Validates its length before allocating.

@@ -37,7 +37,7 @@ use self::exchange::Exchange;
 use self::message::{Hello, Opening, Versions};
 use self::seal::{ClusterKey, Role};
 use super::connection::Session;
-use super::{PeerHello, Refusal, Service};
+use super::{Lane, PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
 use crate::config::{NodeConfig, RemoteConfig};
@@ -131,6 +131,7 @@ impl Identity {
         &self,
         stream: &mut S,
         to: NodeId,
+        lane: Lane,
         secret: usize,
         guard: &ClockGuard,
         service: &dyn Service,
@@ -143,7 +144,7 @@ impl Identity {
             exchange.say(&Opening::new(self.id, to).encode()).await?;
             let theirs = exchange.receive_opening().await?;
             let sent_at = guard.boot();
-            exchange.say_sealed(&self.hello(guard).encode()).await?;
+            exchange.say_sealed(&self.hello(guard, lane).encode()).await?;
             let hello = exchange.receive_hello().await.map_err(spurned)?;
             let round = PingRound { sent_at, wall: hello.wall, received_at: guard.boot() };
             let met = self.meet(theirs, Some(to), &hello);
@@ -176,7 +177,7 @@ impl Identity {
             exchange.say(&Opening::new(self.id, theirs.from).encode()).await?;
             let hello = exchange.receive_hello().await?;
             let round = PingRound { sent_at, wall: hello.wall, received_at: guard.boot() };
-            exchange.say_sealed(&self.hello(guard).encode()).await?;
+            exchange.say_sealed(&self.hello(guard, hello.lane).encode()).await?;
             let met = self.meet(theirs, None, &hello);
             let ours = met.and_then(|peer| admitted(peer, service));
             exchange.say_verdict(&ours).await?;
@@ -187,12 +188,13 @@ impl Identity {
         timeout(TIMEOUT, shake).await.unwrap_or(Err(HandshakeError::TimedOut))
     }
 
-    fn hello(&self, guard: &ClockGuard) -> Hello {
+    fn hello(&self, guard: &ClockGuard, lane: Lane) -> Hello {
         Hello {
             versions: self.versions,
             shards: self.shards.load(Ordering::Relaxed),
             instance: self.instance,
             wall: guard.wall(),
+            lane,
         }
     }
 
@@ -205,7 +207,7 @@ impl Identity {
     ) -> Result<PeerHello, String> {
         self.is_expected(opening, dialed)?;
         let version = self.speaks_with(opening.from, hello)?;
-        Ok(PeerHello { node: opening.from, instance: hello.instance, version })
+        Ok(PeerHello { node: opening.from, instance: hello.instance, lane: hello.lane, version })
     }
 
     /// Checks that each side reached the node it intended.

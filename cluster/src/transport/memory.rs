@@ -1,4 +1,4 @@
-//! An in-process network for tests, with injectable partitions, latency and packet loss.
+//! An in-process network for tests, with injectable partitions, latency, bandwidth and loss.
 //!
 //! It provides the guarantees of [`Transport`] and the limits of the TCP transport. It uses tokio's
 //! clock, so it works with paused time. Intended for current-thread runtimes.
@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use self::connection::Connection;
-use super::{CallError, Caller, Refusal, Request, Service, Transport, deadline};
+use super::{CallError, Caller, Delivery, Lane, Refusal, Request, Service, Transport, deadline};
 use crate::clock::ClockGuard;
 use crate::codec;
 #[cfg(feature = "testing")]
@@ -71,11 +71,25 @@ struct LinkConditions {
     cut: bool,
     delay: RangeInclusive<Duration>,
     loss: f64,
+    /// The bandwidth of the data lane, in bytes per second.
+    rate: Option<u64>,
+    /// When that lane will have sent what is queued.
+    free_at: Option<Instant>,
+    /// The bytes sent so far.
+    bytes: u64,
 }
 
 impl Default for LinkConditions {
     fn default() -> Self {
-        Self { severed: false, cut: false, delay: Duration::ZERO..=Duration::ZERO, loss: 0.0 }
+        Self {
+            severed: false,
+            cut: false,
+            delay: Duration::ZERO..=Duration::ZERO,
+            loss: 0.0,
+            rate: None,
+            free_at: None,
+            bytes: 0,
+        }
     }
 }
 
@@ -174,6 +188,18 @@ impl MemoryNetwork {
         }
     }
 
+    /// Limits the bytes per second from one node to another. The control lane passes the queue.
+    #[cfg(feature = "testing")]
+    pub(crate) fn limit(&self, from: NodeId, to: NodeId, rate: Option<u64>) {
+        self.lock().ways.entry((from, to)).or_default().rate = rate;
+    }
+
+    /// The bytes that one node has sent to another.
+    #[cfg(feature = "testing")]
+    pub(crate) fn bytes(&self, from: NodeId, to: NodeId) -> u64 {
+        self.lock().ways.get(&(from, to)).map_or(0, |way| way.bytes)
+    }
+
     /// Sets the kinds of request that are lost from one node to another. Their calls fail.
     #[cfg(feature = "testing")]
     pub(crate) fn withhold(&self, from: NodeId, to: NodeId, kinds: Vec<u8>) {
@@ -230,11 +256,20 @@ impl MemoryNetwork {
 
 impl State {
     /// The arrival time of a frame sent now; `None` if it is dropped.
-    fn arrival(&mut self, from: NodeId, to: NodeId) -> Option<Instant> {
-        let way = self.ways.get(&(from, to)).cloned().unwrap_or_default();
+    fn arrival(&mut self, from: NodeId, to: NodeId, lane: Lane, bytes: usize) -> Option<Instant> {
+        let way = self.ways.entry((from, to)).or_default();
+        way.bytes += bytes as u64;
+
+        let mut sent_at = Instant::now();
+        if let (Some(rate), Lane::Data) = (way.rate, lane) {
+            let starts_at = way.free_at.map_or(sent_at, |free_at| free_at.max(sent_at));
+            sent_at = starts_at + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            way.free_at = Some(sent_at);
+        }
+
         let lost = way.loss > 0.0 && self.random.random_bool(way.loss);
-        let delay = self.random.random_range(way.delay);
-        (!lost).then(|| Instant::now() + delay)
+        let delay = self.random.random_range(way.delay.clone());
+        (!lost).then(|| sent_at + delay)
     }
 
     fn is_withheld(&self, from: NodeId, to: NodeId, request: &Request) -> bool {
@@ -260,8 +295,9 @@ impl Transport for MemoryTransport {
         *self.reached.lock().expect("nothing panics while it holds them") = Some(peers);
     }
 
-    fn call(
+    fn call_in(
         &self,
+        lane: Lane,
         to: NodeId,
         request: Request,
         timeout: Duration,
@@ -271,10 +307,16 @@ impl Transport for MemoryTransport {
         let Some(connection) = connection.filter(|_| self.reaches(to)) else {
             return Box::pin(ready(Err(CallError::NotSent)));
         };
-        match connection.call(request, deadline) {
+        match connection.call(lane, request, deadline) {
             Ok(waiting) => Box::pin(waiting.until(deadline)),
             Err(error) => Box::pin(ready(Err(error))),
         }
+    }
+
+    fn delivery(&self, to: NodeId) -> Delivery {
+        let free_at = self.network.lock().ways.get(&(self.own, to)).and_then(|way| way.free_at);
+        let backlog = free_at.map_or(Duration::ZERO, |at| at.duration_since(Instant::now()));
+        Delivery { backlog, ..Delivery::default() }
     }
 
     fn connected(&self) -> Vec<NodeId> {

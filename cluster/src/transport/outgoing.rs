@@ -1,6 +1,7 @@
-//! A connection's send buffer. Producers append frames, and a single writer swaps the buffer out
-//! and writes it with one system call.
+//! A connection's send queue. Producers append frames to batches, and a single writer takes one
+//! batch at a time and writes it with one system call. Until then, a frame can be withdrawn.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
@@ -15,7 +16,7 @@ use super::keepalive::PeerActivity;
 use super::{OWN_KINDS, share_of};
 
 /// The send buffer limit. It holds two maximum-size frames and drains in about three seconds at 100
-/// Mbit/s. The writer can hold a second buffer of this size.
+/// Mbit/s. The writer holds one more batch.
 pub(super) const WAITING_BYTES_MAX: usize = 36 << 20;
 
 /// Extra capacity for about 20,000 control frames. They report the outcome of requests, which
@@ -24,6 +25,9 @@ const BARE_BYTES: usize = 512 << 10;
 
 /// The maximum body size of a control frame.
 const WORD_BYTES: usize = 8;
+
+/// A batch takes no frame that would make it larger than this.
+const BATCH_BYTES: usize = 64 << 10;
 
 /// A buffer larger than this is freed after it is written.
 const KEPT_BYTES: usize = 1 << 20;
@@ -40,11 +44,62 @@ pub(super) struct Outgoing {
 
 #[derive(Default)]
 struct Queue {
-    bytes: Vec<u8>,
+    /// The full batches, the oldest first.
+    full: VecDeque<Batch>,
+    /// The batch that takes new frames.
+    open: Batch,
+    /// The size of all batches.
+    bytes: usize,
     writing: bool,
     /// Whether the stream ends once the buffer is drained.
     finishing: bool,
     closed: bool,
+}
+
+#[derive(Default)]
+struct Batch {
+    frames: Vec<u8>,
+    /// The lowest and the highest call ID of its requests, which spare most searches.
+    calls: Option<(u64, u64)>,
+}
+
+impl Queue {
+    fn append(&mut self, head: Head, body: &[u8]) {
+        let size = frame::frame_bytes(body.len());
+        if !self.open.frames.is_empty() && self.open.frames.len() + size > BATCH_BYTES {
+            let mut batch = std::mem::take(&mut self.open);
+            batch.frames.shrink_to(2 * batch.frames.len());
+            self.full.push_back(batch);
+        }
+
+        head.encode(body, &mut self.open.frames);
+        self.bytes += size;
+        if head.kind < OWN_KINDS {
+            let (lowest, highest) = self.open.calls.unwrap_or((head.call, head.call));
+            self.open.calls = Some((lowest.min(head.call), highest.max(head.call)));
+        }
+    }
+
+    /// Exchanges the writer's empty `buffer` for the oldest batch.
+    fn take_into(&mut self, buffer: &mut Vec<u8>) {
+        match self.full.pop_front() {
+            Some(batch) => *buffer = batch.frames,
+            None => {
+                std::mem::swap(&mut self.open.frames, buffer);
+                self.open.calls = None;
+            }
+        }
+        self.bytes -= buffer.len();
+    }
+}
+
+impl Batch {
+    /// Removes a request, and returns its size.
+    fn remove(&mut self, call: u64) -> Option<usize> {
+        self.calls.filter(|(lowest, highest)| (*lowest..=*highest).contains(&call))?;
+        let frame = frame::find_request(&self.frames, call)?;
+        Some(self.frames.drain(frame).len())
+    }
 }
 
 /// A frame could not be queued.
@@ -72,16 +127,29 @@ impl Outgoing {
             _ if head.kind >= OWN_KINDS => WAITING_BYTES_MAX,
             _ => share_of(head.kind, WAITING_BYTES_MAX),
         };
-        if queue.bytes.len() + frame::frame_bytes(body.len()) > capacity {
+        if queue.bytes + frame::frame_bytes(body.len()) > capacity {
             return Err(EnqueueError::Full);
         }
-        let idle = queue.bytes.is_empty();
-        head.encode(body, &mut queue.bytes);
+        let idle = queue.bytes == 0;
+        queue.append(head, body);
         drop(queue);
         if idle {
             self.filled.notify_one();
         }
         Ok(())
+    }
+
+    /// Takes a request back. Returns `true` only if the writer has never had any of its bytes.
+    pub(super) fn withdraw(&self, call: u64) -> bool {
+        let mut queue = self.lock();
+        let Queue { full, open, bytes, .. } = &mut *queue;
+        let Some(size) = full.iter_mut().chain([open]).find_map(|batch| batch.remove(call)) else {
+            return false;
+        };
+
+        *bytes -= size;
+        full.retain(|batch| !batch.frames.is_empty());
+        true
     }
 
     /// Writes queued frames until the connection fails or the buffer is closed. A blocked write
@@ -98,7 +166,7 @@ impl Outgoing {
                 if queue.closed {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
-                std::mem::swap(&mut queue.bytes, &mut batch);
+                queue.take_into(&mut batch);
                 queue.writing = !batch.is_empty();
                 queue.finishing
             };
@@ -126,7 +194,7 @@ impl Outgoing {
         loop {
             {
                 let queue = self.lock();
-                if queue.closed || (queue.bytes.is_empty() && !queue.writing) {
+                if queue.closed || (queue.bytes == 0 && !queue.writing) {
                     return;
                 }
             }
@@ -252,7 +320,7 @@ mod tests {
             .take_while(|call| outgoing.push(Head::of(frame::LOST, *call), b"").is_ok())
             .count();
         assert!(bare > 10_000, "{bare}");
-        let held = outgoing.lock().bytes.len();
+        let held = outgoing.lock().bytes;
         assert!(held <= WAITING_BYTES_MAX + BARE_BYTES, "{held}");
     }
 
@@ -276,5 +344,42 @@ mod tests {
         let (_read, mut write) = ours.into_split();
         let ended = outgoing.write_to(&mut write, &PeerActivity::default()).await;
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
+    }
+
+    #[tokio::test]
+    async fn queued_request_can_be_withdrawn_and_a_started_one_is_finished() {
+        let (mut ours, theirs) = tokio::io::duplex(100);
+        let outgoing = Outgoing::default();
+        outgoing.push(request(1, 16), &[0; BATCH_BYTES]).unwrap();
+        outgoing.push(request(2, 16), &[0; BATCH_BYTES]).unwrap();
+        outgoing.push(Head::of(frame::PING, 4), b"").unwrap();
+        for call in 3..=5 {
+            outgoing.push(request(call, 16), b"small").unwrap();
+        }
+
+        let receive = async {
+            let mut reader = FrameReader::new(theirs);
+            reader.fill().await.unwrap();
+            assert_eq!(
+                [1, 2, 4, 4].map(|call| outgoing.withdraw(call)),
+                [false, true, true, false]
+            );
+
+            let mut received = Vec::new();
+            while received.len() < 4 {
+                match reader.take().unwrap() {
+                    Some(frame) => received.push((frame.head.kind, frame.head.call)),
+                    None => assert!(reader.fill().await.unwrap()),
+                }
+            }
+            received
+        };
+        let signs = PeerActivity::default();
+        let received = tokio::select! {
+            result = outgoing.write_to(&mut ours, &signs) => panic!("{result:?}"),
+            received = receive => received,
+        };
+        assert_eq!(received, [(16, 1), (frame::PING, 4), (16, 3), (16, 5)]);
+        assert_eq!(outgoing.lock().bytes, 0);
     }
 }

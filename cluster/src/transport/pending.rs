@@ -1,4 +1,4 @@
-//! Tracks the calls awaiting a response on one connection.
+//! Tracks the calls awaiting a response from one peer, in either lane.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::outgoing::Outgoing;
 use super::{CallError, Response, share_of};
 
 /// The limit on pending calls per peer. The bulk share holds about 100 ms of individual calls at
@@ -27,6 +28,8 @@ struct Calls {
     closed: bool,
     /// The time of the first call since the peer last responded.
     silent_since: Option<Instant>,
+    /// When the peer last showed activity other than a response.
+    active_at: Option<Instant>,
 }
 
 /// A pending call. Dropping it removes the call from the table.
@@ -34,6 +37,8 @@ pub(super) struct Waiting {
     pending: Arc<Pending>,
     call: u64,
     response: oneshot::Receiver<Response>,
+    /// The queue that the request leaves if the call ends without a response.
+    queue: Option<Arc<Outgoing>>,
 }
 
 impl Pending {
@@ -55,7 +60,7 @@ impl Pending {
         calls.waiting.insert(call, sender);
         calls.silent_since.get_or_insert_with(Instant::now);
         drop(calls);
-        Ok(Waiting { pending: self.clone(), call, response })
+        Ok(Waiting { pending: self.clone(), call, response, queue: None })
     }
 
     /// Completes a call. Ignores responses to abandoned calls.
@@ -71,9 +76,22 @@ impl Pending {
         }
     }
 
+    /// Fails a call as lost, without any sign of the peer.
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn lose(&self, call: u64) {
+        self.lock().waiting.remove(&call);
+    }
+
     /// Records peer activity other than a response.
     pub(super) fn record_activity(&self) {
-        self.lock().silent_since = None;
+        let mut calls = self.lock();
+        calls.silent_since = None;
+        calls.active_at = Some(Instant::now());
+    }
+
+    /// When [`Pending::record_activity`] was last called.
+    pub(super) fn active_at(&self) -> Option<Instant> {
+        self.lock().active_at
     }
 
     /// The time since the first call made after the peer last responded; zero if there is none.
@@ -101,12 +119,23 @@ impl Waiting {
         self.call
     }
 
+    /// Lets a timeout or a drop take the request out of `queue`.
+    pub(super) fn cancel_in(&mut self, queue: Arc<Outgoing>) {
+        self.queue = Some(queue);
+    }
+
+    fn withdraw(&mut self) -> bool {
+        self.queue.take().is_some_and(|queue| queue.withdraw(self.call))
+    }
+
     /// Waits for the response until `deadline`.
     pub(super) async fn until(mut self, deadline: Instant) -> Result<Bytes, CallError> {
-        match timeout_at(deadline, &mut self.response).await {
+        let response = timeout_at(deadline, &mut self.response).await;
+        match response {
             Ok(Ok(Response::Body(body))) => Ok(body),
             Ok(Ok(Response::Refused)) => Err(CallError::Refused),
             Ok(Ok(Response::Lost) | Err(_)) => Err(CallError::Lost),
+            Err(_) if self.withdraw() => Err(CallError::Expired),
             Err(_) => Err(CallError::TimedOut),
         }
     }
@@ -114,7 +143,10 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        self.pending.lock().waiting.remove(&self.call);
+        let is_unanswered = self.pending.lock().waiting.remove(&self.call).is_some();
+        if is_unanswered {
+            self.withdraw();
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! buffer capacity for opcodes below [`BULK_KINDS`](crate::transport::BULK_KINDS), so that
 //! consensus traffic gets through under load. A node refuses opcodes that it does not know.
 
-use crate::transport::OWN_KINDS;
+use crate::transport::{Lane, OWN_KINDS};
 use crate::types::ShardId;
 
 /// The shard of requests that concern a whole node. The first release logs a warning for an
@@ -98,6 +98,9 @@ opcodes! {
     SubmitWithTicket = 32,
     /// Has a node pass a request on to the leader that it knows.
     Relay = 33,
+    /// Like [`Opcode::Submit`], for a renewal. A rejection leaves out the record: if the holder's
+    /// completion has arrived first, it would carry the response back over the same link.
+    Renew = 34,
     /// Returns the status of a former record name, or raises a shard's fence counter.
     LookUpName = 40,
     /// Counts a shard's records of former namings.
@@ -125,11 +128,46 @@ opcodes! {
 }
 
 impl Opcode {
+    /// The lane of this request. Nothing in the control lane may depend on earlier requests. A
+    /// heartbeat qualifies, because it follows an entry that its recipient has acknowledged, and
+    /// commits nothing beyond what the same leader has appended there.
+    pub(crate) fn lane(self) -> Lane {
+        match self {
+            Self::Append
+            | Self::Vote
+            | Self::PreVote
+            | Self::Confirm
+            | Self::ClusterTime
+            | Self::Health
+            | Self::Traffic
+            | Self::Features
+            | Self::Renew
+            | Self::RenameHeartbeat => Lane::Control,
+            _ => Lane::Data,
+        }
+    }
+
+    /// Whether this request is useless once its caller stops waiting, who may then send it again.
+    /// Others stay queued; nobody ever waits for [`Opcode::Synced`].
+    pub(crate) fn is_cancellable(self) -> bool {
+        matches!(
+            self,
+            Self::StreamAppend
+                | Self::SnapshotChunk
+                | Self::Submit
+                | Self::SubmitWithTicket
+                | Self::Read
+                | Self::FollowerRead
+                | Self::Relay
+        )
+    }
+
     /// Whether a process that is not a cluster member may send this request.
     pub(crate) fn is_open_to_gateways(self) -> bool {
         matches!(
             self,
             Self::Submit
+                | Self::Renew
                 | Self::Read
                 | Self::ListIndeterminate
                 | Self::IndeterminateQueue
@@ -165,6 +203,7 @@ impl Opcode {
         matches!(
             self,
             Self::Submit
+                | Self::Renew
                 | Self::Read
                 | Self::ListIndeterminate
                 | Self::ChangeMetadata

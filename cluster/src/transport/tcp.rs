@@ -1,9 +1,11 @@
 //! The TCP transport.
 //!
 //! Each node opens one connection to every peer and sends its requests over it. All shards share
-//! that connection, so concurrent frames are batched into one system call.
+//! that connection, so concurrent frames are batched into one system call. A distant or slow link
+//! gets a second connection for the control [`Lane`].
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -17,10 +19,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::accept::{self, ConnectionSlots};
+use super::connection::Connection;
 use super::dial::Link;
 use super::handshake::{HandshakeError, Identity};
+use super::places::Places;
 use super::refusals::{Refusal, Refusals};
-use super::{CallError, Request, Service, Transport};
+use super::{CallError, Delivery, Lane, NEARBY, Request, Service, Transport, congestion};
 use crate::clock::ClockGuard;
 use crate::config::{NodeConfig, PeerTls, RemoteConfig};
 use crate::runtime::engine::Engines;
@@ -48,6 +52,9 @@ pub(super) struct Local {
     pub(super) guard: Arc<ClockGuard>,
     pub(super) service: Arc<dyn Service>,
     pub(super) refusals: Arc<Refusals>,
+    pub(super) places: Places,
+    /// The packets sent to each node, over inbound and outbound connections.
+    packets: Mutex<BTreeMap<NodeId, Arc<Mutex<Delivery>>>>,
 }
 
 impl TcpTransport {
@@ -69,7 +76,7 @@ impl TcpTransport {
         let listener = TcpListener::from_std(listener)?;
         let refusals = Arc::new(Refusals::default());
         let (identity, tls) = (Identity::new(config, instance), config.tls.clone());
-        let local = Arc::new(Local { identity, tls, guard, service, refusals: refusals.clone() });
+        let local = Arc::new(Local::new(identity, tls, guard, service, refusals.clone()));
         let slots = Arc::new(ConnectionSlots::default());
         let tasks = Arc::new(Tasks(Mutex::new(Running { engines, ..Running::default() })));
         let doorkeeper =
@@ -91,7 +98,7 @@ impl TcpTransport {
     ) -> Self {
         let refusals = Arc::new(Refusals::default());
         let (identity, tls) = (Identity::of_gateway(config, id), config.tls.clone());
-        let local = Local { identity, tls, guard, service, refusals: refusals.clone() };
+        let local = Local::new(identity, tls, guard, service, refusals.clone());
         let (links, slots, tasks) = (Mutex::default(), Arc::default(), Arc::default());
         let local = Mutex::new(Some(Arc::new(local)));
         let transport = Self { links, local, refusals, slots, tasks };
@@ -136,6 +143,7 @@ impl Transport for TcpTransport {
             if !stays {
                 link.give_up();
                 self.refusals.forget(*node);
+                local.packets().remove(node);
             }
             stays
         });
@@ -150,17 +158,25 @@ impl Transport for TcpTransport {
         }
     }
 
-    fn call(
+    fn call_in(
         &self,
+        lane: Lane,
         to: NodeId,
         request: Request,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let link = self.lock().get(&to).cloned();
         match link {
-            Some(link) => link.call(request, timeout),
+            Some(link) => link.call(lane, request, timeout),
             None => Box::pin(std::future::ready(Err(CallError::NotSent))),
         }
+    }
+
+    fn delivery(&self, to: NodeId) -> Delivery {
+        let backlog = self.lock().get(&to).map_or(Duration::ZERO, |link| link.backlog());
+        let packets = self.local().as_ref().and_then(|local| local.packets().get(&to).cloned());
+        let packets = packets.map(|packets| *packets.lock().expect("no holder panics"));
+        Delivery { backlog, ..packets.unwrap_or_default() }
     }
 
     fn connected(&self) -> Vec<NodeId> {
@@ -195,6 +211,36 @@ impl Transport for TcpTransport {
 }
 
 impl Local {
+    pub(super) fn new(
+        identity: Identity,
+        tls: Option<PeerTls>,
+        guard: Arc<ClockGuard>,
+        service: Arc<dyn Service>,
+        refusals: Arc<Refusals>,
+    ) -> Self {
+        let places = Places::default();
+        Self { identity, tls, guard, service, refusals, places, packets: Mutex::default() }
+    }
+
+    /// Whether `peer` is known to be in another region.
+    pub(super) fn is_distant(&self, peer: NodeId) -> bool {
+        (NEARBY / 2..Duration::MAX).contains(&self.guard.distance(peer))
+    }
+
+    /// See [`congestion::tune`].
+    pub(super) async fn tune(&self, stream: &Connection, peer: NodeId) -> Infallible {
+        // Gateways come and go under new IDs, and measure their links themselves.
+        let packets = match peer.is_gateway() {
+            true => Arc::default(),
+            false => self.packets().entry(peer).or_default().clone(),
+        };
+        congestion::tune(stream, self.is_distant(peer), &packets).await
+    }
+
+    fn packets(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Mutex<Delivery>>>> {
+        self.packets.lock().expect("no holder panics")
+    }
+
     /// Reports a failed connection attempt. `dialed` is the expected peer, if it was outbound.
     pub(super) fn report(&self, error: HandshakeError, addr: SocketAddr, dialed: Option<NodeId>) {
         match (error, dialed) {

@@ -79,6 +79,16 @@ impl Network {
         self.0.delay(from, to, delay);
     }
 
+    /// Limits the bytes per second from one node to another. Heartbeats and polls pass the queue.
+    pub fn limit(&self, from: NodeId, to: NodeId, rate: Option<u64>) {
+        self.0.limit(from, to, rate);
+    }
+
+    /// The bytes that one node has sent to another.
+    pub fn bytes(&self, from: NodeId, to: NodeId) -> u64 {
+        self.0.bytes(from, to)
+    }
+
     /// Drops this fraction of frames, from 0 to 1, from one node to another.
     pub fn lose(&self, from: NodeId, to: NodeId, share: f64) {
         self.0.lose(from, to, share);

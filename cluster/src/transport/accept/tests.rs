@@ -9,18 +9,18 @@ use crate::transport::refusals::Refusals;
 
 fn local() -> (Arc<Local>, Arc<MockService>) {
     let mock = MockService::new();
-    let local = Local {
-        tls: None,
-        identity: Identity::new(&fixtures::config(1, &[]), [1; 16]),
-        guard: fixtures::guard(&SimulatedClock::new(0), 1),
-        service: mock.clone(),
-        refusals: Arc::new(Refusals::default()),
-    };
+    let local = Local::new(
+        Identity::new(&fixtures::config(1, &[]), [1; 16]),
+        None,
+        fixtures::guard(&SimulatedClock::new(0), 1),
+        mock.clone(),
+        Arc::new(Refusals::default()),
+    );
     (Arc::new(local), mock)
 }
 
 fn hello(node: NodeId) -> PeerHello {
-    PeerHello { node, instance: [0; 16], version: codec::WIRE }
+    PeerHello { node, instance: [0; 16], lane: Lane::Data, version: codec::WIRE }
 }
 
 #[tokio::test]

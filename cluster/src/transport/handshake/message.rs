@@ -6,6 +6,7 @@ use bytes::{Buf, BufMut};
 use protocol::Timestamp;
 
 use crate::runtime::random;
+use crate::transport::Lane;
 use crate::types::NodeId;
 
 /// The first bytes of every connection, in either direction.
@@ -16,6 +17,9 @@ const HELLO_BYTES: usize = 2 + 2 + 2 + 16 + 8;
 
 /// Longer rejection reasons are truncated.
 const REASON_BYTES_MAX: usize = 512;
+
+/// Follows the hello of a control connection.
+const CONTROL_LANE: u8 = 1;
 
 const ADMITTED: u8 = 0;
 const REFUSED: u8 = 1;
@@ -62,6 +66,7 @@ pub(super) struct Hello {
     pub(super) shards: u16,
     pub(super) instance: [u8; 16],
     pub(super) wall: Timestamp,
+    pub(super) lane: Lane,
 }
 
 impl Hello {
@@ -72,6 +77,9 @@ impl Hello {
         bytes.put_u16_le(self.shards);
         bytes.put_slice(&self.instance);
         bytes.put_u64_le(self.wall.as_millis());
+        if self.lane == Lane::Control {
+            bytes.put_u8(CONTROL_LANE);
+        }
         bytes
     }
 
@@ -85,7 +93,8 @@ impl Hello {
         let mut instance = [0; 16];
         bytes.copy_to_slice(&mut instance);
         let wall = Timestamp::from_millis(bytes.get_u64_le());
-        Some(Self { versions, shards, instance, wall })
+        let lane = if bytes.first() == Some(&CONTROL_LANE) { Lane::Control } else { Lane::Data };
+        Some(Self { versions, shards, instance, wall, lane })
     }
 }
 
@@ -158,6 +167,7 @@ mod tests {
             shards: 16,
             instance: [5; 16],
             wall: Timestamp::from_millis(7),
+            lane: Lane::Control,
         };
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
         for verdict in [Verdict(None), Verdict(Some("because".to_owned()))] {
@@ -177,6 +187,7 @@ mod tests {
             shards: 0x0304,
             instance: [5; 16],
             wall: Timestamp::from_millis(7),
+            lane: Lane::Data,
         };
         let mut expected = vec![1, 0, 2, 0, 4, 3];
         expected.extend([5; 16]);

@@ -42,7 +42,7 @@ impl Process {
 
     /// Drops the stream when the handshake ends, which closes the connection.
     async fn dial(&self, to: u64, mut stream: DuplexStream) -> Shaken {
-        self.identity.dial(&mut stream, NodeId(to), 0, &self.guard, &*self.mock).await
+        self.identity.dial(&mut stream, NodeId(to), Lane::Data, 0, &self.guard, &*self.mock).await
     }
 
     async fn accept(&self, mut stream: DuplexStream) -> Shaken {
@@ -102,7 +102,12 @@ async fn recorded(dialer: &Process, acceptor: &Process) -> (Vec<u8>, Vec<u8>) {
 }
 
 fn hello(id: u8) -> PeerHello {
-    PeerHello { node: NodeId(id.into()), instance: [id; 16], version: codec::WIRE }
+    PeerHello {
+        node: NodeId(id.into()),
+        instance: [id; 16],
+        lane: Lane::Data,
+        version: codec::WIRE,
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +175,7 @@ async fn impostor_at_a_peers_address_is_rejected() {
         theirs.read_exact(&mut said).await.unwrap();
         let mut transcript = seal::Transcript::new(&impostor.identity.keys[0]);
         let opening = Opening::new(NodeId(2), NodeId(1)).encode();
-        let hello = impostor.identity.hello(&impostor.guard).encode();
+        let hello = impostor.identity.hello(&impostor.guard, Lane::Data).encode();
         transcript.note(Role::Dialer, &said[4..]);
         transcript.note(Role::Acceptor, &opening);
         let sealed = [&hello[..], &transcript.seal(Role::Acceptor, &hello)].concat();

@@ -1,4 +1,4 @@
-//! One connection of the in-process network.
+//! One connection, with both of its lanes, of the in-process network.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,17 +7,22 @@ use std::time::Duration;
 
 use protocol::Timestamp;
 use tokio::sync::Notify;
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::{Instant, interval, sleep, timeout_at};
 
 use super::super::frame::{BODY_BYTES_MAX, frame_bytes};
 use super::super::inflight::InflightRequests;
 use super::super::keepalive::TICK;
 use super::super::outgoing::WAITING_BYTES_MAX;
 use super::super::pending::{Pending, Waiting};
-use super::super::{CallError, Caller, Reply, Request, Response, Route, share_of};
+use super::super::{CallError, Caller, Lane, Reply, Request, Response, Route, share_of};
 use super::{Member, MemoryNetwork};
 use crate::clock::PingRound;
+use crate::features::RELEASE_0_8;
 use crate::types::NodeId;
+
+/// How long a call outlives the loss of its request or response. TCP loses no single frame, so
+/// callers rely on the end of a connection that has stopped delivering.
+const LOSS_NOTICED_AFTER: Duration = Duration::from_secs(2);
 
 /// A connection from one node to another.
 pub(super) struct Connection {
@@ -27,8 +32,8 @@ pub(super) struct Connection {
     caller: Caller,
     pending: Arc<Pending>,
     serving: InflightRequests,
-    requests: Lane,
-    responses: Lane,
+    requests: Pipe,
+    responses: Pipe,
     closed: AtomicBool,
 }
 
@@ -39,22 +44,25 @@ enum Direction {
 }
 
 enum Packet {
-    Request { call: u64, request: Request, until: Instant },
+    Request { lane: Lane, call: u64, request: Request, until: Instant },
     Reply { call: u64, response: Response },
     Ping { sent_at: Duration },
     Pong { sent_at: Duration, wall: Timestamp },
 }
 
-/// An ordered packet queue for one direction.
+/// The way back for the responses of one lane.
+struct ReturnPath(Arc<Connection>, Lane);
+
+/// The packets of one direction, in the order of their arrival.
 #[derive(Default)]
-struct Lane {
+struct Pipe {
     queue: Mutex<Queue>,
     changed: Notify,
 }
 
-impl Lane {
+impl Pipe {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("nothing panics while it holds a lane")
+        self.queue.lock().expect("nothing panics while it holds a pipe")
     }
 }
 
@@ -62,6 +70,8 @@ impl Lane {
 struct Queue {
     parcels: VecDeque<(Instant, usize, Packet)>,
     bytes: usize,
+    /// The last arrival in each lane, which no later packet of that lane precedes.
+    last: [Option<Instant>; 2],
 }
 
 impl Connection {
@@ -79,8 +89,8 @@ impl Connection {
             caller,
             pending: Arc::default(),
             serving: InflightRequests::default(),
-            requests: Lane::default(),
-            responses: Lane::default(),
+            requests: Pipe::default(),
+            responses: Pipe::default(),
             closed: AtomicBool::new(false),
         });
         connection.dialed.1.spawn(connection.clone().run_requests());
@@ -90,17 +100,22 @@ impl Connection {
     }
 
     /// Sends a request.
-    pub(super) fn call(&self, request: Request, until: Instant) -> Result<Waiting, CallError> {
+    pub(super) fn call(
+        &self,
+        lane: Lane,
+        request: Request,
+        until: Instant,
+    ) -> Result<Waiting, CallError> {
         let waiting = self.pending.begin(request.kind)?;
         if self.network.lock().is_withheld(self.dialer.0, self.dialed.0, &request) {
-            self.reply(waiting.call(), Response::Lost);
+            self.reply(lane, waiting.call(), Response::Lost);
             return Ok(waiting);
         }
 
         let bound = share_of(request.kind, WAITING_BYTES_MAX);
         let bytes = request.body.len();
-        let packet = Packet::Request { call: waiting.call(), request, until };
-        if bytes > BODY_BYTES_MAX || !self.send(Direction::Dialed, packet, bytes, bound) {
+        let packet = Packet::Request { lane, call: waiting.call(), request, until };
+        if bytes > BODY_BYTES_MAX || !self.send(Direction::Dialed, lane, packet, bytes, bound) {
             return Err(CallError::Full);
         }
         Ok(waiting)
@@ -112,36 +127,63 @@ impl Connection {
     }
 
     /// Queues a packet. Returns `false` if more than `bound` bytes would be in flight.
-    fn send(&self, towards: Direction, packet: Packet, bytes: usize, bound: usize) -> bool {
+    fn send(
+        &self,
+        towards: Direction,
+        lane: Lane,
+        packet: Packet,
+        bytes: usize,
+        bound: usize,
+    ) -> bool {
         let (dialer, dialed) = (self.dialer.0, self.dialed.0);
-        let (lane, from, to) = match towards {
+        let (pipe, from, to) = match towards {
             Direction::Dialed => (&self.requests, dialer, dialed),
             Direction::Dialer => (&self.responses, dialed, dialer),
         };
-        let arrival = self.network.lock().arrival(from, to);
-        let mut queue = lane.lock();
+        let lane = if self.caller.version < RELEASE_0_8 { Lane::Data } else { lane };
         let bytes = frame_bytes(bytes);
-        if queue.bytes + bytes > bound {
+        if pipe.lock().bytes + bytes > bound {
             return false;
         }
-        let Some(arrival) = arrival else { return true };
-        let last = queue.parcels.back().map_or(arrival, |(last, ..)| *last);
+
+        let arrival = self.network.lock().arrival(from, to, lane, bytes);
+        let Some(arrival) = arrival else {
+            self.lose(&packet);
+            return true;
+        };
+
+        let mut queue = pipe.lock();
+        let last = &mut queue.last[lane as usize];
+        let arrival = *last.insert(last.map_or(arrival, |last| last.max(arrival)));
+        let position = queue.parcels.partition_point(|(due, ..)| *due <= arrival);
         queue.bytes += bytes;
-        queue.parcels.push_back((arrival.max(last), bytes, packet));
+        queue.parcels.insert(position, (arrival, bytes, packet));
         drop(queue);
-        lane.changed.notify_one();
+        pipe.changed.notify_one();
         true
     }
 
+    fn lose(&self, packet: &Packet) {
+        let (Packet::Request { call, .. } | Packet::Reply { call, .. }) = *packet else { return };
+        let pending = self.pending.clone();
+        self.dialer.1.spawn(async move {
+            sleep(LOSS_NOTICED_AFTER).await;
+            pending.lose(call);
+        });
+    }
+
     /// Waits for the next packet; `None` once the connection is closed.
-    async fn receive(&self, lane: &Lane) -> Option<Packet> {
+    async fn receive(&self, pipe: &Pipe) -> Option<Packet> {
         while !self.closed.load(Ordering::SeqCst) {
-            let due = lane.lock().parcels.front().map(|(due, ..)| *due);
+            let due = pipe.lock().parcels.front().map(|(due, ..)| *due);
             match due {
-                None => lane.changed.notified().await,
-                Some(due) if Instant::now() < due => sleep_until(due).await,
+                None => pipe.changed.notified().await,
+                Some(due) if Instant::now() < due => {
+                    // A packet of the other lane may overtake this one.
+                    let _ = timeout_at(due, pipe.changed.notified()).await;
+                }
                 Some(_) => {
-                    let mut queue = lane.lock();
+                    let mut queue = pipe.lock();
                     let (_, bytes, packet) = queue.parcels.pop_front()?;
                     queue.bytes -= bytes;
                     return Some(packet);
@@ -154,21 +196,23 @@ impl Connection {
     async fn run_requests(self: Arc<Self>) {
         while let Some(packet) = self.receive(&self.requests).await {
             if self.network.lock().is_cut(self.dialer.0, self.dialed.0) {
+                self.lose(&packet);
                 continue;
             }
             match packet {
-                Packet::Request { call, request, until } => {
+                Packet::Request { lane, call, request, until } => {
                     let bytes = request.body.len();
                     if !self.serving.begin(request.kind, bytes).await {
-                        self.reply(call, Response::Refused);
+                        self.reply(lane, call, Response::Refused);
                     } else if !self.is_closed() {
-                        let reply = Reply::new(self.clone(), call, bytes, until);
+                        let path = Arc::new(ReturnPath(self.clone(), lane));
+                        let reply = Reply::new(path, call, bytes, until);
                         self.dialed.1.service.serve(self.caller, request, reply);
                     }
                 }
                 Packet::Ping { sent_at } => {
                     let pong = Packet::Pong { sent_at, wall: self.dialed.1.guard.wall() };
-                    self.send(Direction::Dialer, pong, 8, usize::MAX);
+                    self.send(Direction::Dialer, Lane::Control, pong, 8, usize::MAX);
                 }
                 Packet::Reply { .. } | Packet::Pong { .. } => unreachable!("goes the other way"),
             }
@@ -178,6 +222,7 @@ impl Connection {
     async fn run_responses(self: Arc<Self>) {
         while let Some(packet) = self.receive(&self.responses).await {
             if self.network.lock().is_cut(self.dialed.0, self.dialer.0) {
+                self.lose(&packet);
                 continue;
             }
             match packet {
@@ -200,17 +245,17 @@ impl Connection {
         while !self.is_closed() {
             ticks.tick().await;
             let ping = Packet::Ping { sent_at: self.dialer.1.guard.boot() };
-            self.send(Direction::Dialed, ping, 0, usize::MAX);
+            self.send(Direction::Dialed, Lane::Control, ping, 0, usize::MAX);
         }
     }
 
-    fn reply(&self, call: u64, response: Response) {
+    fn reply(&self, lane: Lane, call: u64, response: Response) {
         let bytes = if let Response::Body(body) = &response { body.len() } else { 0 };
         let fits = bytes <= BODY_BYTES_MAX;
         let packet = Packet::Reply { call, response };
-        if !fits || !self.send(Direction::Dialer, packet, bytes, WAITING_BYTES_MAX) {
+        if !fits || !self.send(Direction::Dialer, lane, packet, bytes, WAITING_BYTES_MAX) {
             let lost = Packet::Reply { call, response: Response::Lost };
-            self.send(Direction::Dialer, lost, 0, usize::MAX);
+            self.send(Direction::Dialer, lane, lost, 0, usize::MAX);
         }
     }
 
@@ -222,17 +267,22 @@ impl Connection {
         self.responses.changed.notify_one();
         self.dialed.1.service.closed(self.caller);
     }
+
+    fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::SeqCst)
+    }
 }
 
-impl Route for Connection {
+impl Route for ReturnPath {
     fn respond(&self, call: u64, request_bytes: usize, response: Response) {
-        self.serving.end(request_bytes);
-        if !self.is_closed() {
-            self.reply(call, response);
+        let Self(connection, lane) = self;
+        connection.serving.end(request_bytes);
+        if !connection.is_closed() {
+            connection.reply(*lane, call, response);
         }
     }
 
     fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::SeqCst)
+        self.0.is_closed()
     }
 }

@@ -1,4 +1,5 @@
 mod bounds;
+mod slow;
 mod tls;
 
 use std::collections::BTreeSet;
@@ -52,7 +53,7 @@ impl Node {
         kind: u8,
         body: impl Into<Bytes>,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
-        self.transport.call(to, request(kind, body), SOON)
+        self.transport.call_in(Lane::Data, to, request(kind, body), SOON)
     }
 
     async fn connected_to(&self, peer: NodeId) {
@@ -105,7 +106,10 @@ async fn dial_as(id: u64, node: &Node) -> TcpStream {
     let own = node.config.peers.iter().find(|peer| peer.id == node.config.id).unwrap();
     let mut stream = TcpStream::connect(own.addr).await.unwrap();
     let (identity, guard) = played(id, node);
-    identity.dial(&mut stream, node.config.id, 0, &guard, &*MockService::new()).await.unwrap();
+    identity
+        .dial(&mut stream, node.config.id, Lane::Data, 0, &guard, &*MockService::new())
+        .await
+        .unwrap();
     stream
 }
 

@@ -83,8 +83,9 @@ async fn more_requests_than_may_be_served_wait_on_the_wire() {
         () = serve => {}
     }
     let mut responses = FrameReader::new(&mut read);
-    assert!(responses.fill().await.unwrap());
-    assert_eq!(responses.take().unwrap().unwrap().head.kind, frame::RESPONSE);
+    while responses.take().unwrap().is_none_or(|frame| frame.head.kind != frame::RESPONSE) {
+        assert!(responses.buffered() > 0 || responses.fill().await.unwrap());
+    }
 }
 
 #[tokio::test]
@@ -142,7 +143,11 @@ async fn unauthenticated_connections_are_bounded() {
     let mut stream = loop {
         let (identity, guard) = played(2, &one);
         let mut stream = TcpStream::connect(addr).await.unwrap();
-        if identity.dial(&mut stream, ONE, 0, &guard, &*MockService::new()).await.is_ok() {
+        if identity
+            .dial(&mut stream, ONE, Lane::Data, 0, &guard, &*MockService::new())
+            .await
+            .is_ok()
+        {
             break stream;
         }
     };
