@@ -9,6 +9,7 @@ mod change_log;
 mod checkpoint;
 mod counters;
 mod digest;
+mod elections;
 mod export;
 mod feed;
 #[cfg(feature = "testing")]
@@ -235,6 +236,7 @@ impl Replica {
             shard,
             transport,
             windows: parts.windows,
+            elections: store.elections.clone(),
             catch_up: catch_up.clone(),
             voters: voters.clone(),
             gate: gate.clone(),

@@ -23,10 +23,6 @@ use crate::features::{ActiveVersion, RELEASE_0_7};
 use crate::links::NEARBY;
 use crate::types::NodeId;
 
-/// The timeout of a request in the window. A broken connection fails it much sooner, and sending
-/// it again over a working one would only double the data.
-const BULK_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The limits of the window. The smallest takes an eighth of a second at 8 Mbit/s.
 const WINDOW_MIN: usize = 128 << 10;
 const WINDOW_MAX: usize = 16 << 20;

@@ -14,8 +14,10 @@ use openraft::{EntryPayload, OptionalSend, entry::RaftEntry};
 use tokio::sync::oneshot;
 
 use super::announcer::{Announcer, Tickets};
-use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::elections::Elections;
+use super::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 use super::wire::{self, Promise};
+use crate::clock;
 use crate::codec::{self, CodecError};
 use crate::runtime::{failpoint, task};
 use crate::storage::log_archive::LogArchive;
@@ -31,6 +33,9 @@ pub(crate) struct LogStore {
     /// Entries that `log` has purged and Raft has not. Only replication reads entries that old.
     archive: Option<Arc<LogArchive>>,
     announcer: Option<Arc<Announcer>>,
+    pub(super) elections: Arc<Elections>,
+    /// The last candidate for which this handle has synced a vote.
+    synced_vote: Option<LeaderId>,
 }
 
 impl LogStore {
@@ -39,7 +44,7 @@ impl LogStore {
     }
 
     pub(crate) fn new(log: ShardLog) -> Self {
-        Self { log, archive: None, announcer: None }
+        Self { log, archive: None, announcer: None, elections: Arc::default(), synced_vote: None }
     }
 
     /// The store of a running replica.
@@ -48,7 +53,7 @@ impl LogStore {
         archive: Arc<LogArchive>,
         announcer: Arc<Announcer>,
     ) -> Self {
-        Self { log, archive: Some(archive), announcer: Some(announcer) }
+        Self { archive: Some(archive), announcer: Some(announcer), ..Self::new(log) }
     }
 
     /// What to do once entries with `tickets` are durable.
@@ -194,7 +199,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.keep(&Promise { vote: Some(vote.into()), ..self.promise()? }).await
+        let promise = Promise { vote: Some(vote.into()), ..self.promise()? };
+        if !vote.committed {
+            let began = clock::now();
+            self.keep(&promise).await?;
+            self.elections.voted(clock::now().saturating_duration_since(began));
+            self.synced_vote = Some(vote.leader_id);
+            return Ok(());
+        }
+
+        self.elections.leader_elected();
+        if self.synced_vote != Some(vote.leader_id) {
+            return self.keep(&promise).await;
+        }
+
+        // That the candidate has won promises nothing new: the durable vote for it already rejects
+        // every earlier leader, and a restarted leader never resumes its term. Waiting would use up
+        // the new leader's lease on a slow disk. A failed sync stops the node.
+        self.log.save_vote(codec::encode(codec::PROMISE, &promise).into(), Box::new(drop));
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream};
+use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -18,6 +18,7 @@ use openraft::raft::{
 
 use super::bulk::{BulkWindow, BulkWindows};
 use super::catch_up::CatchUp;
+use super::elections::Elections;
 use super::integrity::Gate;
 use super::match_hints::MatchHints;
 use super::snapshot::{CHUNK_BYTES, ChunkHead, Finish, INSTALL_TIMEOUT, SnapshotData};
@@ -31,8 +32,17 @@ use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
 
-/// The append timeout. openraft suggests one heartbeat interval, but followers respond after fsync,
-/// and a slow disk must not cause a retry storm.
+/// The timeout of a request with entries or records. A connection that stops delivering fails it
+/// within seconds, and sending it again over a working one would only double the data.
+pub(super) const DATA_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A vote waits for the voter's disk, and counts for as long as its election lasts.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A pre-vote needs no disk, and a much later one could depose a leader that has returned.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The timeout of a heartbeat and of other small requests.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Appends to a peer pause after it has been unresponsive this long. Otherwise a leader that can
@@ -47,6 +57,7 @@ pub(crate) struct Network {
     pub(super) windows: BulkWindows,
     pub(super) catch_up: Arc<CatchUp>,
     pub(super) voters: Arc<MatchHints>,
+    pub(super) elections: Arc<Elections>,
     pub(super) gate: Gate,
 }
 
@@ -61,8 +72,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             window: self.windows.to(NodeId(target)),
             catch_up: self.catch_up.clone(),
             voters: self.voters.clone(),
+            elections: self.elections.clone(),
             gate: self.gate.clone(),
+            sends_heartbeats: false,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, (): &()) -> PeerReplica {
+        PeerReplica { sends_heartbeats: true, ..self.new_client(target, &()).await }
     }
 }
 
@@ -75,7 +92,10 @@ pub(crate) struct PeerReplica {
     pub(super) window: Arc<BulkWindow>,
     catch_up: Arc<CatchUp>,
     voters: Arc<MatchHints>,
+    elections: Arc<Elections>,
     gate: Gate,
+    /// Whether its appends are heartbeats, which pass queued entries.
+    sends_heartbeats: bool,
 }
 
 impl PeerReplica {
@@ -98,7 +118,7 @@ impl PeerReplica {
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, RPCError<TypeConfig>>> + Send + use<> {
         let extends_lease = matches!(opcode, Opcode::Append | Opcode::StreamAppend);
-        let silent = extends_lease && self.transport.silence(self.peer) > SILENCE_MAX;
+        let silent = extends_lease && self.is_silent();
         let copies_records = matches!(opcode, Opcode::SnapshotChunk | Opcode::SnapshotFinish);
         let withheld = copies_records && !self.gate.may_send_snapshot();
         let reply = if silent || withheld || !self.gate.may_participate(self.peer) {
@@ -116,6 +136,18 @@ impl PeerReplica {
                 error => RPCError::Unreachable(Unreachable::from_string(error.to_string())),
             })
         }
+    }
+
+    /// Whether appends fail at once, because the peer has stopped responding.
+    pub(super) fn is_silent(&self) -> bool {
+        self.transport.silence(self.peer) > SILENCE_MAX
+    }
+
+    /// Sends one append outside the pipeline.
+    fn append(&self, request: &pipeline::Request) -> impl Future<Output = pipeline::Reply> + use<> {
+        let reply = self.call(Opcode::Append, wire::encode_append(request), APPEND_TIMEOUT);
+        let range = AppendRange::of(request);
+        async move { range.result(&reply.await?) }
     }
 
     /// The last entry of `request` that the follower is known to have, if any.
@@ -200,11 +232,9 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = option.hard_ttl().max(APPEND_TIMEOUT);
-        let reply = self.call(Opcode::Append, wire::encode_append(&request), timeout).await?;
-        AppendRange::of(&request).result(&reply)
+        self.append(&request).await
     }
 
     fn stream_append<'s, S>(
@@ -221,19 +251,22 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let replies: BoxStream<'s, _> = Box::pin(pipeline::replies(self.clone(), input));
+        let replies: BoxStream<'s, _> = match self.sends_heartbeats {
+            true => Box::pin(input.then(|heartbeat| self.append(&without_inherited(heartbeat)))),
+            false => Box::pin(pipeline::replies(self.clone(), input)),
+        };
         Box::pin(async move { Ok(replies) })
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = wire::encode_vote_request(&request);
         self.gate.verified(self.peer).await;
         self.gate.check_candidacy(request.last_log_id)?;
-        let reply = self.call(Opcode::Vote, body, option.hard_ttl()).await?;
+        let reply = self.call(Opcode::Vote, body, VOTE_TIMEOUT).await?;
         let reply = wire::decode_vote_reply(&reply).map_err(unreadable)?;
         self.voters.observe(self.peer, &request, &reply);
         Ok(reply)
@@ -242,11 +275,14 @@ impl RaftNetworkV2<TypeConfig> for PeerReplica {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if self.elections.is_undecided() {
+            return Err(Unreachable::from_string("the last election may still succeed").into());
+        }
         let body = wire::encode_vote_request(&request);
         self.gate.check_candidacy(request.last_log_id)?;
-        let reply = self.call(Opcode::PreVote, body, option.hard_ttl()).await?;
+        let reply = self.call(Opcode::PreVote, body, PRE_VOTE_TIMEOUT).await?;
         wire::decode_vote_reply(&reply).map_err(unreadable)
     }
 
@@ -303,6 +339,13 @@ impl AppendRange {
             }
         })
     }
+}
+
+/// Drops a heartbeat's reference to an earlier leader's entry. The follower would answer it only
+/// after it has synced this leader's first entry, which on a slow disk outlasts the lease.
+fn without_inherited(mut heartbeat: pipeline::Request) -> pipeline::Request {
+    heartbeat.prev_log_id.take_if(|previous| previous.leader_id != heartbeat.vote.leader_id);
+    heartbeat
 }
 
 fn outdated() -> RPCError<TypeConfig> {

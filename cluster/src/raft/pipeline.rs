@@ -19,7 +19,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::network::{APPEND_TIMEOUT, AppendRange, PeerReplica};
+use super::network::{AppendRange, DATA_TIMEOUT, PeerReplica};
 use super::types::TypeConfig;
 use super::{bulk, wire};
 use crate::transport::rpc::Opcode;
@@ -137,6 +137,10 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<S> {
             let error = Unreachable::from_string("the follower is too far behind");
             return self.in_flight.push_back(std::future::ready(Err(error.into())).boxed());
         }
+        if self.peer.is_silent() {
+            // Later entries would follow a gap, and so cross the link in vain.
+            self.ended = true;
+        }
         let is_first = std::mem::take(&mut self.probes);
         if is_first && let Some(known) = self.peer.has(&request) {
             // openraft starts a new stream from this position.
@@ -150,7 +154,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<S> {
             return;
         }
         let reply =
-            self.peer.call(Opcode::StreamAppend, wire::encode_append(&request), APPEND_TIMEOUT);
+            self.peer.call(Opcode::StreamAppend, wire::encode_append(&request), DATA_TIMEOUT);
         let range = AppendRange::of(&request);
         self.in_flight.push_back(async move { range.result(&reply.await?) }.boxed());
     }

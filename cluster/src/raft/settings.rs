@@ -8,8 +8,8 @@ use crate::error::StartError;
 #[cfg(feature = "testing")]
 use crate::runtime::failpoint;
 
-/// openraft uses this as both heartbeat interval and heartbeat timeout. An idle leader has no other
-/// quorum contact, so it must exceed any round trip.
+/// The heartbeat interval. A leader's lease is the longest election timeout, and must cover this
+/// and a round trip.
 const HEARTBEAT_MS: u64 = 400;
 /// The election timeout range: at least one missed heartbeat.
 const ELECTION_MS: (u64, u64) = (500, 900);

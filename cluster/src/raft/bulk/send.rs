@@ -8,9 +8,8 @@ use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
 use openraft::errors::RPCError;
 
-use super::BULK_TIMEOUT;
 use super::pieces::PieceHead;
-use crate::raft::network::{AppendRange, PeerReplica};
+use crate::raft::network::{AppendRange, DATA_TIMEOUT, PeerReplica};
 use crate::raft::pipeline::{Reply, Request};
 use crate::raft::types::{Entry, LogId, TypeConfig};
 use crate::raft::wire;
@@ -58,7 +57,7 @@ pub(in crate::raft) fn send_in_parts(
 async fn reply_without_entries(peer: &PeerReplica, request: &Request) -> Option<Reply> {
     let has = |prev_log_id: Option<LogId>| {
         let probe = Request { prev_log_id, entries: Vec::new(), ..*request };
-        let response = peer.call(Opcode::StreamAppend, wire::encode_append(&probe), BULK_TIMEOUT);
+        let response = peer.call(Opcode::StreamAppend, wire::encode_append(&probe), DATA_TIMEOUT);
         async move { AppendRange::of(&probe).result(&response.await?) }
     };
 
@@ -94,7 +93,7 @@ impl PeerReplica {
         }
 
         let permit = self.window.clone().reserve(body.len()).await;
-        let response = self.call(opcode, body, BULK_TIMEOUT);
+        let response = self.call(opcode, body, DATA_TIMEOUT);
         async move { response.await.inspect(|_| permit.delivered()) }.boxed()
     }
 
@@ -108,7 +107,7 @@ impl PeerReplica {
             let piece = rest.split_to(self.window.part_bytes().min(rest.len()));
             head.completes = rest.is_empty().then(|| opcode.into());
             let permit = self.window.clone().reserve(piece.len()).await;
-            let response = self.call_as(opcode, Opcode::Piece, head.with(&piece), BULK_TIMEOUT);
+            let response = self.call_as(opcode, Opcode::Piece, head.with(&piece), DATA_TIMEOUT);
 
             // The response to the last piece waits for the disk, and so says little of the link.
             if rest.is_empty() {
