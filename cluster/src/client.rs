@@ -193,7 +193,22 @@ impl RecordClient<'_> {
             }
             _ => None,
         };
-        self.0.inner.router.submit(command, qualifier, deadline).await
+
+        let router = self.0.router();
+        if router.may_outlast(&command, deadline) {
+            return Box::pin(router.complete(command, deadline)).await;
+        }
+        router.submit(&command, qualifier, deadline).await
+    }
+
+    /// Like [`RecordClient::submit`], for the renewal of a holder that needs no record with a
+    /// rejection.
+    pub async fn renew(
+        self,
+        renewal: Command,
+        deadline: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        self.0.router().renew(&renewal, deadline).await
     }
 
     /// See [`Client::submit_or_repeat`].

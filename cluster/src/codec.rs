@@ -52,6 +52,7 @@
 //! | [`FORWARD_READ`], [`READ_RESPONSE`] | `router` | between nodes |
 //! | [`FORWARD_LIST`], [`LIST_RESPONSE`] | `router::list` | between nodes |
 //! | [`CONFIRMED`], [`CONFIRMED_WITH_LINKS`] | `router::confirmation` | between nodes |
+//! | [`CONFIRMED_WITH_QUALITY`] | the same, with `links::quality` | between processes, from version 12 |
 //! | [`TICKET`] | a number, then a forwarded command | between replicas, from version 11 |
 //! | [`SYNCED`] | `raft::announcer::Synced` | between replicas, from version 11 |
 //! | [`PIECE`] | `raft::bulk::PieceHead`, then bytes | between replicas, from version 11 |
@@ -197,6 +198,7 @@ pub(crate) const FORWARD_LIST: u8 = 1;
 pub(crate) const LIST_RESPONSE: u8 = 6;
 pub(crate) const CONFIRMED: u8 = 6;
 pub(crate) const CONFIRMED_WITH_LINKS: u8 = 7;
+pub(crate) const CONFIRMED_WITH_QUALITY: u8 = 8;
 pub(crate) const TICKET: u8 = 1;
 pub(crate) const SYNCED: u8 = 1;
 pub(crate) const PIECE: u8 = 1;

@@ -17,6 +17,7 @@ mod client;
 mod codec;
 mod compat;
 mod control;
+mod flow;
 mod health;
 mod legacy;
 mod links;
@@ -44,7 +45,7 @@ pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
 pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
 pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
-pub use links::{LeaderReason, LinkStatus, NetworkStatus};
+pub use links::{Bottleneck, DirectionStatus, LeaderReason, LinkStatus, NetworkStatus};
 pub use meta::placement;
 pub use node::{Node, remembered_peers};
 pub use raft::{RAFT_LOG_TARGET, ReplicaStatus, ShardDigest};
@@ -64,6 +65,7 @@ pub mod internal {
     pub use crate::client::scan::ScanPage;
     pub use crate::meta::databases::Acceptance;
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
+    pub use crate::router::COMPLETION_TIMEOUT;
 }
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.

@@ -1,15 +1,18 @@
-//! The round trips between nodes, which decide where shards are led and how commands get there.
+//! The links between nodes, which decide where shards are led and how commands get there.
 //!
 //! Every process times its polls of the nodes (`meter`). A node shares its measurements as a
 //! [`Row`] in its response to those polls, so each process can build the whole [`Matrix`]. `cost`
-//! derives the best leaders from it, and `status` describes it for operators.
+//! derives the best leaders from it, `detours` the links to avoid, and `status` describes it for
+//! operators.
 
 mod cost;
+mod detours;
 mod matrix;
 mod meter;
+mod quality;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -19,15 +22,20 @@ pub(crate) use self::cost::{Costs, Urgency};
 pub(crate) use self::matrix::Matrix;
 use self::meter::Meter;
 pub(crate) use self::meter::Observation;
-pub use self::status::{LeaderReason, LinkStatus, NetworkStatus};
+pub(crate) use self::quality::NodeQuality;
+pub use self::status::{Bottleneck, DirectionStatus, LeaderReason, LinkStatus, NetworkStatus};
 use crate::clock;
+pub(crate) use crate::transport::{LOAD_MAX, NEARBY};
 use crate::types::NodeId;
 
-/// A shorter round trip is not worth saving. The nodes of one region are closer than this.
-pub(crate) const NEARBY: Duration = Duration::from_millis(10);
+/// A link whose data waits this long is full.
+pub(crate) const BACKLOG_MIN: Duration = Duration::from_millis(200);
 
-/// What load can add to every round trip between nearby nodes.
-pub(crate) const LOAD_MAX: Duration = Duration::from_millis(50);
+/// A disk that takes this long to sync is slow.
+pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(400);
+
+/// A link that loses this share of its packets is lossy.
+const LOSSY: f64 = 0.015;
 
 /// A leader waits this long for the response to a heartbeat, so it cannot lead over a slower link.
 const SLOW: Duration = Duration::from_millis(400);
@@ -53,6 +61,9 @@ pub(crate) struct Row {
     /// Whether a replica of the node is far behind its leader.
     is_catching_up: bool,
     links: BTreeMap<NodeId, Link>,
+    /// Encoded after the rest, for the releases that know it.
+    #[serde(skip)]
+    pub(crate) quality: NodeQuality,
 }
 
 /// What one process knows of the network.
@@ -65,6 +76,10 @@ pub(crate) struct Links {
 struct State {
     meters: BTreeMap<NodeId, Meter>,
     is_catching_up: bool,
+    sync: Duration,
+    refuses_for: Option<Bottleneck>,
+    /// The peers that are better reached through another node.
+    avoided: BTreeSet<NodeId>,
     /// The newest row of each other node, and when it was made.
     rows: BTreeMap<NodeId, (Row, Instant)>,
 }
@@ -88,6 +103,11 @@ impl Links {
         }
     }
 
+    /// Records a poll without a response, and its `timeout` if that is what ended it.
+    pub(crate) fn record_failed_poll(&self, peer: NodeId, timeout: Option<Duration>) {
+        self.lock().meters.entry(peer).or_default().fail(timeout);
+    }
+
     /// Updates the links to all `peers`, and forgets every other node.
     pub(crate) fn observe(&self, peers: &BTreeMap<NodeId, Observation>) {
         let (mut state, now) = (self.lock(), clock::now());
@@ -97,6 +117,41 @@ impl Links {
         for (peer, observation) in peers {
             state.meters.entry(*peer).or_default().observe(*observation, now);
         }
+
+        let matrix = state.view_of(self.own);
+        for (peer, meter) in &mut state.meters {
+            meter.weigh_loss(&matrix, [self.own, *peer], now);
+        }
+        let is_avoided = |(peer, meter): &(&NodeId, &Meter)| {
+            matrix.is_avoided(self.own, **peer)
+                || detours::has_faster_path(&matrix, [self.own, **peer], meter.timed_out)
+        };
+        state.avoided = state.meters.iter().filter(is_avoided).map(|(peer, _)| *peer).collect();
+    }
+
+    /// Sets how long this node's log takes to sync.
+    pub(crate) fn set_sync(&self, sync: Duration) {
+        self.lock().sync = sync;
+    }
+
+    /// Sets why this process has recently refused new keys.
+    pub(crate) fn set_refuses_for(&self, bottleneck: Option<Bottleneck>) {
+        self.lock().refuses_for = bottleneck;
+    }
+
+    /// Whether the link to `peer` is so slow or lossy that requests should go around it.
+    pub(crate) fn is_avoided(&self, peer: NodeId) -> bool {
+        self.lock().avoided.contains(&peer)
+    }
+
+    /// Whether the link to `peer` has recently been full or lossy while it worked.
+    pub(crate) fn was_strained(&self, peer: NodeId) -> bool {
+        self.lock().meters.get(&peer).is_some_and(|meter| meter.was_strained(clock::now()))
+    }
+
+    /// The links between the nodes and this process, which may be a gateway. It has no regions.
+    pub(crate) fn own_view(&self) -> Matrix {
+        self.lock().view_of(self.own)
     }
 
     /// Sets whether a replica of this node is far behind. Peers learn it on their next poll.
@@ -122,11 +177,12 @@ impl Links {
     }
 
     /// The rows for a process that polls this node: its own, and those of the nodes that have a
-    /// broken link, which the process may be unable to poll.
+    /// broken or slow link, which the process may be unable to poll.
     pub(crate) fn shared_rows(&self) -> Vec<Row> {
         let state = self.lock();
-        let has_broken_link = |row: &Row| row.links.values().any(|it| it.round_trip_ms.is_none());
-        let relayed = state.fresh_rows(clock::now()).filter(|(row, _)| has_broken_link(row));
+        let is_poor = |link: &Link| link.round_trip_ms.is_none_or(|ms| ms >= millis(SLOW));
+        let relayed =
+            state.fresh_rows(clock::now()).filter(|(row, _)| row.links.values().any(is_poor));
         let relayed = relayed.map(|(row, age)| Row { age_ms: millis(age), ..row.clone() });
 
         relayed.chain([state.row_of(self.own)]).collect()
@@ -134,10 +190,7 @@ impl Links {
 
     /// The links between the running nodes, given the region of every member.
     pub(crate) fn matrix(&self, regions: BTreeMap<NodeId, String>) -> Matrix {
-        let state = self.lock();
-        let others = state.fresh_rows(clock::now()).map(|(row, _)| row.clone());
-
-        Matrix::new(regions, others.chain([state.row_of(self.own)]))
+        self.lock().matrix(self.own, regions)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -148,7 +201,22 @@ impl Links {
 impl State {
     fn row_of(&self, own: NodeId) -> Row {
         let links = self.meters.iter().map(|(peer, meter)| (*peer, meter.link())).collect();
-        Row { node: own, age_ms: 0, is_catching_up: self.is_catching_up, links }
+        let quality = NodeQuality {
+            sync_ms: millis(self.sync),
+            refuses_for: self.refuses_for,
+            links: self.meters.iter().map(|(peer, meter)| (*peer, meter.quality())).collect(),
+        };
+        Row { node: own, age_ms: 0, is_catching_up: self.is_catching_up, links, quality }
+    }
+
+    fn view_of(&self, own: NodeId) -> Matrix {
+        let members = self.meters.keys().chain([&own]).map(|node| (*node, String::new()));
+        self.matrix(own, members.collect())
+    }
+
+    fn matrix(&self, own: NodeId, regions: BTreeMap<NodeId, String>) -> Matrix {
+        let others = self.fresh_rows(clock::now()).map(|(row, _)| row.clone());
+        Matrix::new(regions, others.chain([self.row_of(own)]))
     }
 
     /// The rows of other nodes that still count, with their ages.
@@ -180,7 +248,7 @@ mod tests {
                 if is_reachable {
                     links.record_poll(peer.own, sent_at, peer.shared_rows());
                 }
-                peers.insert(peer.own, Observation { is_reachable, noise: Duration::ZERO });
+                peers.insert(peer.own, Observation { is_reachable, ..Observation::default() });
             }
             links.observe(&peers);
         }
@@ -200,5 +268,70 @@ mod tests {
 
         tokio::time::advance(ROW_TTL).await;
         assert_eq!(Vec::from_iter(matrix().running()), [one]);
+    }
+
+    /// Three nodes that each send 50 packets a second to the others.
+    struct LossyNetwork {
+        all: [Links; 3],
+        rounds: u64,
+        /// For each link, in the order 1-2, 1-3, 2-3.
+        resent: [f64; 3],
+    }
+
+    impl LossyNetwork {
+        async fn start() -> Self {
+            let mut network = Self { all: NODES.map(Links::new), rounds: 0, resent: [0.0; 3] };
+            network.run(10, [0.0; 3]).await;
+            network
+        }
+
+        async fn run(&mut self, seconds: u64, losses: [f64; 3]) {
+            for _ in 0..10 * seconds {
+                let sent_at = clock::now();
+                tokio::time::advance(Duration::from_millis(100)).await;
+                self.rounds += 1;
+                self.resent = std::array::from_fn(|link| self.resent[link] + 5.0 * losses[link]);
+
+                for links in &self.all {
+                    let mut peers = BTreeMap::new();
+                    for peer in self.all.iter().filter(|peer| peer.own != links.own) {
+                        links.record_poll(peer.own, sent_at, peer.shared_rows());
+                        let mut seen = Observation { is_reachable: true, ..Observation::default() };
+                        seen.delivery.sent = 5 * self.rounds;
+                        seen.delivery.resent =
+                            self.resent[(links.own.0 + peer.own.0 - 3) as usize] as u64;
+                        peers.insert(peer.own, seen);
+                    }
+                    links.observe(&peers);
+                }
+            }
+        }
+
+        fn best_leaders(&self) -> Vec<NodeId> {
+            Costs::of(&self.all[0].own_view(), &NODES).cheapest(&NODES)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lossy_link_is_avoided_until_it_is_nearly_clean() {
+        let mut network = LossyNetwork::start().await;
+        for loss in [0.03, 0.01] {
+            network.run(10, [loss, 0.0, 0.0]).await;
+            assert!(network.all[1].is_avoided(NODES[0]), "{loss}");
+            assert_eq!(network.best_leaders(), [NODES[2]], "{loss}");
+        }
+
+        network.run(8, [0.0; 3]).await;
+        assert!(!network.all[1].is_avoided(NODES[0]));
+        assert!(!network.all[0].own_view().is_settled(NODES[0]), "it is on probation");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn loss_without_a_cleaner_path_moves_nothing() {
+        for losses in [[0.03, 0.03, 0.03], [0.05, 0.03, 0.0]] {
+            let mut network = LossyNetwork::start().await;
+            network.run(20, losses).await;
+            assert_eq!(network.best_leaders(), NODES, "{losses:?}");
+        }
     }
 }

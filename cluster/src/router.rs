@@ -1,6 +1,8 @@
 //! Routes requests to shard leaders, here or on another node. A gateway's router has no replicas.
 
 mod addresses;
+mod admission;
+mod completions;
 mod confirmation;
 mod discovery;
 mod eligibility;
@@ -20,6 +22,7 @@ mod reach;
 mod read_index;
 pub(crate) mod relay;
 mod route;
+mod serve;
 pub(crate) mod shard_commands;
 mod shard_table;
 mod time_sync;
@@ -31,13 +34,13 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
-use bytes::Bytes;
 use protocol::internal::{Command, CommandOutput};
 use protocol::naming::Qualifier;
 use protocol::{RecordName, ShardPosition};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
+pub use self::completions::COMPLETION_TIMEOUT;
 pub(crate) use self::confirmation::{Eligibility, fetch_confirmation};
 use self::discovery::MetadataVersion;
 use self::eligibility::EligibilityTable;
@@ -49,19 +52,17 @@ use self::forward::{under_one_policy, wait_until_visible};
 pub(crate) use self::hedged_read::FollowerReplay;
 use self::leader_cache::LeaderCache;
 use self::shard_table::ShardTable;
-use self::timing::deadline_after;
 use crate::clock::{self, ClockGuard};
-use crate::codec::{self, Encoding, Enveloped};
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_7;
+use crate::flow::Flow;
 use crate::links::Links;
 use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, SharedMetaState, Summary, initial_sets};
-use crate::raft::{Inbound, RecordLookup, Replica, Ticket};
-use crate::runtime::task;
+use crate::raft::{Inbound, RecordLookup, Replica};
 use crate::shard::{Responder, ShardHandle, SubmitResult};
-use crate::transport::{Reply, Transport};
+use crate::transport::{Lane, Transport};
 use crate::types::address::Addresses;
 use crate::types::{NodeId, ShardId};
 
@@ -109,6 +110,10 @@ pub(crate) struct Router {
     newest: Mutex<Option<MetadataVersion>>,
     eligibilities: EligibilityTable,
     pub(crate) links: Links,
+    pub(crate) flow: Flow,
+    /// Limits the questions to leaders about keys that `flow` would refuse.
+    lookups: Semaphore,
+    detached: completions::Detached,
     relayed: relay::Relayed,
     /// Triggers an early poll when a request needs a leader.
     poll_now: Notify,
@@ -150,6 +155,9 @@ impl Router {
             newest: Mutex::default(),
             eligibilities: EligibilityTable::default(),
             links: Links::new(own),
+            flow: Flow::default(),
+            lookups: Semaphore::new(admission::LOOKUPS_MAX),
+            detached: completions::Detached::default(),
             relayed: relay::Relayed::default(),
             poll_now: Notify::new(),
             transport,
@@ -298,22 +306,38 @@ impl Router {
     }
 
     /// Submits a command to its shard's leader, and retries definite errors until `deadline`.
-    pub(crate) async fn submit(
+    pub(crate) fn submit(
         &self,
-        command: Command,
+        command: &Command,
         qualifier: Option<Qualifier>,
         deadline: Instant,
+    ) -> impl Future<Output = SubmitResult> {
+        self.submit_until(command, qualifier, deadline, deadline)
+    }
+
+    /// Like [`Router::submit`], but a command that has been sent is awaited until `wait_until`.
+    async fn submit_until(
+        &self,
+        command: &Command,
+        qualifier: Option<Qualifier>,
+        deadline: Instant,
+        wait_until: Instant,
     ) -> SubmitResult {
         if command.name().is_too_long() {
             return Err(SubmitError::NameTooLong);
         }
         #[cfg(feature = "testing")]
-        let command = injected_bugs::twisted(command);
+        let command = &injected_bugs::twisted(command.clone());
         let id = self.shard_of(command.name());
+        let submission = match self.flow.path(id) {
+            Some(path) => Box::pin(self.admit(id, path, command, deadline)).await?,
+            None => None,
+        };
+
         let decided =
-            self.retry(id, deadline, |until| self.try_submit(id, &command, qualifier, until)).await;
+            self.retry(id, deadline, |_| self.try_submit(id, command, qualifier, wait_until)).await;
         #[cfg(feature = "testing")]
-        let decided = match injected_bugs::again(&command, &decided) {
+        let decided = match injected_bugs::again(command, &decided) {
             Some(again) => {
                 self.retry(id, deadline, |until| self.try_submit(id, &again, qualifier, until))
                     .await
@@ -321,6 +345,10 @@ impl Router {
             None => decided,
         };
         let decided = decided?;
+
+        if let Some(submission) = submission {
+            submission.decided(&decided.outcome);
+        }
         self.shards[id].cache.seen.observe(decided.basis);
         wait_until_visible(&decided).await;
         under_one_policy(decided)
@@ -347,7 +375,8 @@ impl Router {
         self.features.active.check(&(command, qualifier), || command.to_legacy().is_some())?;
         let Some(remote) = self.command_route(id)? else {
             let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;
-            let decided = submit_here(&shard, command.clone(), qualifier, deadline).await;
+            let response = pin!(submit_here(&shard, command.clone(), qualifier, deadline));
+            let decided = self.unless_stranded(id, None, command, response).await;
             if matches!(decided, Err(SubmitError::NoLeader | SubmitError::Lost)) {
                 self.note_disturbance(id);
             }
@@ -375,6 +404,7 @@ impl Router {
         let encoding = self.features.encoding();
         let response = pin!(remote.submit(command, qualifier, ticket, encoding, deadline));
         let response = pin!(self.response_of(remote, response));
+        let response = pin!(self.unless_stranded(remote.shard, Some(remote), command, response));
         let Some(expected) = expected else { return response.await };
         tokio::select! {
             biased;
@@ -397,54 +427,13 @@ impl Router {
 
     /// A handle for requests to `leader` about `shard`.
     pub(crate) fn remote_leader(&self, leader: NodeId, shard: ShardId) -> RemoteLeader<'_> {
-        RemoteLeader { transport: &*self.transport, node: leader, shard, is_relay: false }
-    }
-
-    /// Serves a forwarded command. It is never forwarded again.
-    pub(crate) fn serve_submit(&self, id: ShardId, body: &[u8], reply: Reply) {
-        self.queue_forwarded(id, body, reply, None);
-    }
-
-    /// Serves a command from a `follower` that can answer it from its own replica.
-    pub(crate) fn serve_ticket(
-        &self,
-        id: ShardId,
-        follower: NodeId,
-        mut body: Bytes,
-        reply: Reply,
-    ) {
-        let Ok(number) = codec::decode_prefix(codec::TICKET, &mut body) else {
-            return reply.refuse();
-        };
-        self.queue_forwarded(id, &body, reply, Some(Ticket { follower, number }));
-    }
-
-    fn queue_forwarded(&self, id: ShardId, body: &[u8], reply: Reply, ticket: Option<Ticket>) {
-        // A node that has no replica of the shard does not lead it.
-        let Some(shard) = self.shard(id) else { return reply.refuse() };
-        let Ok(forward) = Forward::decode(body) else {
-            tracing::warn!(shard = id.0, "forwarded command is unreadable");
-            return reply.refuse();
-        };
-        let deadline = deadline_after(forward.timeout_ms);
-        let ticket = ticket.filter(|_| shard.replica().may_delegate(&forward.command));
-        let respond = Responder::Peer { reply, encoding: Encoding::of(body), ticket };
-        shard.submit(forward.command.into_owned(), forward.qualifier, deadline, respond);
-    }
-
-    /// Serves a read that another process forwarded.
-    pub(crate) fn serve_read(&self, id: ShardId, body: &[u8], reply: Reply) {
-        let Some(shard) = self.shard(id) else { return reply.refuse() };
-        let Ok(forward) = codec::decode::<ForwardRead>(codec::FORWARD_READ, body) else {
-            tracing::warn!(shard = id.0, "forwarded read is unreadable");
-            return reply.refuse();
-        };
-        let encoding = self.features.encoding();
-        task::spawn(async move {
-            let deadline = deadline_after(forward.timeout_ms);
-            let found = read_here(&shard, forward.name, deadline).await;
-            reply.send(found.encode(encoding).into());
-        });
+        RemoteLeader {
+            transport: &*self.transport,
+            node: leader,
+            shard,
+            is_relay: false,
+            lane: Lane::Data,
+        }
     }
 }
 

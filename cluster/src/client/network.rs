@@ -4,7 +4,7 @@ use protocol::RecordName;
 
 use super::{Client, RecordClient};
 use crate::features::RELEASE_0_7;
-use crate::links::{Costs, LeaderReason, NetworkStatus};
+use crate::links::{Bottleneck, Costs, LeaderReason, NetworkStatus};
 use crate::types::ShardId;
 
 impl Client {
@@ -29,11 +29,23 @@ impl Client {
         };
 
         let leaders = router.shard_ids().filter_map(reason).collect();
-        NetworkStatus { leaders, ..NetworkStatus::of(&matrix) }
+        let mut status = NetworkStatus { leaders, ..NetworkStatus::of(&matrix) };
+
+        // A standalone gateway has no row in the matrix.
+        status.refusals.extend(router.flow.refuses_for().map(|cause| (router.own(), cause)));
+        status
     }
 }
 
 impl RecordClient<'_> {
+    /// The link or the disk that delays the commands of a record, if any. `name` is called only
+    /// while that is possible.
+    pub fn bottleneck(self, name: impl FnOnce() -> Option<RecordName>) -> Option<Bottleneck> {
+        let router = self.0.router();
+        let name = router.flow.has_paths().then(name)??;
+        router.flow.path(router.shard_of(&name))?.bottleneck()
+    }
+
     /// Whether the shard of `name` is changing its leader while this process reaches a majority of
     /// its replicas. A claim is then worth a longer wait.
     pub fn awaits_election(self, name: &RecordName) -> bool {

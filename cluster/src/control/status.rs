@@ -135,6 +135,13 @@ impl StatusReporter {
     }
 
     fn shard_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
+        self.leader_obstacle(id, connected).or_else(|| {
+            let bottleneck = self.router.flow.path(id)?.blocked_by()?;
+            Some(format!("shard {id} stores no response of this process: {bottleneck}"))
+        })
+    }
+
+    fn leader_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
         match self.router.leader(id) {
             Some(_) if self.router.is_filling(id) => {
                 Some(format!("shard {id} is being restored from a backup"))

@@ -51,6 +51,7 @@ impl Monitor {
     pub(crate) async fn run(&self, router: &Router, wal: &Wal, records: &Records) {
         loop {
             self.state().wal_stall = wal.stalled_for();
+            router.links.set_sync(wal.sync_time());
             let store = records.stats();
             self.state().records_stall = store.stalled_for;
             self.state().read_stall = store.read_stalled_for;

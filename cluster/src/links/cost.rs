@@ -39,7 +39,7 @@ pub(crate) struct Costs(BTreeMap<NodeId, Cost>);
 
 /// The cost of one leader.
 struct Cost {
-    /// The running nodes that cannot reach it.
+    /// The running nodes that cannot reach it, or avoid their lossy link to it.
     broken: usize,
     /// Those, and the ones that have reached it again only for a short time.
     unproven: usize,
@@ -115,9 +115,12 @@ impl Cost {
         let writes_ms = Vec::from_iter(matrix.running().map(write_ms));
         let share = |(node, ms): (NodeId, &u64)| ms * 1000 / matrix.region_size(node) as u64;
         let links = || matrix.running().map(|node| matrix.link(leader, node));
+        let is_cut_off = |node: &NodeId| {
+            matrix.link(leader, *node).round_trip_ms.is_none() || matrix.is_avoided(leader, *node)
+        };
 
         Some(Self {
-            broken: links().filter(|link| link.round_trip_ms.is_none()).count(),
+            broken: matrix.running().filter(is_cut_off).count(),
             unproven: links().filter(|link| link.assumed_ms.is_none()).count(),
             has_proven_majority: to_majority(|link| link.assumed_ms).is_some(),
             is_slow: commit_ms >= u64::from(millis(SLOW)),

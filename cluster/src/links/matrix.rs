@@ -1,8 +1,10 @@
 //! The links between all nodes at one moment.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::{Link, Row};
+use super::quality::{LinkQuality, NodeQuality, Packets};
+use super::{BACKLOG_MIN, Bottleneck, Link, Row, SLOW_SYNC};
 use crate::types::NodeId;
 
 /// The link from a node to itself.
@@ -34,7 +36,8 @@ impl Matrix {
     ) -> Self {
         let row = |node: &NodeId| {
             let links = regions.keys().map(|peer| (*peer, link(*node, *peer))).collect();
-            (*node, Row { node: *node, age_ms: 0, is_catching_up: false, links })
+            let quality = NodeQuality::default();
+            (*node, Row { node: *node, age_ms: 0, is_catching_up: false, links, quality })
         };
         Self { rows: regions.keys().map(row).collect(), regions }
     }
@@ -54,6 +57,58 @@ impl Matrix {
 
         let ends = [reported(one, other), reported(other, one)];
         ends.into_iter().flatten().reduce(worse).unwrap_or_default()
+    }
+
+    /// One direction of a link; `None` unless its sender reports that.
+    pub(super) fn quality(&self, from: NodeId, to: NodeId) -> Option<LinkQuality> {
+        self.rows.get(&from)?.quality.links.get(&to).copied()
+    }
+
+    fn directions(&self, one: NodeId, other: NodeId) -> [LinkQuality; 2] {
+        [self.quality(one, other), self.quality(other, one)].map(Option::unwrap_or_default)
+    }
+
+    /// The recent packets in both directions.
+    pub(super) fn packets(&self, one: NodeId, other: NodeId) -> Packets {
+        let [there, back] = self.directions(one, other).map(|direction| direction.packets);
+        Packets {
+            sent: there.sent.saturating_add(back.sent),
+            resent: there.resent.saturating_add(back.resent),
+        }
+    }
+
+    /// Whether either end avoids the link for its loss.
+    pub(super) fn is_avoided(&self, one: NodeId, other: NodeId) -> bool {
+        self.directions(one, other).iter().any(|direction| direction.is_avoided)
+    }
+
+    /// How long data waits on its way from one node to another.
+    pub(crate) fn backlog(&self, from: NodeId, to: NodeId) -> Duration {
+        Duration::from_millis(self.quality(from, to).unwrap_or_default().backlog_ms.into())
+    }
+
+    /// Whether data queues in either direction.
+    pub(super) fn is_full(&self, one: NodeId, other: NodeId) -> bool {
+        self.backlog(one, other).max(self.backlog(other, one)) >= BACKLOG_MIN
+    }
+
+    /// Whether `node` refuses keys, or none of its links keeps up with its data. Its round trips
+    /// then contain queues, which would follow a leader wherever it went.
+    pub(crate) fn is_overloaded(&self, node: NodeId) -> bool {
+        let others = || self.running().filter(|other| *other != node);
+        let has_only_full_links =
+            others().count() > 0 && others().all(|other| self.is_full(node, other));
+        has_only_full_links || self.refuses_for(node).is_some()
+    }
+
+    /// How long the log of `node` takes to sync.
+    pub(crate) fn sync(&self, node: NodeId) -> Duration {
+        Duration::from_millis(self.rows.get(&node).map_or(0, |row| row.quality.sync_ms).into())
+    }
+
+    /// Why `node` has recently refused new keys.
+    pub(super) fn refuses_for(&self, node: NodeId) -> Option<Bottleneck> {
+        self.rows.get(&node)?.quality.refuses_for
     }
 
     /// All members, in order.
@@ -76,10 +131,13 @@ impl Matrix {
         self.running().filter(|other| self.regions.get(other) == self.regions.get(&node)).count()
     }
 
-    /// Whether `node` has caught up, and none of its links is on probation.
+    /// Whether `node` has caught up, none of its links is on probation, and its disk is fast enough
+    /// for a quick election.
     pub(crate) fn is_settled(&self, node: NodeId) -> bool {
         let is_trusted = |link: Link| link.assumed_ms == link.round_trip_ms;
-        !self.is_catching_up(node) && self.running().all(|other| is_trusted(self.link(node, other)))
+        !self.is_catching_up(node)
+            && self.sync(node) < SLOW_SYNC
+            && self.running().all(|other| is_trusted(self.link(node, other)))
     }
 
     /// Whether a replica of `node` is far behind its leader.

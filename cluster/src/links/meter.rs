@@ -3,7 +3,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::{LOAD_MAX, Link, NEARBY, millis};
+use super::quality::{Deliveries, LOSS_WINDOW, LinkQuality};
+use super::{LOAD_MAX, Link, Matrix, NEARBY, detours, millis};
+use crate::transport::Delivery;
+use crate::types::NodeId;
 
 /// The round trip is the shortest sample of this period, which ignores a busy moment.
 const WINDOW: Duration = Duration::from_secs(3);
@@ -22,13 +25,17 @@ const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// Trouble counts as a repetition until this long after the end of the last probation.
 const REPEATS_WITHIN: Duration = Duration::from_secs(60);
 
+/// How long a link must have had a cleaner alternative before it is avoided.
+const LOSSY_FOR: Duration = Duration::from_secs(2);
+
 /// What a process knows of a peer apart from the samples.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Observation {
     /// Whether the peer is connected and responds.
     pub(crate) is_reachable: bool,
     /// A shorter round trip counts as zero, because it measures the load and not the network.
     pub(crate) noise: Duration,
+    pub(crate) delivery: Delivery,
 }
 
 #[derive(Default)]
@@ -44,6 +51,17 @@ pub(super) struct Meter {
     troubled_since: Option<Instant>,
     probation: Option<Probation>,
     is_on_probation: bool,
+    /// The timeout of the latest poll, if that ended it. The round trip is at least as long.
+    pub(super) timed_out: Option<Duration>,
+    deliveries: Deliveries,
+    /// When the link was last broken, or full of the data with which a node then caught up.
+    unsettled_at: Option<Instant>,
+    /// Since when another path has had much less loss.
+    lossy_since: Option<Instant>,
+    is_avoided: bool,
+    /// Whether the link is full or lossy now, and when it last answered a poll in that state.
+    is_strained: bool,
+    strained_at: Option<Instant>,
 }
 
 /// The period after a recovery in which placement does not rely on the link.
@@ -59,7 +77,15 @@ impl Meter {
     pub(super) fn sample(&mut self, round_trip: Duration, now: Instant) {
         self.samples.push_back((now, round_trip));
         self.was_nearby |= round_trip < NEARBY;
+        self.timed_out = None;
+        if self.is_strained {
+            self.strained_at = Some(now);
+        }
         self.drop_old_samples(now);
+    }
+
+    pub(super) fn fail(&mut self, timeout: Option<Duration>) {
+        self.timed_out = timeout;
     }
 
     pub(super) fn observe(&mut self, observation: Observation, now: Instant) {
@@ -72,7 +98,8 @@ impl Meter {
 
         let shortest = self.samples.iter().map(|(_, sample)| *sample).min();
         let measured = shortest.map(|it| if it < noise { Duration::ZERO } else { it });
-        let current = measured.filter(|_| observation.is_reachable);
+        let working = measured.filter(|_| observation.is_reachable);
+        let current = measured.max(self.timed_out).filter(|_| observation.is_reachable);
 
         if is_much_worse(current, self.current) {
             self.troubled_since.get_or_insert(now);
@@ -81,8 +108,49 @@ impl Meter {
         }
 
         self.current = current;
-        self.last_working = current.unwrap_or(self.last_working);
+        self.last_working = working.unwrap_or(self.last_working);
         self.is_on_probation = self.probation.is_some_and(|probation| now < probation.until);
+
+        // What an outage loses says nothing about the link that returns.
+        let was_brief = self.troubled_since.is_some_and(|since| now < since + TROUBLE_MIN);
+        if current.is_none() && !was_brief {
+            self.deliveries = Deliveries::default();
+            self.unsettled_at = Some(now);
+        } else {
+            self.deliveries.record(observation.delivery, now);
+        }
+    }
+
+    /// Decides whether to avoid the link between these `ends` for its loss.
+    pub(super) fn weigh_loss(&mut self, matrix: &Matrix, ends: [NodeId; 2], now: Instant) {
+        let [own, peer] = ends;
+        self.is_strained = matrix.is_full(own, peer) || matrix.packets(own, peer).are_lossy();
+
+        // A node that catches up fills any link, and a new leader would begin its transfer again.
+        let is_unsettled = self.unsettled_at.is_some_and(|at| now < at + LOSS_WINDOW);
+        if is_unsettled && ends.iter().any(|node| matrix.is_catching_up(*node)) {
+            self.unsettled_at = Some(now);
+        }
+
+        let is_worse = match self.is_avoided {
+            true => detours::is_still_worse(matrix, ends),
+            false => !is_unsettled && detours::has_cleaner_path(matrix, ends),
+        };
+        if is_worse {
+            self.is_avoided = now >= *self.lossy_since.get_or_insert(now) + LOSSY_FOR;
+        } else if let Some(since) = self.lossy_since.take()
+            && std::mem::take(&mut self.is_avoided)
+        {
+            self.begin_probation(None, since, now);
+        }
+    }
+
+    pub(super) fn was_strained(&self, now: Instant) -> bool {
+        self.strained_at.is_some_and(|at| now < at + LOSS_WINDOW)
+    }
+
+    pub(super) fn quality(&self) -> LinkQuality {
+        self.deliveries.quality(self.is_avoided)
     }
 
     /// The round trip when the link last worked.
@@ -92,6 +160,7 @@ impl Meter {
 
     pub(super) fn link(&self) -> Link {
         let assumed = match self.probation.filter(|_| self.is_on_probation) {
+            _ if self.is_avoided => None,
             Some(probation) => probation.troubled.zip(self.current).map(|(was, is)| was.max(is)),
             None => self.current,
         };
@@ -100,15 +169,20 @@ impl Meter {
 
     fn recover(&mut self, now: Instant) {
         let lasted = |since: &Instant| now.saturating_duration_since(*since) >= TROUBLE_MIN;
-        let Some(since) = self.troubled_since.take().filter(lasted) else { return };
+        if let Some(since) = self.troubled_since.take().filter(lasted) {
+            self.begin_probation(self.current, since, now);
+        }
+    }
 
+    fn begin_probation(&mut self, troubled: Option<Duration>, since: Instant, now: Instant) {
         let length = match self.probation {
             Some(last) if since < last.until + REPEATS_WITHIN => {
                 (last.length * PROBATION_GROWTH).min(PROBATION_MAX)
             }
             _ => PROBATION_FIRST,
         };
-        self.probation = Some(Probation { troubled: self.current, length, until: now + length });
+        self.probation = Some(Probation { troubled, length, until: now + length });
+        self.is_on_probation = true;
     }
 
     fn drop_old_samples(&mut self, now: Instant) {
@@ -137,7 +211,7 @@ mod tests {
                 meter.sample(Duration::from_millis(sample), now);
             }
             meter.observe(
-                Observation { is_reachable: sample.is_some(), noise: Duration::ZERO },
+                Observation { is_reachable: sample.is_some(), ..Observation::default() },
                 now,
             );
             (tenth / 10, meter.link())

@@ -97,6 +97,8 @@ struct View {
     is_stable: bool,
     /// Whether to even out the load. A node that is expected back soon would undo that.
     spreads: bool,
+    /// See [`Matrix::is_overloaded`].
+    is_overloaded: bool,
 }
 
 impl View {
@@ -125,8 +127,9 @@ impl View {
             |node| avoided.contains_key(node) || metadata.healing().dead.contains(node);
         let spreads = metadata.nodes.keys().all(|node| is_back(node) || stays_away(node));
         let is_stable = metadata.version > 0 && metadata.shards.iter().all(|it| it.next.is_none());
+        let is_overloaded = matrix.is_overloaded(inner.config.id);
 
-        Self { shards, leaders, choices, meta_choice, fit, is_stable, spreads }
+        Self { shards, leaders, choices, meta_choice, fit, is_stable, spreads, is_overloaded }
     }
 
     /// The groups that `node` leads. No client waits for the meta group, so it only leaves a
@@ -165,7 +168,11 @@ pub(super) async fn run(inner: Arc<Inner>) {
         round.tick().await;
         let view = View::of(&inner);
 
-        let due = wishes.due(clock::now(), view.led_by(inner.config.id), &view.leaders);
+        // An election waits behind the queued data, so an overloaded leader moves only if it must.
+        let may_move =
+            |choice: &Choice| !view.is_overloaded || choice.urgency != Some(Urgency::Latency);
+        let led = view.led_by(inner.config.id).filter(|(_, choice)| may_move(choice));
+        let due = wishes.due(clock::now(), led, &view.leaders);
         if due.is_empty() {
             balance(&inner, &view, &mut stable).await;
         } else {
@@ -191,7 +198,7 @@ async fn move_for_cost(inner: &Inner, id: ShardId, to: NodeId) {
 async fn balance(inner: &Inner, view: &View, stable: &mut StablePeriod) {
     let View { shards, leaders, choices, fit, is_stable, spreads, .. } = view;
     let next = |leaders: &[Option<NodeId>]| next_move(fit, leaders, choices, *spreads);
-    if !stable.lasts(clock::now(), fit, *is_stable, leaders, next) {
+    if !stable.lasts(clock::now(), fit, *is_stable && !view.is_overloaded, leaders, next) {
         return;
     }
     let next = next(leaders).filter(|_| leaders.iter().all(Option::is_some));

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::timing::AGE_MAX;
 use crate::clock;
 use crate::codec::{self, CodecError};
-use crate::features::RELEASE_0_7;
-use crate::links::Row;
+use crate::features::{RELEASE_0_7, RELEASE_0_8};
+use crate::links::{NodeQuality, Row};
 use crate::raft::Leadership;
 use crate::transport::rpc::Opcode;
 use crate::transport::{Request, Transport};
@@ -69,7 +69,11 @@ impl Confirmation {
         if version < RELEASE_0_7 {
             return codec::encode(codec::CONFIRMED, &self);
         }
-        codec::encode(codec::CONFIRMED_WITH_LINKS, &(&self, &self.rows))
+        if version < RELEASE_0_8 {
+            return codec::encode(codec::CONFIRMED_WITH_LINKS, &(&self, &self.rows));
+        }
+        let rows = Vec::from_iter(self.rows.iter().map(|row| (row, &row.quality)));
+        codec::encode(codec::CONFIRMED_WITH_QUALITY, &(&self, rows))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
@@ -80,8 +84,18 @@ impl Confirmation {
         if codec::version_of(bytes) == Some(codec::CONFIRMED) {
             return codec::decode(codec::CONFIRMED, bytes);
         }
-        let (report, rows) = codec::decode(codec::CONFIRMED_WITH_LINKS, bytes)?;
-        Ok(Self { rows, ..report })
+        if codec::version_of(bytes) == Some(codec::CONFIRMED_WITH_LINKS) {
+            let (report, rows) = codec::decode(codec::CONFIRMED_WITH_LINKS, bytes)?;
+            return Ok(Self { rows, ..report });
+        }
+
+        let (mut report, rows): (Self, Vec<(Row, NodeQuality)>) =
+            codec::decode(codec::CONFIRMED_WITH_QUALITY, bytes)?;
+        for (mut row, quality) in rows {
+            row.quality = quality;
+            report.rows.push(row);
+        }
+        Ok(report)
     }
 }
 
@@ -127,7 +141,7 @@ mod tests {
         assert_eq!(report().encode(codec::WIRE_OLDEST), former);
         let decoded = Confirmation::decode(&former).unwrap();
         assert_eq!((decoded.eligibility, decoded.shards[0].index), (Eligibility::Unfit, 9));
-        for (version, rows) in [(RELEASE_0_7 - 1, 0), (RELEASE_0_7, 1)] {
+        for (version, rows) in [(RELEASE_0_7 - 1, 0), (RELEASE_0_7, 1), (RELEASE_0_8, 1)] {
             let decoded = Confirmation::decode(&report().encode(version)).unwrap();
             assert_eq!((decoded.eligibility, decoded.shards[0].index), (Eligibility::DiskFull, 9));
             assert_eq!(decoded.rows.len(), rows);

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::confirmation::{Confirmation, Entry, fetch_confirmation};
 use super::leader_cache::{LeaderEntry, Members};
 use super::read_index::Sample;
-use super::timing::POLL_INTERVAL;
+use super::timing::{AGE_MAX, POLL_INTERVAL};
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::config::Peer;
@@ -50,6 +50,7 @@ impl Router {
         let mut requested = BTreeSet::new();
         loop {
             self.observe_links();
+            self.observe_flow();
             for peer in self.transport.connected() {
                 if requested.insert(peer) {
                     in_flight.push(async move {
@@ -77,8 +78,10 @@ impl Router {
     }
 
     async fn listen_to(&self, peer: NodeId) {
+        let deadline = clock::now() + AGE_MAX;
         let Some((report, requested)) = fetch_confirmation(&*self.transport, peer).await else {
-            return;
+            let timeout = (clock::now() >= deadline).then_some(AGE_MAX);
+            return self.links.record_failed_poll(peer, timeout);
         };
         let Confirmation { eligibility, metadata_version, shards, leaders, rows } = report;
         self.links.record_poll(peer, requested, rows);

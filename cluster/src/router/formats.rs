@@ -10,7 +10,7 @@ use super::name_lookup::{NameLookup, NameLookupResult};
 use super::shard_commands::{ForwardShardCommand, ShardCommandResult};
 use super::usage::{Usage, UsageRequest};
 use crate::codec;
-use crate::links::Row;
+use crate::links::{NodeQuality, Row};
 use crate::meta::{History, Meta};
 use crate::shard::TransferError;
 use crate::testing::formats::Format;
@@ -56,5 +56,8 @@ pub(crate) fn formats() -> Vec<Format> {
         ),
         Format::of::<u64, { codec::TICKET }>("ticket"),
         Format::of::<u8, { codec::RELAY }>("relayed opcode"),
+        Format::of::<(Confirmation, Vec<(Row, NodeQuality)>), { codec::CONFIRMED_WITH_QUALITY }>(
+            "confirmation with link quality",
+        ),
     ]
 }

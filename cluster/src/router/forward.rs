@@ -21,7 +21,7 @@ use crate::error::{Certainty, SubmitError};
 use crate::runtime::random;
 use crate::shard::{SubmitResult, TransferError};
 use crate::transport::rpc::Opcode;
-use crate::transport::{CallError, Request, Transport};
+use crate::transport::{CallError, Lane, Request, Transport};
 use crate::types::{NodeId, ShardId};
 
 /// How long to wait for a new leader before retrying the old one. Longer than a cross-region round
@@ -39,6 +39,7 @@ const LEADER_CHANGE_GRACE: Duration = Duration::from_millis(100);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The leader of a shard, on another node.
+#[derive(Clone, Copy)]
 pub(crate) struct RemoteLeader<'a> {
     pub(crate) transport: &'a dyn Transport,
     /// The node that requests are sent to.
@@ -46,6 +47,7 @@ pub(crate) struct RemoteLeader<'a> {
     pub(crate) shard: ShardId,
     /// Whether `node` only passes requests on to the leader.
     pub(crate) is_relay: bool,
+    pub(crate) lane: Lane,
 }
 
 impl RemoteLeader<'_> {
@@ -69,7 +71,25 @@ impl RemoteLeader<'_> {
                 (Opcode::SubmitWithTicket, body)
             }
         };
-        let reply = self.send(opcode, body.into(), timeout).await?;
+
+        // A lease must not end because other responses are queued.
+        let lane = if matches!(command, Command::Renew { .. }) { Lane::Control } else { self.lane };
+        let reply = Self { lane, ..*self }.send(opcode, body.into(), timeout).await?;
+        SubmitResult::decode(&reply).map_err(|_| SubmitError::Lost)?
+    }
+
+    /// Forwards a renewal as [`Opcode::Renew`].
+    pub(super) async fn renew(
+        &self,
+        renewal: &Command,
+        encoding: Encoding,
+        deadline: Instant,
+    ) -> SubmitResult {
+        let timeout = time_left(deadline)?;
+        let timeout_ms = timeout.as_millis() as u64;
+        let forward = Forward { command: Cow::Borrowed(renewal), qualifier: None, timeout_ms };
+
+        let reply = self.send(Opcode::Renew, forward.encode(encoding).into(), timeout).await?;
         SubmitResult::decode(&reply).map_err(|_| SubmitError::Lost)?
     }
 
@@ -110,12 +130,13 @@ impl RemoteLeader<'_> {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, SubmitError> {
+        let lane = if opcode.lane() == Lane::Control { Lane::Control } else { self.lane };
         let (opcode, body) = match self.is_relay {
             true => (Opcode::Relay, relay::wrap(opcode, &body)),
             false => (opcode, body),
         };
         let request = Request { kind: opcode.into(), shard: self.shard, body };
-        let reply = self.transport.call(self.node, request, timeout).await;
+        let reply = self.transport.call_in(lane, self.node, request, timeout).await;
         reply.map_err(|error| match error {
             CallError::NotSent | CallError::Refused => SubmitError::NoLeader,
             CallError::Full => SubmitError::Overloaded,

@@ -37,7 +37,7 @@ impl Router {
             || self.shard(self.shard_of(&claim.name)).is_some()
             || matches!(qualifier, Some(Qualifier::FormerName { .. }))
         {
-            return self.submit(Command::Claim(claim), qualifier, deadline).await;
+            return self.submit(&Command::Claim(claim), qualifier, deadline).await;
         }
         // Boxed, so that a node with a replica does not copy its state.
         Box::pin(self.submit_hedged(claim, qualifier, deadline)).await
@@ -50,9 +50,10 @@ impl Router {
         deadline: std::time::Instant,
     ) -> SubmitResult {
         let request = claim.clone();
+        let command = Command::Claim(claim);
         tokio::select! {
             biased;
-            decided = self.submit(Command::Claim(claim), qualifier, deadline) => decided,
+            decided = self.submit(&command, qualifier, deadline) => decided,
             // The in-flight claim cannot be granted, because the record is complete.
             Some(repeated) = self.read_nearby(&request) => Ok(repeated),
         }

@@ -82,18 +82,18 @@ impl Router {
             return Ok(NameStatus::of(self.read(name, until).await?.record.as_ref(), NO_FENCE));
         }
         let id = self.shard_of(name);
-        let lookup = |source| NameLookup { name: name.clone(), naming, source, timeout_ms: 0 };
         if !linearizable
             && self.shard(id).is_none()
             && let Some(nearest) = self.nearest_replica(id)
         {
             let soon = until.min(clock::now() + NEAREST_TIMEOUT);
             let replica = self.remote_leader(nearest, id);
-            if let Ok(status) = replica.name_status(lookup(Source::Replica), soon).await {
+            if let Ok(status) = replica.applied_status(name, naming, soon).await {
                 return Ok(status);
             }
         }
-        self.leader_status(id, &lookup(Source::Log), until).await
+        let lookup = NameLookup { name: name.clone(), naming, source: Source::Log, timeout_ms: 0 };
+        self.leader_status(id, &lookup, until).await
     }
 
     /// Raises the fence counters of `shards` to at least `floor`, and returns the highest.
@@ -144,7 +144,7 @@ impl Router {
         self.applied_status(id, &lookup.name, lookup.naming).await
     }
 
-    async fn applied_status(
+    pub(super) async fn applied_status(
         &self,
         id: ShardId,
         name: &RecordName,
@@ -181,6 +181,18 @@ impl Router {
 }
 
 impl RemoteLeader<'_> {
+    /// The status of `name` in the applied state of this node's replica.
+    pub(super) async fn applied_status(
+        &self,
+        name: &RecordName,
+        naming: u64,
+        until: Instant,
+    ) -> NameLookupResult {
+        let lookup =
+            NameLookup { name: name.clone(), naming, source: Source::Replica, timeout_ms: 0 };
+        self.name_status(lookup, until).await
+    }
+
     async fn name_status(&self, lookup: NameLookup, until: Instant) -> NameLookupResult {
         let timeout = time_left(until)?;
         let lookup = NameLookup { timeout_ms: timeout.as_millis() as u64, ..lookup };

@@ -24,10 +24,17 @@ impl Router {
             && (silence <= SILENCE_MAX || silence <= SILENCE_MAX + self.links.round_trip(node))
     }
 
+    /// Whether to give up the requests that are on their way to `node`. A full or lossy link is
+    /// often silent for a moment, and second copies would fill it further. So its requests are
+    /// given up only with their connection.
+    pub(super) fn is_cut_off(&self, node: NodeId) -> bool {
+        !self.reaches(node) && !self.links.was_strained(node)
+    }
+
     /// Resolves when `node`, which has just been sent a request, has become unreachable.
     pub(super) async fn falls_silent(&self, node: NodeId) {
         tokio::time::sleep(SUSPECT_AFTER).await;
-        while self.reaches(node) {
+        while !self.is_cut_off(node) {
             tokio::time::sleep(SUSPECT_INTERVAL).await;
         }
     }
@@ -56,7 +63,8 @@ impl Router {
                 (true, false) => LOAD_MAX,
                 (false, _) => Duration::ZERO,
             };
-            peers.insert(*node, Observation { is_reachable: self.reaches(*node), noise });
+            let delivery = self.transport.delivery(*node);
+            peers.insert(*node, Observation { is_reachable: self.reaches(*node), noise, delivery });
         }
         self.links.observe(&peers);
     }

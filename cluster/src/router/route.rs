@@ -10,6 +10,7 @@ use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_7;
+use crate::flow::Way;
 use crate::links::NEARBY;
 use crate::types::{NodeId, ShardId};
 
@@ -76,6 +77,20 @@ impl Router {
         Ok(Some(nearby.map_or(route, |replica| self.relay(replica, id))))
     }
 
+    /// The nodes that a shard's commands pass now; `None` if no leader is known.
+    pub(super) fn way(&self, id: ShardId) -> Option<Way> {
+        let leader = self.unreachable_leader(id).or_else(|| self.leader(id))?;
+        if self.leader(id).is_none() && self.detour(id).is_none() {
+            // Asking for the route would trigger a poll.
+            return None;
+        }
+        let first_hop = self.command_route(id).ok()?.map_or(self.own, |route| route.node);
+
+        let mut replicas = self.replicas_of(id);
+        replicas.sort_unstable();
+        Some(Way { first_hop, leader, replicas })
+    }
+
     /// Whether a group's leader is beyond this process's reach, but another replica reaches it.
     pub(crate) fn has_detour(&self, id: ShardId) -> bool {
         let ends = self.detour(id).zip(self.unreachable_leader(id));
@@ -108,7 +123,8 @@ impl Router {
         self.poll_now.notify_waiters();
     }
 
-    /// The replica to send through, if the group's leader cannot be reached directly.
+    /// The replica to send through, if the group's leader cannot be reached directly, or only
+    /// over a link that is avoided.
     fn detour(&self, id: ShardId) -> Option<NodeId> {
         let leader = self.unreachable_leader(id)?;
         if self.features.active() < RELEASE_0_7 {
@@ -117,6 +133,15 @@ impl Router {
 
         let replicas = self.replicas_of(id).into_iter();
         let able = replicas.filter(|replica| *replica != self.own && self.reaches(*replica));
+
+        // A poor link is still better than a relay that may not get through.
+        let has_no_link = !self.reaches(leader);
+        let able = able.filter(|replica| {
+            has_no_link
+                || (!self.links.is_avoided(*replica)
+                    && self.links.is_reported(*replica, leader)
+                    && !self.is_unfit(*replica))
+        });
         able.min_by_key(|replica| {
             let misses_leader = !self.links.is_reported(*replica, leader);
             let is_avoided = self.is_avoided(id, *replica) || self.is_unfit(*replica);
@@ -124,7 +149,7 @@ impl Router {
         })
     }
 
-    /// The latest leader that this process has heard of, if it does not reach that node.
+    /// The latest leader that this process has heard of, if it has no good link to that node.
     fn unreachable_leader(&self, id: ShardId) -> Option<NodeId> {
         let known = self.leader(id);
         if known == Some(self.own) {
@@ -136,7 +161,8 @@ impl Router {
             let own_term = || self.replica(id).and_then(|it| it.leadership()).map(|it| it.term);
             Some(named.node) != known && (known.is_none() || own_term() < Some(named.term))
         });
-        named.map(|named| named.node).or(known).filter(|leader| !self.reaches(*leader))
+        let leader = named.map(|named| named.node).or(known);
+        leader.filter(|leader| !self.reaches(*leader) || self.links.is_avoided(*leader))
     }
 
     fn replicas_of(&self, id: ShardId) -> Vec<NodeId> {

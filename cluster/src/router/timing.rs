@@ -13,7 +13,7 @@ pub(crate) const AGE_MAX: Duration = Duration::from_millis(1500);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The cap on a forwarded request's timeout.
-const FORWARD_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+pub(super) const FORWARD_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) fn deadline_after(timeout_ms: u64) -> Instant {
     clock::now() + Duration::from_millis(timeout_ms).min(FORWARD_TIMEOUT_MAX)

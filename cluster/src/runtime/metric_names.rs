@@ -14,6 +14,8 @@ pub(crate) const DRAINING_SHARDS: &str = "oncegate_shards_draining";
 pub(crate) const PEERS: &str = "oncegate_peers";
 pub(crate) const ROUND_TRIP: &str = "oncegate_region_round_trip_seconds";
 pub(crate) const TROUBLED_LINKS: &str = "oncegate_links_troubled";
+pub(crate) const LINK_LOSS: &str = "oncegate_link_loss_ratio";
+pub(crate) const LINK_BACKLOG: &str = "oncegate_link_backlog_seconds";
 pub(crate) const LEADER_REASONS: &str = "oncegate_shard_leaders_by_reason";
 pub(crate) const READY: &str = "oncegate_ready";
 pub(crate) const QUARANTINE: &str = "oncegate_quarantine";
@@ -69,7 +71,12 @@ pub fn register_metrics() {
     describe_gauge!(DRAINING_SHARDS, "Shards that take no new records and still have old ones");
     describe_gauge!(PEERS, "Other cluster members, by connection state");
     describe_gauge!(ROUND_TRIP, "Longest round trip of the working links between two regions");
-    describe_gauge!(TROUBLED_LINKS, "Links between nodes that are broken, slow or recovering");
+    describe_gauge!(
+        TROUBLED_LINKS,
+        "Links between nodes that are broken, slow, lossy or recovering"
+    );
+    describe_gauge!(LINK_LOSS, "Highest share of packets resent from one region to another");
+    describe_gauge!(LINK_BACKLOG, "Longest wait of data that is queued from one region to another");
     describe_gauge!(LEADER_REASONS, "Shards that the node leads, by the reason for their place");
     describe_gauge!(READY, "1 if the readiness check passes");
     describe_gauge!(QUARANTINE, "1 while the cluster is in quarantine after a restore");
@@ -110,7 +117,9 @@ pub fn register_metrics() {
         counter!(STRANGERS, "what" => what).increment(0);
     }
     counter!(DISK_READS).increment(0);
-    counter!(OVERLOAD, "resource" => "shard_queue").increment(0);
+    for resource in ["shard_queue", "link", "disk"] {
+        counter!(OVERLOAD, "resource" => resource).increment(0);
+    }
 }
 
 /// The `node` label, which separates the nodes of a development cluster in one process. A gateway's

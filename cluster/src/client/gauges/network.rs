@@ -22,6 +22,8 @@ pub(super) struct NetworkGauges {
     sampled_at: Option<Instant>,
     round_trips: BTreeMap<Labels, f64>,
     troubled_links: BTreeMap<Labels, f64>,
+    losses: BTreeMap<Labels, f64>,
+    backlogs: BTreeMap<Labels, f64>,
     leaders: BTreeMap<Labels, f64>,
 }
 
@@ -36,6 +38,8 @@ impl NetworkGauges {
         self.sample(client);
         publish(names::ROUND_TRIP, node, &self.round_trips);
         publish(names::TROUBLED_LINKS, node, &self.troubled_links);
+        publish(names::LINK_LOSS, node, &self.losses);
+        publish(names::LINK_BACKLOG, node, &self.backlogs);
         publish(names::LEADER_REASONS, node, &self.leaders);
     }
 
@@ -68,6 +72,15 @@ impl NetworkGauges {
             *self.troubled_links.entry(labels).or_default() += 1.0;
         }
 
+        self.losses.values_mut().chain(self.backlogs.values_mut()).for_each(|value| *value = 0.0);
+        for direction in &network.directions {
+            let labels = vec![("from", region(direction.from)), ("to", region(direction.to))];
+            if let Some(loss) = direction.loss {
+                raise(&mut self.losses, labels.clone(), loss);
+            }
+            raise(&mut self.backlogs, labels, direction.backlog.as_secs_f64());
+        }
+
         self.leaders.values_mut().for_each(|count| *count = 0.0);
         for (shard, reason) in network.leaders {
             if router.leader(shard) == Some(router.own()) {
@@ -77,6 +90,11 @@ impl NetworkGauges {
             }
         }
     }
+}
+
+fn raise(series: &mut BTreeMap<Labels, f64>, labels: Labels, value: f64) {
+    let highest = series.entry(labels).or_default();
+    *highest = highest.max(value);
 }
 
 fn publish(name: &'static str, node: &str, series: &BTreeMap<Labels, f64>) {

@@ -1,0 +1,77 @@
+//! Applies [flow control](crate::flow) to the commands of this process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use protocol::internal::{Claim, Command};
+
+use super::{RemoteLeader, Router};
+use crate::clock;
+use crate::error::SubmitError;
+use crate::flow::{Path, Submission};
+use crate::runtime::metric_names::OVERLOAD;
+use crate::transport::Lane;
+use crate::types::ShardId;
+
+/// The most questions about refused keys in flight. They share a link that is already full.
+pub(super) const LOOKUPS_MAX: usize = 16;
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Router {
+    /// Counts a command on its path.
+    ///
+    /// # Errors
+    /// `Overloaded` for the claim of a new key whose response would not fit.
+    pub(super) async fn admit(
+        &self,
+        id: ShardId,
+        path: Arc<Path>,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Option<Submission>, SubmitError> {
+        let Command::Claim(claim) = command else { return Ok(path.follow(command)) };
+        let bottleneck = match path.claim(claim, command.content_bytes()) {
+            Ok(submission) => return Ok(submission),
+            Err(bottleneck) => bottleneck,
+        };
+
+        // A retry gets its outcome, and a request that has begun may finish.
+        let is_resend = claim.journal.as_ref().is_some_and(|journal| journal.resends.is_some());
+        if is_resend || self.is_taken(id, claim, deadline).await {
+            return Ok(None);
+        }
+        metrics::counter!(OVERLOAD, "resource" => bottleneck.name()).increment(1);
+        Err(SubmitError::Overloaded)
+    }
+
+    /// Whether the local replica or the leader has a record of the key. Writes nothing.
+    async fn is_taken(&self, id: ShardId, claim: &Claim, deadline: Instant) -> bool {
+        let local = self.applied_status(id, &claim.name, claim.naming).await;
+        if local.is_ok_and(|status| status.generation.is_some()) {
+            return true;
+        }
+
+        // On a full link, the local replica is behind.
+        let Ok(Some(leader)) = self.route(id) else { return false };
+        let Ok(_permit) = self.lookups.try_acquire() else { return false };
+        let leader = RemoteLeader { lane: Lane::Control, ..leader };
+        let until = deadline.min(clock::now() + LOOKUP_TIMEOUT);
+        let status = leader.applied_status(&claim.name, claim.naming, until).await;
+        status.is_ok_and(|status| status.generation.is_some())
+    }
+
+    /// Updates the paths from the current leaders and links.
+    pub(super) fn observe_flow(&self) {
+        let mut ways = BTreeMap::<_, Vec<_>>::new();
+        for id in self.shard_ids() {
+            if let Some(way) = self.way(id) {
+                ways.entry(way).or_default().push(id);
+            }
+        }
+
+        self.flow.observe(self.own, &self.links.own_view(), ways);
+        self.links.set_refuses_for(self.flow.refuses_for());
+    }
+}
