@@ -336,7 +336,8 @@ impl Driver {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }
             (ClientResponse::ShardUnavailable, Some(refusal)) => {
-                self.job.terms.render_problem(Problem::from(refusal))
+                let problem = self.job.backend.claim_problem(&self.job.claim.name, refusal);
+                self.job.terms.render_problem(problem)
             }
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))

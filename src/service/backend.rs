@@ -17,11 +17,11 @@ use std::time::{Duration, Instant};
 use cluster::features::{ENVELOPES, FORMER_NAMINGS};
 use cluster::internal::RecordClient;
 use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
-use cluster::{Client, ShardDigest, SubmitError};
+use cluster::{Bottleneck, Client, ShardDigest, SubmitError};
 use protocol::RecordName;
-use protocol::internal::Record;
 use protocol::internal::journal::Database;
 use protocol::internal::lineage::Handover;
+use protocol::internal::{Command, CommandOutput, Record};
 use protocol::naming::Qualifier;
 
 pub use crate::compat::backend::{Backend, ClaimStore, Clock, ClusterAdmin, ClusterBackend};
@@ -29,6 +29,7 @@ pub(crate) use calls::{CustomAdmin, CustomClaims, CustomClock};
 
 use super::encryption::Encryption;
 use crate::config::Policy;
+use crate::problem::Problem;
 
 /// Reads [`Clock::boot`].
 pub type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
@@ -153,6 +154,32 @@ impl Store {
     pub(crate) fn awaits_election(&self, name: &RecordName) -> bool {
         let Self::Cluster(client, _) = self else { return false };
         self.stored_name(name).is_ok_and(|name| RecordClient(client).awaits_election(&name))
+    }
+
+    /// Submits the renewal of a holder that needs no record with a rejection.
+    pub(crate) async fn renew(
+        &self,
+        renewal: Command,
+        deadline: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        match self {
+            Self::Cluster(client, encryption) => encryption.renew(client, renewal, deadline).await,
+            Self::Custom(_) => self.submit(renewal, deadline).await,
+        }
+    }
+
+    /// The link or the disk that delays the commands of `name`, if any.
+    pub(crate) fn bottleneck(&self, name: &RecordName) -> Option<Bottleneck> {
+        let Self::Cluster(client, _) = self else { return None };
+        RecordClient(client).bottleneck(|| self.stored_name(name).ok())
+    }
+
+    /// The error for the client of a claim that failed with `error`.
+    pub(crate) fn claim_problem(&self, name: &RecordName, error: SubmitError) -> Problem {
+        match (error, self.bottleneck(name)) {
+            (SubmitError::Overloaded, Some(bottleneck)) => Problem::backlogged(bottleneck),
+            (error, _) => error.into(),
+        }
     }
 
     /// Whether any process last saw the handler of `operation` keep a journal.

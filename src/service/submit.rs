@@ -69,6 +69,9 @@ pub(crate) async fn claim(
                 }
                 None => return Ok(decided),
             },
+            Err(error @ SubmitError::Overloaded) if !is_retry => {
+                return Err(backend.claim_problem(&claim.name, error));
+            }
             Err(error) => wait_or_give_up(error, deadline)
                 .await
                 .map_err(|problem| if is_retry { problem.may_have_executed() } else { problem })?,

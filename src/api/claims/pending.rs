@@ -168,16 +168,19 @@ impl PendingClaim {
         // The handler can be dropped at any await.
         self.may_hold_grant = true;
         let (backend, claim, mut is_open) = (&self.backend, &mut self.claim, false);
+        let extended = deadline + ELECTION_EXTENSION;
+        let is_slow = backend.bottleneck(&claim.name).is_some();
+        let deadline = if is_slow { extended } else { deadline };
         let mut decided =
             submit::claim(backend, claim, input, replay, deadline, &mut is_open).await;
 
         let has_timed_out = decided.is_err() && Instant::now() + RETRY_PAUSE >= deadline;
         if has_timed_out
+            && !is_slow
             && backend.awaits_election(&claim.name)
             && let Ok(seen) = backend.seen(&claim.name)
         {
             claim.seen = seen;
-            let extended = deadline + ELECTION_EXTENSION;
             let again = submit::claim(backend, claim, input, replay, extended, &mut is_open);
             decided = Box::pin(again).await;
         }

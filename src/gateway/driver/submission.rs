@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use cluster::internal::COMPLETION_TIMEOUT;
 use cluster::{Certainty, SubmitError};
 use protocol::internal::Command;
 use protocol::internal::execution::{Event, Failure, RecordAt};
@@ -12,12 +13,16 @@ use tracing::Instrument;
 use super::{Driver, now};
 use crate::config::ReplayMode;
 use crate::gateway::metrics;
+use crate::service::backend::Store;
 use crate::service::journal;
 use crate::telemetry::trace;
 
 /// Timeout for one submission. Leader failover takes up to two seconds and a submitted claim is
 /// valid for at most four, so retrying is better than waiting longer.
 pub(super) const SUBMIT_WAIT: Duration = Duration::from_secs(2);
+
+/// The same while a link or a disk is slow, where a second copy would only queue behind the first.
+const SLOW_SUBMIT_WAIT: Duration = Duration::from_secs(10);
 
 /// Extra wait after a submission's deadline, so that the backend's own error, which may be
 /// definite, arrives first.
@@ -43,7 +48,15 @@ impl Driver {
         let claims = matches!(command, Command::Claim(_));
         // Other replay modes need the latest revision, which a lagging replica may lack.
         let may_repeat = self.job.terms.replay == ReplayMode::Snapshot;
-        let wait = if claims { self.claim_wait() } else { SUBMIT_WAIT };
+        let wait = match (&command, &backend) {
+            (Command::Claim(_), _) => self.claim_wait(),
+            // The cluster ends this wait as soon as the completion has to take another way.
+            (Command::Complete { .. }, Store::Cluster(..)) => COMPLETION_TIMEOUT,
+            // Renewals pass the queue, and the next one extends the lease even without a reply.
+            (Command::Renew { .. }, _) => SUBMIT_WAIT,
+            _ => self.usual_wait(),
+        };
+        let name = command.name().clone();
         let span = trace::command(&command);
         let submission = async move {
             if let Command::Claim(claim) = &command
@@ -56,30 +69,55 @@ impl Driver {
             let until = started + wait;
             let reply = match command {
                 Command::Claim(claim) if may_repeat => {
-                    in_time(Box::pin(backend.submit_or_repeat(claim, until))).await
+                    in_time(wait, Box::pin(backend.submit_or_repeat(claim, until))).await
                 }
-                command => in_time(Box::pin(backend.submit(command, until))).await,
+                renewal @ Command::Renew { .. } => {
+                    in_time(wait, Box::pin(backend.renew(renewal, until))).await
+                }
+                command => in_time(wait, Box::pin(backend.submit(command, until))).await,
             };
             if claims {
                 metrics::claimed(started.elapsed(), reply.is_ok());
             }
-            let lasting = reply.as_ref().err().filter(|error| claims && error.is_lasting());
-            let lasting = lasting.cloned();
-            (Event::Reply { number, reply: reply.map_err(|error| failure(&error)) }, lasting)
+
+            // A backlog outlasts the claim, and its client is better off with a quick refusal.
+            let is_lasting = |error: &SubmitError| {
+                error.is_lasting()
+                    || (*error == SubmitError::Overloaded && backend.bottleneck(&name).is_some())
+            };
+            match reply {
+                Err(error) if claims && is_lasting(&error) => {
+                    (Event::Reply { number, reply: Err(Failure::Lasting) }, Some(error))
+                }
+                reply => {
+                    (Event::Reply { number, reply: reply.map_err(|error| failure(&error)) }, None)
+                }
+            }
         };
         self.replies.push(Box::pin(submission.instrument(span)));
     }
 
     /// The timeout for one submission of the claim.
-    fn claim_wait(&self) -> Duration {
+    fn claim_wait(&mut self) -> Duration {
+        let longest = self.usual_wait();
+        if longest == SLOW_SUBMIT_WAIT {
+            self.resender.expect_delay();
+        }
+
         let left = self.resender.execution().patience_ends().minus(now(&self.job.backend));
-        left.minus(CLAIM_REPLY_MARGIN).max(CLAIM_WAIT_MIN).to_std().min(SUBMIT_WAIT)
+        left.minus(CLAIM_REPLY_MARGIN).max(CLAIM_WAIT_MIN).to_std().min(longest)
+    }
+
+    fn usual_wait(&self) -> Duration {
+        let is_slow = self.job.backend.bottleneck(&self.job.claim.name).is_some();
+        if is_slow { SLOW_SUBMIT_WAIT } else { SUBMIT_WAIT }
     }
 
     pub(super) fn read(&mut self, number: u32, name: RecordName) {
         let backend = self.job.backend.clone();
+        let wait = self.usual_wait();
         self.replies.push(Box::pin(async move {
-            let reply = in_time(backend.read(&name, Instant::now() + SUBMIT_WAIT)).await;
+            let reply = in_time(wait, backend.read(&name, Instant::now() + wait)).await;
             let reply = reply
                 .map(|found| RecordAt { at: found.basis.time, record: found.record.map(Box::new) })
                 .map_err(|error| failure(&error));
@@ -89,8 +127,11 @@ impl Driver {
 }
 
 /// Applies the submission timeout to a backend call.
-async fn in_time<T>(reply: impl Future<Output = Result<T, SubmitError>>) -> Result<T, SubmitError> {
-    timeout(SUBMIT_WAIT + SUBMIT_GRACE, reply).await.unwrap_or(Err(SubmitError::TimedOut))
+async fn in_time<T>(
+    wait: Duration,
+    reply: impl Future<Output = Result<T, SubmitError>>,
+) -> Result<T, SubmitError> {
+    timeout(wait.max(SUBMIT_WAIT) + SUBMIT_GRACE, reply).await.unwrap_or(Err(SubmitError::TimedOut))
 }
 
 /// Classifies an error for the state machine.

@@ -28,6 +28,21 @@ impl Encryption {
         holder.as_ref().unwrap_or(self).submit_pinned(client, command, deadline).await
     }
 
+    /// See [`RecordClient::renew`].
+    pub(in crate::service) async fn renew(
+        &self,
+        client: &Client,
+        mut renewal: Command,
+        deadline: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        let holder = match self.former {
+            Some(_) => Some(self.holder_of(client, renewal.name(), deadline).await?),
+            None => None,
+        };
+        let name = holder.as_ref().unwrap_or(self).encrypt(&mut renewal)?;
+        self.decrypt(&name, RecordClient(client).renew(renewal, deadline).await?)
+    }
+
     async fn submit_pinned(
         &self,
         client: &Client,
