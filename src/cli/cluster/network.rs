@@ -1,29 +1,95 @@
 //! The lines of `cluster status` about the links between regions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::responses::{ClusterView, NetworkView, RoundTripView, TroubledLinkView};
 use crate::telemetry::text::printable;
 
 /// Empty for a cluster in one region whose links are healthy.
 pub(super) fn lines(status: &ClusterView<'_>) -> String {
-    let NetworkView { round_trips, troubled_links, warning } = &status.network;
+    let NetworkView { round_trips, troubled_links, warning, .. } = &status.network;
     let mut lines = String::from_iter(round_trips.iter().map(round_trip_line));
+    lines += &delivery_lines(status);
     lines.extend(troubled_links.iter().map(|link| link_line(status, link)));
 
     if !lines.is_empty() {
         lines += &leader_lines(status);
     }
+    lines += &backlog_lines(status);
     lines.extend(warning.iter().map(|warning| format!("warning: {}\n", printable(warning))));
     lines
 }
 
-/// What replaces `healthy` in the line of a node that has a broken or slow link.
+/// What replaces `healthy` in the line of a node that has trouble with a link or its disk.
 pub(super) fn node_trouble(network: &NetworkView, node: u64) -> Option<&'static str> {
     let has = |state: &str| {
         network.troubled_links.iter().any(|link| link.state == state && link.nodes.contains(&node))
     };
-    if has("broken") { Some("has a broken link") } else { has("slow").then_some("has a slow link") }
+    let troubles = [
+        (has("broken"), "has a broken link"),
+        (has("slow"), "has a slow link"),
+        (has("lossy"), "has a lossy link"),
+        (network.slow_disks.iter().any(|disk| disk.node == node), "has a slow disk"),
+        (
+            network.refusals.iter().any(|refusal| refusal.node == Some(node)),
+            "refuses some new keys",
+        ),
+    ];
+    troubles.into_iter().find_map(|(applies, trouble)| applies.then_some(trouble))
+}
+
+/// The loss and the backlog of each link, in the worse of its directions.
+fn delivery_lines(status: &ClusterView<'_>) -> String {
+    let mut worst = BTreeMap::<[u64; 2], (Option<f64>, u64)>::new();
+    for link in &status.network.links {
+        let ends = [link.from.min(link.to), link.from.max(link.to)];
+        let (loss, backlog_ms) = worst.entry(ends).or_default();
+        if link.loss > *loss {
+            *loss = link.loss;
+        }
+        *backlog_ms = link.backlog_ms.max(*backlog_ms);
+    }
+
+    let mut lines = String::new();
+    for (ends, (loss, backlog_ms)) in worst {
+        let [one, other] = ends.map(|id| node_name(status, id));
+        let loss =
+            loss.map_or_else(|| "unknown".to_owned(), |loss| format!("{:.1}%", loss * 100.0));
+        lines += &format!("link between {one} and {other}: loss {loss}, backlog {backlog_ms} ms\n");
+    }
+    lines
+}
+
+/// Why requests are slow or refused, and the remedy if there is one.
+fn backlog_lines(status: &ClusterView<'_>) -> String {
+    let NetworkView { links, slow_disks, refusals, .. } = &status.network;
+    let mut lines = String::new();
+
+    for disk in slow_disks {
+        let node = node_name(status, disk.node);
+        lines += &format!("SLOW DISK on {node}: a sync takes {} ms\n", disk.sync_ms);
+    }
+    for refusal in refusals {
+        let process =
+            refusal.node.map_or_else(|| "this gateway".to_owned(), |id| node_name(status, id));
+        lines += &format!("REFUSING some new keys at {process}: {}\n", printable(&refusal.reason));
+    }
+    for id in BTreeSet::from_iter(links.iter().filter(|link| link.needs_bbr).map(|link| link.from))
+    {
+        lines += &format!(
+            "warning: {} needs BBR, which its host does not allow; install 90-oncegate.conf in \
+             /etc/sysctl.d\n",
+            node_name(status, id)
+        );
+    }
+    lines
+}
+
+fn node_name(status: &ClusterView<'_>, id: u64) -> String {
+    match status.nodes.iter().find(|node| node.id == id) {
+        Some(node) => format!("node {id} ({})", region_name(node.region)),
+        None => format!("node {id}"),
+    }
 }
 
 fn round_trip_line(RoundTripView { from, to, round_trip_ms }: &RoundTripView) -> String {
@@ -32,15 +98,12 @@ fn round_trip_line(RoundTripView { from, to, round_trip_ms }: &RoundTripView) ->
 }
 
 fn link_line(status: &ClusterView<'_>, link: &TroubledLinkView) -> String {
-    let end = |id: &u64| match status.nodes.iter().find(|node| node.id == *id) {
-        Some(node) => format!("node {id} ({})", region_name(node.region)),
-        None => format!("node {id}"),
-    };
-    let ends = Vec::from_iter(link.nodes.iter().map(end)).join(" and ");
+    let ends = Vec::from_iter(link.nodes.iter().map(|id| node_name(status, *id))).join(" and ");
 
     match (link.state.as_str(), link.round_trip_ms) {
         (_, None) => format!("BROKEN LINK between {ends}\n"),
         ("slow", Some(ms)) => format!("SLOW LINK between {ends}: {ms} ms\n"),
+        ("lossy", _) => format!("LOSSY LINK between {ends}: requests and leaders avoid it\n"),
         _ => format!("recovering link between {ends}: no leader moves to use it yet\n"),
     }
 }
@@ -121,5 +184,30 @@ mod tests {
         let table = table(["eu"; 3], json!({ "round_trips": [], "troubled_links": [] }));
         let first_words = Vec::from_iter(table.lines().filter_map(|it| it.split(' ').next()));
         assert_eq!(first_words, ["reported", "node", "node", "node", "shard", "clock"]);
+    }
+
+    #[test]
+    fn refusals_name_their_cause_and_its_remedy() {
+        let network = json!({
+            "round_trips": [],
+            "troubled_links": [],
+            "links": [
+                { "from": 1, "to": 2, "loss": 0.012, "backlog_ms": 450, "needs_bbr": true },
+                { "from": 2, "to": 1, "loss": null, "backlog_ms": 3, "needs_bbr": false },
+            ],
+            "slow_disks": [{ "node": 3, "sync_ms": 800 }],
+            "refusals": [{ "node": 2, "resource": "link", "reason": "a link is full" }],
+        });
+        let table = table(["eu", "us", "ap"], network);
+
+        assert_eq!(table.matches(" healthy\n").count(), 1, "{table}");
+        for line in [
+            "link between node 1 (eu) and node 2 (us): loss 1.2%, backlog 450 ms\n",
+            "SLOW DISK on node 3 (ap): a sync takes 800 ms\n",
+            "REFUSING some new keys at node 2 (us): a link is full\n",
+            "warning: node 1 (eu) needs BBR",
+        ] {
+            assert!(table.contains(line), "{table}");
+        }
     }
 }

@@ -16,7 +16,7 @@ import {
 } from "../components.js";
 import { h } from "../dom.js";
 import { bytes, integer, plural, utc } from "../format.js";
-import { leaderReason, linkHealth, networkNotices, roundTripTable } from "../network.js";
+import { leaderReason, linkHealth, linkTable, networkNotices, roundTripTable } from "../network.js";
 
 /** Replicas are not polled at the same instant, so a smaller lag is normal under load. */
 const LAG_WARNING = 100;
@@ -33,6 +33,7 @@ export const clusterPage = () => async () => {
     clusterNotices(cluster),
     clusterMap(cluster),
     roundTripTable(cluster),
+    linkTable(cluster),
     h("div.columns", {}, diskTable(cluster, stats), backupCard(cluster)),
     quarantineCard(cluster),
     cluster.shard_sets?.map(reshardNotice),
