@@ -290,6 +290,8 @@ impl Nemesis {
                 if fault == Fault::Delay {
                     let slow = Duration::from_millis(slowest);
                     self.world.network.delay(from, to, slow / 2..=slow);
+                    // A third of these links are also full, so that heartbeats pass queued entries.
+                    self.world.network.limit(from, to, (slowest == 80).then_some(5_000));
                 } else {
                     self.world.network.lose(from, to, share);
                 }

@@ -1,5 +1,7 @@
 //! Latency and availability in three regions, through faults of the links between them.
 
+mod slow;
+
 use std::ops::Range;
 use std::time::Duration;
 

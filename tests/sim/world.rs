@@ -104,6 +104,7 @@ impl World {
             let usual = distance + Duration::from_micros(200)..=distance + Duration::from_millis(3);
             self.network.delay(id(from), id(to), usual);
             self.network.lose(id(from), id(to), 0.0);
+            self.network.limit(id(from), id(to), None);
         }
     }
 
