@@ -16,7 +16,7 @@ const QUEUE_MAX: Duration = Duration::from_millis(500);
 const STANDING_FOR: Duration = Duration::from_millis(600);
 
 /// The queue that a limited path aims at. It is far below the shortest lease of two seconds.
-const QUEUE_TARGET: Duration = Duration::from_millis(300);
+const QUEUE_TARGET: Duration = Duration::from_millis(400);
 
 /// A throttled disk takes longer for a larger batch, so its queue hides in its sync time. No more
 /// than this counts as the path's own, which leaves a claim time to be decided.

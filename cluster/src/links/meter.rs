@@ -134,7 +134,11 @@ impl Meter {
 
         let is_worse = match self.is_avoided {
             true => detours::is_still_worse(matrix, ends),
-            false => !is_unsettled && detours::has_cleaner_path(matrix, ends),
+            false => {
+                !is_unsettled
+                    && self.deliveries.is_losing(now)
+                    && detours::has_cleaner_path(matrix, ends)
+            }
         };
         if is_worse {
             self.is_avoided = now >= *self.lossy_since.get_or_insert(now) + LOSSY_FOR;

@@ -13,6 +13,9 @@ use crate::types::NodeId;
 /// in it, so a link does not look cured because its requests have left.
 pub(super) const LOSS_WINDOW: Duration = Duration::from_secs(8);
 
+/// A link that has lost nothing for this long may have recovered.
+const LOSING_WITHIN: Duration = Duration::from_millis(1800);
+
 /// Fewer lost packets are one unlucky moment.
 const LOST_MIN: u64 = 6;
 
@@ -62,6 +65,14 @@ impl Deliveries {
     pub(super) fn record(&mut self, delivery: Delivery, now: Instant) {
         self.0.retain(|(at, _)| now.saturating_duration_since(*at) <= LOSS_WINDOW);
         self.0.push_back((now, delivery));
+    }
+
+    /// Whether packets are still being lost. One burst that overflowed a buffer can dominate the
+    /// whole window.
+    pub(super) fn is_losing(&self, now: Instant) -> bool {
+        let mut recent = self.0.iter().filter(|(at, _)| now < *at + LOSING_WITHIN);
+        let ends = recent.next().zip(recent.next_back());
+        ends.is_some_and(|((_, first), (_, last))| last.resent > first.resent)
     }
 
     pub(super) fn quality(&self, is_avoided: bool) -> LinkQuality {

@@ -15,7 +15,10 @@ use crate::transport::Lane;
 use crate::types::ShardId;
 
 /// The most questions about refused keys in flight. They share a link that is already full.
-pub(super) const LOOKUPS_MAX: usize = 16;
+pub(super) const LOOKUPS_MAX: usize = 32;
+
+/// Those questions leave at this interval, so that they and their responses share packets.
+const LOOKUP_INTERVAL_MS: u64 = 100;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -56,6 +59,9 @@ impl Router {
         // On a full link, the local replica is behind.
         let Ok(Some(leader)) = self.route(id) else { return false };
         let Ok(_permit) = self.lookups.try_acquire() else { return false };
+        let into_interval = self.guard.boot().as_millis() as u64 % LOOKUP_INTERVAL_MS;
+        tokio::time::sleep(Duration::from_millis(LOOKUP_INTERVAL_MS - into_interval)).await;
+
         let leader = RemoteLeader { lane: Lane::Control, ..leader };
         let until = deadline.min(clock::now() + LOOKUP_TIMEOUT);
         let status = leader.applied_status(&claim.name, claim.naming, until).await;

@@ -109,7 +109,10 @@ impl Link {
     fn send(&self, lane: Lane, request: Request, timeout: Duration) -> Result<Waiting, CallError> {
         assert!(request.kind < OWN_KINDS, "the kinds from {OWN_KINDS} are the transport's own");
         let live = self.lock().clone().ok_or(CallError::NotSent)?;
-        let mut waiting = live.pending.begin(request.kind)?;
+        let control = if lane == Lane::Control { live.control().clone() } else { None };
+        let lane = if control.is_some() { Lane::Control } else { Lane::Data };
+
+        let mut waiting = live.pending.begin(lane, request.kind)?;
         let head = Head {
             call: waiting.call(),
             kind: request.kind,
@@ -117,7 +120,6 @@ impl Link {
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         };
 
-        let control = if lane == Lane::Control { live.control().clone() } else { None };
         let outgoing = &control.as_deref().unwrap_or(&live.data).outgoing;
         if Opcode::from_wire(request.kind).is_some_and(Opcode::is_cancellable) {
             waiting.cancel_in(outgoing.clone());
@@ -282,9 +284,9 @@ impl Link {
                 let ending = control.run(connected.stream, self.peer, &live.pending, local).await;
                 tracing::debug!(node = self.peer.0, ?ending, "control connection ended");
 
-                // The calls that it has lost end with their timeouts, which are short.
                 live.control().take();
                 control.outgoing.close();
+                live.pending.lose_control();
                 pause = PROBE_INTERVAL;
             }
 

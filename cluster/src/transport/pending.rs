@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::outgoing::Outgoing;
-use super::{CallError, Response, share_of};
+use super::{CallError, Lane, Response, share_of};
 
 /// The limit on pending calls per peer. The bulk share holds about 100 ms of individual calls at
 /// the highest measured rate, 250,000 commands per second.
@@ -23,7 +23,8 @@ pub(super) struct Pending {
 
 #[derive(Default)]
 struct Calls {
-    waiting: BTreeMap<u64, oneshot::Sender<Response>>,
+    /// Each with the lane of the connection that carries it.
+    waiting: BTreeMap<u64, (Lane, oneshot::Sender<Response>)>,
     last: u64,
     closed: bool,
     /// The time of the first call since the peer last responded.
@@ -46,7 +47,7 @@ impl Pending {
     ///
     /// # Errors
     /// [`CallError::NotSent`] if the connection is closed; [`CallError::Full`] at the limit.
-    pub(super) fn begin(self: &Arc<Self>, kind: u8) -> Result<Waiting, CallError> {
+    pub(super) fn begin(self: &Arc<Self>, lane: Lane, kind: u8) -> Result<Waiting, CallError> {
         let (sender, response) = oneshot::channel();
         let mut calls = self.lock();
         if calls.closed {
@@ -57,7 +58,7 @@ impl Pending {
         }
         calls.last += 1;
         let call = calls.last;
-        calls.waiting.insert(call, sender);
+        calls.waiting.insert(call, (lane, sender));
         calls.silent_since.get_or_insert_with(Instant::now);
         drop(calls);
         Ok(Waiting { pending: self.clone(), call, response, queue: None })
@@ -70,7 +71,7 @@ impl Pending {
             calls.silent_since = None;
             calls.waiting.remove(&call)
         };
-        if let Some(waiting) = waiting {
+        if let Some((_, waiting)) = waiting {
             // The caller may have just been cancelled.
             let _ = waiting.send(response);
         }
@@ -97,6 +98,11 @@ impl Pending {
     /// The time since the first call made after the peer last responded; zero if there is none.
     pub(super) fn silence(&self) -> Duration {
         self.lock().silent_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Fails the calls of a control connection that has ended.
+    pub(super) fn lose_control(&self) {
+        self.lock().waiting.retain(|_, (lane, _)| *lane != Lane::Control);
     }
 
     /// Fails all pending and future calls.
@@ -163,7 +169,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn responses_match_their_calls_in_any_order() {
         let pending = Arc::new(Pending::default());
-        let calls: Vec<_> = (0..3).map(|_| pending.begin(1).unwrap()).collect();
+        let calls: Vec<_> = (0..3).map(|_| pending.begin(Lane::Data, 1).unwrap()).collect();
         let ids: Vec<_> = calls.iter().map(Waiting::call).collect();
         pending.respond(ids[2], Response::Body("third".into()));
         pending.respond(ids[0], Response::Refused);
@@ -179,19 +185,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn closing_fails_pending_and_later_calls() {
         let pending = Arc::new(Pending::default());
-        let call = pending.begin(1).unwrap();
+        let call = pending.begin(Lane::Data, 1).unwrap();
         pending.close();
         let started = Instant::now();
         assert_eq!(call.until(soon()).await, Err(CallError::Lost));
         assert_eq!(started.elapsed(), Duration::ZERO);
-        assert!(matches!(pending.begin(1), Err(CallError::NotSent)));
+        assert!(matches!(pending.begin(Lane::Data, 1), Err(CallError::NotSent)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_timed_out_or_was_dropped_leaves_the_table() {
         let pending = Arc::new(Pending::default());
-        drop(pending.begin(1).unwrap());
-        let call = pending.begin(1).unwrap();
+        drop(pending.begin(Lane::Data, 1).unwrap());
+        let call = pending.begin(Lane::Data, 1).unwrap();
         assert_eq!(call.until(soon()).await, Err(CallError::TimedOut));
         assert!(pending.lock().waiting.is_empty());
     }
@@ -202,13 +208,13 @@ mod tests {
         let second = Duration::from_secs(1);
         advance(second).await;
         assert_eq!(pending.silence(), Duration::ZERO, "nobody has asked it anything");
-        let calls = [pending.begin(1).unwrap(), pending.begin(1).unwrap()];
+        let calls = [pending.begin(Lane::Data, 1).unwrap(), pending.begin(Lane::Data, 1).unwrap()];
         advance(second).await;
         assert_eq!(pending.silence(), second);
         // Any response resets the timer, as does other activity.
         pending.respond(calls[0].call(), Response::Refused);
         assert_eq!(pending.silence(), Duration::ZERO);
-        let _call = pending.begin(1).unwrap();
+        let _call = pending.begin(Lane::Data, 1).unwrap();
         advance(second).await;
         pending.record_activity();
         assert_eq!(pending.silence(), Duration::ZERO);
@@ -217,13 +223,14 @@ mod tests {
     #[test]
     fn full_table_rejects_calls_and_bulk_cannot_fill_it() {
         let pending = Arc::new(Pending::default());
-        let fill =
-            |kind| -> Vec<Waiting> { (0..).map_while(|_| pending.begin(kind).ok()).collect() };
+        let fill = |kind| -> Vec<Waiting> {
+            (0..).map_while(|_| pending.begin(Lane::Data, kind).ok()).collect()
+        };
         let bulk = fill(16);
         let rest = fill(15);
         assert_eq!((bulk.len(), rest.len()), (PENDING_MAX / 4 * 3, PENDING_MAX / 4));
-        assert!(matches!(pending.begin(1), Err(CallError::Full)));
+        assert!(matches!(pending.begin(Lane::Data, 1), Err(CallError::Full)));
         drop(bulk);
-        assert!(pending.begin(16).is_ok());
+        assert!(pending.begin(Lane::Data, 16).is_ok());
     }
 }

@@ -136,6 +136,7 @@ impl Opcode {
             Self::Append
             | Self::Vote
             | Self::PreVote
+            | Self::Witness
             | Self::Confirm
             | Self::ClusterTime
             | Self::Health

@@ -21,7 +21,7 @@ const QUEUE_BYTES_MAX: usize = 8 << 20;
 const LAZY_BYTES_MAX: usize = 64 << 10;
 
 /// How long a write stands for the disk's speed. Only a single node is ever idle for longer.
-const RECENT: Duration = Duration::from_secs(10);
+const RECENT: Duration = Duration::from_secs(20);
 
 /// Frames in the order in which they will be written.
 pub(super) struct Queue {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::tcp_info::TcpInfo;
 
 /// The queueing delay that the bound aims at, and the one at which a link may be full.
-const QUEUEING_TARGET: Duration = Duration::from_millis(30);
+const QUEUEING_TARGET: Duration = Duration::from_millis(35);
 const QUEUEING_MAX: Duration = Duration::from_millis(50);
 
 /// How long a link must look full before a trial.
@@ -73,8 +73,8 @@ impl Flight {
         }
     }
 
-    /// `was_reached` is whether the bound has held data back since the last call.
-    pub(super) fn adapt(&mut self, info: &TcpInfo, was_reached: bool, now: Instant) {
+    /// `bounded` is the round trip since the last call, if the bound has held data back.
+    pub(super) fn adapt(&mut self, info: &TcpInfo, bounded: Option<Duration>, now: Instant) {
         let queueing = info.queueing();
         let looks_full = queueing > QUEUEING_MAX && f64::from(info.held) > 2.0 * BYTES_MIN;
         let ideal = info.shortest_round_trip + QUEUEING_TARGET;
@@ -103,11 +103,11 @@ impl Flight {
             State::Bounded { useful_at, .. } if now >= useful_at + USELESS_FOR => {
                 State::Free { not_before: now }
             }
-            State::Bounded { bytes, useful_at } if was_reached => {
+            State::Bounded { bytes, useful_at } if let Some(round_trip) = bounded => {
                 // Half a step, because the round trip shows its effect only later.
-                let factor = ideal.div_duration_f64(info.round_trip).sqrt().clamp(0.8, 1.5);
+                let factor = ideal.div_duration_f64(round_trip).sqrt().clamp(0.8, 1.5);
                 let bytes = (bytes * factor + BYTES_STEP).max(BYTES_MIN);
-                let keeps_queue_short = queueing <= 2 * QUEUEING_MAX;
+                let keeps_queue_short = round_trip <= ideal + QUEUEING_MAX;
                 State::Bounded { bytes, useful_at: if keeps_queue_short { now } else { useful_at } }
             }
             unchanged => unchanged,
@@ -138,7 +138,7 @@ mod tests {
             info.round_trip = Duration::from_secs_f64(round_trip);
             info.held = bytes as u32;
             info.acknowledged += (rate * PROBE_INTERVAL.as_secs_f64()) as u64;
-            flight.adapt(&info, true, now);
+            flight.adapt(&info, Some(info.round_trip), now);
         }
         (info.round_trip, rate)
     }

@@ -65,6 +65,11 @@ impl TcpInfo {
         self.round_trip.saturating_sub(self.shortest_round_trip)
     }
 
+    /// Whether data waits for the congestion window, although the link has no queue.
+    pub(super) fn is_held_back(&self) -> bool {
+        self.unsent > 0 && self.queueing() < self.shortest_round_trip / 8
+    }
+
     fn decode(response: &[u8]) -> Option<Self> {
         let info = info_attribute(response)?;
         let field = |offset| bytes_at(info, offset).map(u32::from_ne_bytes);

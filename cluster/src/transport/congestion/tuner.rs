@@ -50,12 +50,13 @@ pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<
             stream.with_socket(shorten_queue);
         }
         let interval = if is_wide_area { PROBE_INTERVAL } else { TICK };
-        let was_reached = enforce(stream, flight.bound(), interval).await;
+        let bounded_round_trip = enforce(stream, flight.bound(), interval).await;
 
         let Ok(info) = stream.with_socket(TcpInfo::of) else { continue };
         let resent = info.resent.wrapping_sub(previous.resent);
-        let needs_bbr = losses.observe(resent, Instant::now()) && is_wide_area;
-        flight.adapt(&info, was_reached, Instant::now());
+        let is_held_back = previous.is_held_back() && info.is_held_back();
+        let needs_bbr = losses.observe(resent, is_held_back, Instant::now()) && is_wide_area;
+        flight.adapt(&info, bounded_round_trip, Instant::now());
 
         // A refusal is tried again, so that a corrected host setting needs no restart.
         let algorithm = if needs_bbr { b"bbr" } else { &usual[..] };
@@ -73,22 +74,29 @@ pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<
     }
 }
 
-/// Keeps the bytes in flight within `bound` for one `interval`. Returns whether they reached it.
-async fn enforce(stream: &Connection, bound: Option<usize>, interval: Duration) -> bool {
+/// Keeps the bytes in flight within `bound` for one `interval`. If they reached it, returns the
+/// shortest round trip meanwhile, which leaves out the bursts of the other direction.
+async fn enforce(
+    stream: &Connection,
+    bound: Option<usize>,
+    interval: Duration,
+) -> Option<Duration> {
     let Some(bound) = bound else {
         stream.set_credit(None);
         sleep(interval).await;
-        return false;
+        return None;
     };
 
     let until = Instant::now() + interval;
     let mut was_reached = false;
+    let mut shortest = Duration::MAX;
     while Instant::now() < until {
         let info = stream.with_socket(TcpInfo::of).ok();
         was_reached |= stream.set_credit(info.map(|info| bound.saturating_sub(info.held as usize)));
+        shortest = info.map_or(shortest, |info| shortest.min(info.round_trip));
         sleep(CREDIT_INTERVAL).await;
     }
-    was_reached
+    was_reached.then_some(shortest)
 }
 
 /// Returns whether the host allows this congestion control algorithm.
@@ -110,15 +118,16 @@ struct Losses {
 }
 
 impl Losses {
-    /// Takes the packets resent since the last call, and returns whether BBR is needed.
-    fn observe(&mut self, resent: u32, now: Instant) -> bool {
+    /// Takes the packets resent since the last call, and returns whether BBR is needed. A window
+    /// that `is_held_back` by earlier losses would take CUBIC many seconds to regain.
+    fn observe(&mut self, resent: u32, is_held_back: bool, now: Instant) -> bool {
         let resent_before = self.resent_at.is_some_and(|at| now < at + LOSSES_WITHIN);
         let loses_packets = resent > 1 || (resent == 1 && resent_before);
         if resent > 0 {
             self.resent_at = Some(now);
         }
 
-        if loses_packets {
+        if loses_packets || is_held_back {
             self.seen_at = Some(now);
         }
         self.seen_at.is_some_and(|at| now < at + BBR_FOR)
@@ -134,7 +143,7 @@ mod tests {
         let mut losses = Losses::default();
         let start = Instant::now();
         let mut needs_bbr =
-            |second, resent| losses.observe(resent, start + Duration::from_secs(second));
+            |second, resent| losses.observe(resent, false, start + Duration::from_secs(second));
 
         assert!(!needs_bbr(0, 1));
         assert!(!needs_bbr(20, 1));

@@ -106,7 +106,7 @@ impl Connection {
         request: Request,
         until: Instant,
     ) -> Result<Waiting, CallError> {
-        let waiting = self.pending.begin(request.kind)?;
+        let waiting = self.pending.begin(lane, request.kind)?;
         if self.network.lock().is_withheld(self.dialer.0, self.dialed.0, &request) {
             self.reply(lane, waiting.call(), Response::Lost);
             return Ok(waiting);
