@@ -120,6 +120,7 @@ impl Writer {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a non-blocking stderr is rare, and only polled")]
 fn write_all(mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match io::stderr().write(bytes) {
