@@ -8,12 +8,16 @@
 use std::time::{Duration, Instant};
 
 use super::conditions::Conditions;
-use crate::links::Bottleneck;
+use crate::links::{Bottleneck, NEARBY};
 
 /// The queue at which a path is limited, and how long that must last. A burst or a few
 /// retransmissions pass sooner.
 const QUEUE_MAX: Duration = Duration::from_millis(500);
 const STANDING_FOR: Duration = Duration::from_millis(600);
+
+/// The same within a region. Large responses also queue there for a busy processor, and a healthy
+/// cluster must refuse nothing that it can serve before claims time out.
+const NEARBY_DELAY_MAX: Duration = Duration::from_millis(1800);
 
 /// The queue that a limited path aims at. It is far below the shortest lease of two seconds.
 const QUEUE_TARGET: Duration = Duration::from_millis(400);
@@ -78,7 +82,9 @@ impl Window {
     pub(super) fn adapt(&mut self, interval: &Interval, conditions: &Conditions, now: Instant) {
         let empty = conditions.empty().min(EMPTY_MAX);
         let queue = interval.delay.unwrap_or_default().saturating_sub(empty);
-        let is_queued = queue > QUEUE_MAX + conditions.round_trip;
+        let is_tolerated =
+            conditions.round_trip < NEARBY && interval.delay <= Some(NEARBY_DELAY_MAX);
+        let is_queued = queue > QUEUE_MAX + conditions.round_trip && !is_tolerated;
         let duration = interval.running + 2 * (empty + QUEUE_TARGET);
 
         // Under a long queue, the path shows its capacity, and the earlier rate is obsolete.
@@ -101,8 +107,8 @@ impl Window {
         // With a slow API, the queue is a small part of a request, and growth would take minutes.
         let growth = now.saturating_duration_since(limit.busy_at + CLEAR_FOR).as_secs_f64().exp2();
         let bytes = self.rate * duration.as_secs_f64();
-        limit.bytes =
-            ((bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES) * growth) as usize;
+        let fair = (bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES);
+        limit.bytes = (fair * growth) as usize;
 
         let used_at = limit.reached_at.map_or(limit.busy_at, |at| at.max(limit.busy_at));
         if now > used_at + UNUSED_FOR {
@@ -150,6 +156,7 @@ mod tests {
         assert!(!is_limited(conditions(700, 0, LINK), &[1400; 9]), "distance");
         assert!(!is_limited(conditions(0, 800, DISK), &[1600; 9]), "a slow sync");
         assert!(!is_limited(conditions(80, 0, None), &[3000; 9]), "busy processors");
+        assert!(!is_limited(conditions(0, 0, LINK), &[1500; 9]), "a busy region");
     }
 
     #[test]
