@@ -232,7 +232,8 @@ impl Link {
 
         let node = self.peer.0;
         let tls = stream.session().is_some();
-        tracing::info!(node, %addr, tls, segment_limit = options.segment_limit, "connected to peer");
+        let segment_limit = options.segment_limit;
+        tracing::info!(node, %addr, tls, segment_limit, "connected to peer");
 
         let accompany = async {
             self.until_distant_or_slow(&live, local).await;

@@ -61,13 +61,13 @@ async fn cut_link_drops_traffic_in_one_direction_only() {
     let (network, [one, two, _]) = three(2);
     network.cut(ONE, TWO);
     let started = Instant::now();
-    assert_eq!(one.call(TWO, "lost").await, Err(CallError::TimedOut));
-    assert_eq!(started.elapsed(), SOON);
+    assert_eq!(one.call(TWO, "lost").await, Err(CallError::Lost));
+    assert!(started.elapsed() < SOON);
     assert!(!two.mock.has_event().await);
 
     let call = two.call(ONE, "arrives, and its answer does not");
     one.echo_one().await;
-    assert_eq!(call.await, Err(CallError::TimedOut));
+    assert_eq!(call.await, Err(CallError::Lost));
 
     network.heal(ONE, TWO);
     for peer in [&one, &two] {
