@@ -69,6 +69,12 @@ type AuditPage = {
   next?: string | null;
 };
 
+type BacklogRefusalView = {
+  node?: number | null;
+  reason: string;
+  resource: string;
+};
+
 type BackupView = {
   bytes: number;
   complete_until?: string | null;
@@ -172,6 +178,14 @@ type HealingView = {
   under_replicated: Array<number>;
 };
 
+type LinkView = {
+  backlog_ms: number;
+  from: number;
+  loss?: number | null;
+  needs_bbr: boolean;
+  to: number;
+};
+
 type LookupVerdict = {
   error?: string | null;
   result: string;
@@ -190,7 +204,10 @@ type NamingProgress = {
 };
 
 type NetworkView = {
+  links?: Array<LinkView>;
+  refusals?: Array<BacklogRefusalView>;
   round_trips: Array<RoundTripView>;
+  slow_disks?: Array<SlowDiskView>;
   troubled_links: Array<TroubledLinkView>;
   warning?: string | null;
 };
@@ -462,6 +479,11 @@ type ShardView = {
   moving_to?: Array<number> | null;
   region?: string | null;
   replicas: Array<number>;
+};
+
+type SlowDiskView = {
+  node: number;
+  sync_ms: number;
 };
 
 type Stats = {
