@@ -173,7 +173,7 @@ impl Problem {
             Bottleneck::Disk(_) => (SLOW_DISK, "a disk of the cluster is too slow"),
             _ => (FULL_LINK, "a link of the cluster is full"),
         };
-        Self::unavailable(format!("{reason}; this attempt did not run, retry with the same key"))
+        Self::unavailable(format!("{reason}; nothing was executed; retry with the same key"))
             .caused_by(cause)
     }
 

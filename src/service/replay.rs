@@ -92,8 +92,8 @@ fn redirect(first: &StoredResponse, there: HeaderValue) -> Problem {
 fn not_replayable(response: &StoredResponse) -> Problem {
     let mut problem = Problem::new(
         Code::ResponseNotReplayable,
-        "the request was executed; its response was not kept (it was too large, too slow, erased, \
-         or imported without its request), and cannot be replayed",
+        "the request was executed; its response was not kept (this route keeps none, or it was too \
+         large, too slow, erased, or imported without its request), and cannot be replayed",
     )
     .member("status_of_response", response.status);
     if let StoredBody::Measured(measure) = &response.body {
