@@ -97,6 +97,10 @@ pub(super) const RESPELLED: &str = "The API serves another spelling of the path,
 pub(super) const NOT_REPLAYABLE: &str = "The response was not stored. Raise the operation's \
     \"max_snapshot\".";
 
+pub(super) const UNSTORED_COOKIE: &str = "The response sets a session cookie, which is never \
+    stored. If that response is lost, the retry gets its replay, but the user may have to log in \
+    again.";
+
 pub(super) const REFRESHED: &str = "The policy takes a refreshed credential for another \
     caller. Set credentials = \"rotating\" in [auth.passthrough], or identify callers with \
     [auth.jwt] or [auth.forward].";

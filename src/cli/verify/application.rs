@@ -52,7 +52,8 @@ impl<'a> Application<'a> {
         } else if application.is_served().await {
             return Err(failed(
                 "something already listens at --upstream, and no kill would reach it. Stop it, or \
-                 give the application in --run a port of its own",
+                 give the application in --run a port of its own. If it is a proxy that does not \
+                 answer 502 or 503 without the application, start it in --run too",
             ));
         }
         application.keep_running().await?;
@@ -96,7 +97,8 @@ impl<'a> Application<'a> {
             if Instant::now() > deadline {
                 return Err(failed(
                     "the server at --upstream has survived the kill, and is still running. --run \
-                     must keep it in the command's process group, not in a daemon or a container",
+                     must keep it in the command's process group, not in a daemon or a container. \
+                     For a server that leaves its group, as php-fpm does, begin with `exec`",
                 ));
             }
             sleep(POLL).await;

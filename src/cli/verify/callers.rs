@@ -25,6 +25,7 @@ impl Session<'_> {
             }
         }
         self.list_unread_headers();
+        self.list_renewed_cookies();
         Ok(())
     }
 
@@ -107,6 +108,16 @@ impl Session<'_> {
         if !names.is_empty() {
             let line = Line::new(Verdict::Unchecked).detail(names.join(", "));
             self.report.add("headers outside the policy", line.warn(advice::UNREAD_HEADERS));
+        }
+    }
+
+    fn list_renewed_cookies(&mut self) {
+        let sources = self.rig.template.policy.auth_options.delegated_sources();
+        let mut names = self.clean.attempt.cookies.clone();
+        names.retain(|name| sources.iter().any(|source| source.reads_cookie(name.as_bytes())));
+        if !names.is_empty() {
+            let line = Line::new(Verdict::Unchecked).detail(names.join(", "));
+            self.report.add("cookies that a replay lacks", line.warn(advice::UNSTORED_COOKIE));
         }
     }
 

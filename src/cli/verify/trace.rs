@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use http::header::LOCATION;
+use http::header::{LOCATION, SET_COOKIE};
 use http::{HeaderMap, Request, Response};
 use protocol::internal::journal::{has_flag, parameter, word};
 use serde::Deserialize;
@@ -306,6 +306,8 @@ pub(super) struct Attempt {
     pub(super) report: StepReport,
     /// The `Location` header, without its query.
     pub(super) location: String,
+    /// The names of the cookies that it sets.
+    pub(super) cookies: Vec<String>,
     /// How many calls providers received while it ran.
     pub(super) calls: usize,
 }
@@ -351,6 +353,8 @@ impl Attempt {
         });
         let location = response.headers().get(LOCATION);
         let location = location.and_then(|value| value.to_str().ok()?.split('?').next());
+        let cookies = response.headers().get_all(SET_COOKIE).into_iter();
+        let cookies = cookies.filter_map(|line| line.to_str().ok()?.split_once('='));
         Self {
             status: response.status().as_u16(),
             body: response.body().clone(),
@@ -358,6 +362,7 @@ impl Attempt {
             names_database: marker_text(response)
                 .is_some_and(|marker| parameter(marker, "database").is_some()),
             location: location.unwrap_or_default().to_owned(),
+            cookies: cookies.map(|(name, _)| name.trim().to_owned()).collect(),
             calls: 0,
             report: report.unwrap_or_default(),
         }

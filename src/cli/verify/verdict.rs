@@ -232,6 +232,8 @@ impl Baseline {
             let line = line.detail(format!("the retry got {code}"));
             return match code {
                 "replay-redirect" => line,
+                // A route that issues credentials keeps no response on purpose.
+                "response-not-replayable" if self.settings.max_snapshot.as_u64() == 0 => line,
                 "response-not-replayable" => line.advise(advice::NOT_REPLAYABLE),
                 _ => line.fail(advice::OTHER_RESPONSE),
             };

@@ -13,6 +13,7 @@ use crate::support::run;
 use crate::support::tools::program;
 
 const AS_LIVE: &str = "--header=Authorization: Bearer live";
+const COOKIES: &str = "cookies that a replay lacks";
 const LOST: &str = "lost an effect";
 const HINDERED: &str = "failed only with a key";
 
@@ -39,7 +40,9 @@ fn line<'a>(report: &'a Value, name: &str, verdict: &str) -> &'a Value {
 
 #[track_caller]
 fn assert_no_finding(report: &Value) {
-    let mut lines = report["scenarios"].as_array().unwrap().iter();
+    // The API sets its session cookie with every response, which no policy cures.
+    let lines = report["scenarios"].as_array().unwrap().iter();
+    let mut lines = lines.filter(|line| line["name"] != COOKIES);
     assert!(report["passed"] == true && lines.all(|line| line["warning"] == false), "{report:#}");
 }
 
@@ -78,6 +81,7 @@ fn each_variant_that_a_shared_id_harms_is_found_and_cured() {
             "x-workspace"
         );
         assert_no_finding(&after);
+        assert_eq!(line(&after, COOKIES, "not checked")["detail"], "sessionid");
         assert_eq!(after["untested"][0]["how"], "add --count");
     });
 }
@@ -101,7 +105,7 @@ fn printed_policy_admits_a_request_that_failed_only_with_a_key() {
             ("/a?api_key=hunter2", "Accept: */*"),
             ("/signup", "Cookie: sessionid=anonymous"),
         ];
-        join_all(requests.map(|request| check(request))).await;
+        join_all(requests.map(&check)).await;
     });
 }
 
