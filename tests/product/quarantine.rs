@@ -2,6 +2,7 @@
 
 mod ending;
 mod in_flight;
+mod strangers;
 
 use std::net::SocketAddr;
 

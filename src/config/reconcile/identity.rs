@@ -11,9 +11,10 @@ use protocol::Scope;
 use thiserror::Error;
 
 use super::{Placeholder, Reconcile};
-use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
+use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, ROTATING_CREDENTIAL};
 use crate::config::{
-    Field, ForwardTenant, Isolate, OperationSettings, Policy, Route, Source, sub_account_of,
+    Field, ForwardTenant, Isolate, OperationSettings, Policy, Rotation, Route, Source,
+    sub_account_of,
 };
 
 const DERIVE: &str = "look up {upstream_key} with forward = { key = \"scoped\" }";
@@ -70,6 +71,9 @@ pub(crate) struct LookupRule {
     /// The tenants that the lookup is meant for, or `None` if it selects the tenant.
     tenants: Option<BTreeSet<String>>,
     sub_account_fields: usize,
+    /// The tenants whose common key space is open to callers who must not get each other's
+    /// responses.
+    open_tenants: BTreeSet<String>,
 }
 
 impl KeyKind {
@@ -130,6 +134,7 @@ impl LookupRule {
             ambiguity,
             tenants: tenants.flatten(),
             sub_account_fields: operation.scope_by.len(),
+            open_tenants: open_tenants(policy, operation),
         }
     }
 
@@ -176,6 +181,15 @@ impl LookupRule {
     pub(crate) fn may_find_stranger(&self, earlier: &Self) -> bool {
         !self.is_unique(self.forwarded)
             && (earlier.ambiguity.is_some() || earlier.tenants != self.tenants)
+    }
+
+    /// Whether only a record's fingerprint tells the callers of `scope` apart. Without the record,
+    /// nothing shows which of them sent the request that a lookup finds.
+    pub(crate) fn is_shared_by_strangers(&self, scope: &Scope) -> bool {
+        match &scope.credential {
+            Some(credential) => credential == ROTATING_CREDENTIAL,
+            None => self.open_tenants.contains(&scope.tenant),
+        }
     }
 
     /// Whether the lookup selects the key in some form, rather than only other request values.
@@ -227,6 +241,20 @@ fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool 
             || auth.passthrough.is_some()
             || (auth.names_callers() && !callers.shares_keys)
             || (callers.tenant.is_some() && has_identified()))
+}
+
+/// The tenant of rotating credentials, and that of anonymous callers if verified ones share it.
+fn open_tenants(policy: &Policy, operation: &OperationSettings) -> BTreeSet<String> {
+    let (auth, callers) = (&policy.auth_options, &operation.callers);
+    let rotating = auth.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating);
+    let rotating = rotating.filter(|_| !callers.ignores_credentials).map(|it| &*it.tenant);
+    let has_verified = |name: &&str| {
+        policy.auth != Default::default()
+            || (auth.names_callers() && callers.shares_keys)
+            || policy.tenants.iter().any(|it| it.name == *name && !it.credentials.is_empty())
+    };
+    let anonymous = callers.anonymous_tenant().filter(has_verified);
+    rotating.into_iter().chain(anonymous).map(str::to_owned).collect()
 }
 
 /// The names of the operation's only tenant, or `None` if it can have several. A webhook that

@@ -31,6 +31,9 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHER_CALLERS: &str =
     "the lookup could find the request of another caller of the lost cluster";
 
+const UNKNOWN_CALLER: &str =
+    "the API has a request with this key, but another caller may have sent it to the lost cluster";
+
 /// A bug that test builds can enable, and that the fault tests must detect.
 const INJECTED_BUG: &str = "LookupErrorIsNotFound";
 
@@ -79,6 +82,21 @@ impl Report {
         };
         counter!(LOOKUPS, "result" => label).increment(1);
         Self { finding, result, status, answer: Vec::new(), error }
+    }
+
+    /// Leaves a found request to an operator, because the `held` key's caller may not own it.
+    fn without_outcome(self, held: &Generation) -> Self {
+        if !matches!(self.finding, Finding::Found(_)) {
+            return self;
+        }
+        // An inconclusive result comes first, so that the end of the quarantine keeps the key.
+        let result = if held.is_freed_by_quarantine_end() {
+            LookupResult::Inconclusive
+        } else {
+            LookupResult::Skipped
+        };
+        let error = Some(UNKNOWN_CALLER.to_owned());
+        Self { finding: Finding::Inconclusive, result, error, ..self }
     }
 }
 
@@ -138,7 +156,14 @@ impl Worker<'_> {
             }
             (true, _) => None,
         };
-        let Report { finding, result, status, answer, error } = self.look_up(values).await;
+        let mut report = self.look_up(values).await;
+        if generation.is_held()
+            && let Some((scope, _)) = name.parts()
+            && self.target.rule.is_shared_by_strangers(&scope)
+        {
+            report = report.without_outcome(generation);
+        }
+        let Report { finding, result, status, answer, error } = report;
         if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
             return self.resolve(name, generation, verdict).await;
         }
