@@ -102,12 +102,10 @@ impl Scenario {
         let common = crate::policy::policy(&[]);
         match self {
             Self::Reconciler => common + &reconciler::policy(upstream),
-            Self::BrokenLink
-            | Self::FlappingLinks
-            | Self::SlowLinks
-            | Self::NarrowLink
-            | Self::LossyLinks
-            | Self::FullLinks => held_links::policy(&common),
+            Self::BrokenLink | Self::FlappingLinks | Self::SlowLinks | Self::NarrowLink => {
+                held_links::policy(&common)
+            }
+            Self::LossyLinks | Self::FullLinks => congestion::policy(&common),
             _ => common,
         }
     }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::driver::Driver;
-use super::held_links::{HOLD, NODES, ROUND_TRIPS, pay};
+use super::held_links::{self, HOLD, NODES, ROUND_TRIPS, pay};
 use crate::forwarder::{Forwarder, Impairment};
 use crate::history::EventKind;
 use crate::operation::{Behavior, Name};
@@ -45,6 +45,13 @@ struct Payment {
     key: Name,
     arrival: Duration,
     is_served: bool,
+}
+
+/// Slow responses are allowed here, so the gateway waits almost as long as the clients do.
+pub(super) fn policy(common: &str) -> String {
+    held_links::policy(common)
+        .replace("answer_within = \"4s\"", "answer_within = \"7s\"")
+        .replace("max_execution = \"5s\"", "max_execution = \"7s\"")
 }
 
 pub(super) async fn run(driver: &mut Driver, congestion: &Congestion) -> Result<(), String> {
