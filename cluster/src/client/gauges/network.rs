@@ -52,12 +52,17 @@ impl NetworkGauges {
         self.round_trips.values_mut().for_each(|seconds| *seconds = f64::NAN);
         for ([from, to], round_trip) in network.round_trips {
             let seconds = round_trip.map_or(f64::NAN, |it| it.as_secs_f64());
+            let reverse = vec![("from", to.clone()), ("to", from.clone())];
             let labels = vec![("from", from), ("to", to)];
 
             // A query then finds zero for a healthy pair, instead of no data.
             let mut broken = labels.clone();
             broken.push(("state", "broken".to_owned()));
             self.troubled_links.entry(broken).or_default();
+            for direction in [labels.clone(), reverse] {
+                self.losses.entry(direction.clone()).or_default();
+                self.backlogs.entry(direction).or_default();
+            }
             self.round_trips.insert(labels, seconds);
         }
 
