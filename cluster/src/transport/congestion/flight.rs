@@ -5,7 +5,8 @@
 //! the queue stands in this process instead.
 //!
 //! A longer round trip may also be a new route, or the traffic of others. The bound therefore
-//! begins as a trial, and stays only if it shortens the round trip.
+//! begins as a trial, and stays only if it shortens the round trip. A buffer of a few packets
+//! shows little delay, so heavy loss behind some queue starts the bound too.
 
 use std::time::Duration;
 
@@ -19,6 +20,10 @@ const QUEUEING_MAX: Duration = Duration::from_millis(50);
 
 /// How long a link must look full before a trial.
 const FULL_FOR: Duration = Duration::from_millis(900);
+
+/// The share and the number of lost packets in [`FULL_FOR`] that show an overflowing buffer.
+const OVERFLOW_SHARE: f64 = 0.08;
+const OVERFLOW_PACKETS: u32 = 3;
 
 /// The length of a trial, in round trips. The kernel's average needs time to follow.
 const TRIAL_ROUND_TRIPS: u32 = 4;
@@ -38,6 +43,8 @@ const BYTES_STEP: f64 = 512.0;
 pub(super) struct Flight {
     pause: Duration,
     state: State,
+    /// The start of the period in which losses are being counted.
+    period: (Instant, TcpInfo),
 }
 
 #[derive(Clone, Copy)]
@@ -63,7 +70,8 @@ enum State {
 
 impl Flight {
     pub(super) fn new(now: Instant) -> Self {
-        Self { pause: Duration::ZERO, state: State::Free { not_before: now } }
+        let state = State::Free { not_before: now };
+        Self { pause: Duration::ZERO, state, period: (now, TcpInfo::default()) }
     }
 
     pub(super) fn bound(&self) -> Option<usize> {
@@ -78,6 +86,12 @@ impl Flight {
         let queueing = info.queueing();
         let looks_full = queueing > QUEUEING_MAX && f64::from(info.held) > 2.0 * BYTES_MIN;
         let ideal = info.shortest_round_trip + QUEUEING_TARGET;
+
+        if let Some(rate) = self.overflowing_rate(info, now) {
+            let bytes = (rate * ideal.as_secs_f64()).max(BYTES_MIN);
+            self.state = State::Bounded { bytes, useful_at: now };
+            return;
+        }
 
         self.state = match self.state {
             State::Free { not_before } if looks_full && now >= not_before => {
@@ -112,6 +126,22 @@ impl Flight {
             }
             unchanged => unchanged,
         };
+    }
+
+    /// The bytes per second of a period that has just ended, if the link's buffer overflowed in it.
+    fn overflowing_rate(&mut self, info: &TcpInfo, now: Instant) -> Option<f64> {
+        if now < self.period.0 + FULL_FOR {
+            return None;
+        }
+        let (since, before) = std::mem::replace(&mut self.period, (now, *info));
+
+        let sent = info.sent.wrapping_sub(before.sent);
+        let resent = info.resent.wrapping_sub(before.resent);
+        let overflows = resent >= OVERFLOW_PACKETS
+            && f64::from(resent) >= OVERFLOW_SHARE * f64::from(sent)
+            && info.queueing() > QUEUEING_TARGET / 2;
+        let delivered = info.acknowledged.saturating_sub(before.acknowledged) as f64;
+        overflows.then(|| delivered / (now - since).as_secs_f64())
     }
 }
 
@@ -148,6 +178,28 @@ mod tests {
         let (round_trip, rate) = send(80.0, 200_000.0);
         assert!(round_trip < Duration::from_millis(130), "{round_trip:?}");
         assert!(rate > 199_000.0, "{rate}");
+    }
+
+    #[test]
+    fn heavy_loss_starts_the_bound_only_behind_a_queue() {
+        let bound_after = |resent, round_trip_ms| {
+            let info = TcpInfo {
+                shortest_round_trip: Duration::from_millis(80),
+                round_trip: Duration::from_millis(round_trip_ms),
+                sent: 100,
+                resent,
+                acknowledged: 100_000,
+                ..TcpInfo::default()
+            };
+            let start = Instant::now();
+            let mut flight = Flight::new(start);
+            flight.adapt(&info, None, start + Duration::from_secs(1));
+            flight.bound()
+        };
+
+        assert!(bound_after(15, 110).is_some_and(|bytes| bytes.abs_diff(11_500) < 10));
+        assert_eq!(bound_after(15, 82), None);
+        assert_eq!(bound_after(3, 110), None);
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<
     };
     let Ok(mut previous) = stream.with_socket(TcpInfo::of) else {
         if is_distant {
-            stream.with_socket(shorten_queue);
+            stream.with_socket(shorten_waits);
             stream.with_socket(|socket| select(socket, b"bbr"));
         }
         return;
@@ -41,13 +41,13 @@ pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<
 
     let mut losses = Losses::default();
     let mut flight = Flight::new(Instant::now());
-    let mut has_short_queue = false;
+    let mut has_short_waits = false;
     let mut has_bbr = false;
     loop {
         let is_wide_area =
             previous.shortest_round_trip >= NEARBY || previous.round_trip >= LOAD_MAX;
-        if is_wide_area && !std::mem::replace(&mut has_short_queue, true) {
-            stream.with_socket(shorten_queue);
+        if is_wide_area && !std::mem::replace(&mut has_short_waits, true) {
+            stream.with_socket(shorten_waits);
         }
         let interval = if is_wide_area { PROBE_INTERVAL } else { TICK };
         let bounded_round_trip = enforce(stream, flight.bound(), interval).await;
@@ -104,9 +104,14 @@ fn select(socket: &TcpStream, algorithm: &[u8]) -> bool {
     SockRef::from(socket).set_tcp_congestion(algorithm).is_ok()
 }
 
-fn shorten_queue(socket: &TcpStream) {
-    if let Err(error) = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+fn shorten_waits(socket: &TcpStream) {
+    let socket = SockRef::from(socket);
+    if let Err(error) = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
         tracing::debug!(%error, "cannot limit the unsent bytes of a peer connection");
+    }
+    // With exponential backoff, a heartbeat that is lost twice would outlast its leader's lease.
+    if let Err(error) = socket.set_tcp_thin_linear_timeouts(true) {
+        tracing::debug!(%error, "cannot shorten the retransmissions of a peer connection");
     }
 }
 
