@@ -90,7 +90,11 @@ impl Window {
         // Under a long queue, the path shows its capacity, and the earlier rate is obsolete.
         let period = if is_queued { RATE_PERIOD } else { duration.max(RATE_PERIOD) };
         let latest = interval.delivered as f64 / interval.length.as_secs_f64();
-        self.rate += (latest - self.rate) * interval.length.div_duration_f64(period).min(1.0);
+        // A path that runs empty after a spell of refusals has not become any slower.
+        let is_starved = self.limit.is_some() && queue <= QUEUE_TARGET / 2 && latest < self.rate;
+        if !is_starved {
+            self.rate += (latest - self.rate) * interval.length.div_duration_f64(period).min(1.0);
+        }
 
         self.queued_since = is_queued.then(|| self.queued_since.unwrap_or(now));
         let is_standing = self.queued_since.is_some_and(|since| now >= since + STANDING_FOR);

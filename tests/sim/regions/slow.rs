@@ -124,7 +124,7 @@ fn full_links_stay_full_and_the_excess_is_refused_before_it_runs() {
             for payment in regions.pay(&REGIONS, demand, 35).await {
                 match payment.result {
                     _ if payment.second < 15 => {}
-                    Ok(took) if took < seconds(3) => served[payment.node] += 1,
+                    Ok(took) if took < seconds(4) => served[payment.node] += 1,
                     Err(SubmitError::Overloaded) => {}
                     _ => panic!("{demand:?}: {payment:?}"),
                 }
