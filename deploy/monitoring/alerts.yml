@@ -150,7 +150,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A link between {{ $labels.from }} and {{ $labels.to }} is broken, slow or keeps failing"
+          summary: "A link between {{ $labels.from }} and {{ $labels.to }} is broken, slow, lossy or keeps failing"
 
       - alert: OncegatePeerRejected
         expr: rate(oncegate_transport_refused_total[2m]) > 0

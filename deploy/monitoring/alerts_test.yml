@@ -326,7 +326,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: j, from: eu, to: us }
             exp_annotations:
-              summary: A link between eu and us is broken, slow or keeps failing
+              summary: A link between eu and us is broken, slow, lossy or keeps failing
       - { alertname: OncegateLinkTroubled, eval_time: 21m, exp_alerts: [] }
 
   - interval: 1m
