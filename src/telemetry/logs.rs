@@ -74,7 +74,8 @@ pub(crate) fn install(
         LogFormat::Json => output.json().flatten_event(true).boxed(),
         LogFormat::Text => output.boxed(),
     };
-    let (registry, filter) = (Registry::default(), filter(level, advice_level, access_log));
+    let registry = Registry::default();
+    let filter = filter(level, advice_level, access_log);
     let installed = match traces {
         None => registry.with(output).with(filter).try_init(),
         Some(traces) => registry.with(output.with_filter(filter)).with(traces.layer()).try_init(),

@@ -32,7 +32,8 @@ pub(crate) struct RecentQuery {
 impl LeaderRead<'_> {
     /// The records that were last claimed or imported, in no particular order.
     pub(crate) async fn recent(&self, query: RecentQuery) -> Result<SearchPage, Stopped> {
-        let (log, records) = (self.replica().log.clone(), self.replica().records.clone());
+        let log = self.replica().log.clone();
+        let records = self.replica().records.clone();
         let end = self.replica().shard_position().index + 1;
         let page = task::blocking(move || {
             let mut page = SearchPage::default();

@@ -162,7 +162,8 @@ impl Session<'_> {
             && !(line.failed || run.trace.attempts.is_empty() || has_effect(&run.trace))
             && let Some(request) = self.rig.template.with_new_key(&run.request)
         {
-            let (moved, status) = (run.trace.moved.clone(), run.trace.status());
+            let moved = run.trace.moved.clone();
+            let status = run.trace.status();
             run.request = request;
             self.repeat(&mut run).await?;
             if run.trace.moved == self.clean.moved && status.is_some_and(|it| it < 400) {

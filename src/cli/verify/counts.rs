@@ -81,7 +81,8 @@ impl<'a> Counts<'a> {
         is_complete: impl Fn(&[Amount]) -> bool,
     ) -> Result<Vec<Amount>, CliError> {
         let (began, quiet, timeout) = (Instant::now(), self.quiet().max(watch), self.timeout());
-        let (mut values, mut changed_at) = (self.read().await?, Duration::ZERO);
+        let mut values = self.read().await?;
+        let mut changed_at = Duration::ZERO;
         loop {
             sleep((began.elapsed() / 4).clamp(POLL, WATCH)).await;
             let read_at = began.elapsed();

@@ -52,7 +52,7 @@ enum State {
     Free {
         not_before: Instant,
     },
-    /// The link has looked full since then, when the peer had acknowledged so many bytes.
+    /// The link looks full. `acknowledged` is the peer's byte count at `since`.
     Full {
         since: Instant,
         acknowledged: u64,
