@@ -4,11 +4,10 @@ import asyncio
 import json
 import random
 import time
-from contextlib import closing, suppress
 
 from .namespace import Namespace
 from .store import Order
-from .wire import read_message
+from .wire import Address, Reader, Writer, listen, read_message
 
 HOST = "127.0.0.1"
 PORT = 3000
@@ -19,20 +18,21 @@ class Api:
         self.effects: dict[str, list[float]] = {}  # When each key was charged.
 
     async def listen(self, namespace: Namespace) -> asyncio.Server:
-        listener = namespace.new_socket()
-        listener.bind((HOST, PORT))
-        return await asyncio.start_server(self._serve, sock=listener, backlog=1024)
+        return await listen(Address(namespace, HOST, PORT), self._serve)
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
-            while True:
-                _, _, body = await read_message(reader)
-                order = Order(**json.loads(body))
-                self.effects.setdefault(order.key, []).append(time.monotonic())
-                await asyncio.sleep(order.handler_seconds)
-                if order.is_dropped:
-                    return
+    async def _serve(self, reader: Reader, writer: Writer) -> None:
+        while True:
+            order = await _read_order(reader)
+            self.effects.setdefault(order.key, []).append(time.monotonic())
+            await asyncio.sleep(order.handler_seconds)
+            if order.is_dropped:
+                return
 
-                # Random bytes cannot be compressed, and differ between two executions.
-                head = f"HTTP/1.1 201 Created\r\ncontent-length: {order.response_bytes}\r\n\r\n"
-                writer.write(head.encode() + random.randbytes(order.response_bytes))
+            # Random bytes cannot be compressed, and differ between two executions.
+            head = f"HTTP/1.1 201 Created\r\ncontent-length: {order.response_bytes}\r\n\r\n"
+            writer.write(head.encode() + random.randbytes(order.response_bytes))
+
+
+async def _read_order(reader: Reader) -> Order:
+    _, _, body = await read_message(reader)
+    return Order(**{name: value for name, value in json.loads(body).items() if name != "padding"})

@@ -11,7 +11,7 @@ import zlib
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from .network import REGIONS
 from .store import Order, Store
@@ -32,6 +32,13 @@ class Load:
     rate: float  # Payments a second in each region.
     response_bytes: int = 32
     handler_seconds: tuple[float, ...] = (0.05,)  # Each region's payments take these in turn.
+    padding_bytes: int = 0  # Enlarges each request.
+    path: str = "/payments"
+
+
+class Target(Protocol):
+    async def attempt(self, region: str, order: Order) -> Response:
+        """Send a payment once."""
 
 
 class Failure(NamedTuple):
@@ -83,7 +90,7 @@ def invites_retry(response: Response) -> bool:
     return response.status in (0, 409) or response.status >= 500
 
 
-async def pay(store: Store, payment: Payment) -> None:
+async def pay(store: Target, payment: Payment) -> None:
     for attempt in range(1 + RETRIES):
         if attempt:
             await asyncio.sleep(max(0.5, 0.25 * 2**attempt * random.uniform(0.5, 1)))
@@ -108,7 +115,13 @@ class Clients:
         store.cleanup.callback(self._write_history)
 
     async def pay_once(self, region: str, handler_seconds: float = 0) -> None:
-        order = Order(str(uuid.uuid4()), handler_seconds, self.load.response_bytes)
+        order = Order(
+            str(uuid.uuid4()),
+            handler_seconds,
+            self.load.response_bytes,
+            padding_bytes=self.load.padding_bytes,
+            path=self.load.path,
+        )
         self.payments.append(Payment(region, order))
         await pay(self.store, self.payments[-1])
 
@@ -122,10 +135,10 @@ class Clients:
 
         async def arrive() -> None:
             due = time.monotonic()
-            turns = itertools.product(self.load.handler_seconds, REGIONS)
+            turns = itertools.product(self.load.handler_seconds, self.store.regions)
             for handler_seconds, region in itertools.cycle(turns):
                 running.create_task(self.pay_once(region, handler_seconds))
-                due += random.uniform(0.5, 1.5) / self.load.rate / len(REGIONS)
+                due += random.uniform(0.5, 1.5) / self.load.rate / len(self.store.regions)
                 if due > time.monotonic():
                     await asyncio.sleep(due - time.monotonic())
                 self._longest_stall = max(self._longest_stall, time.monotonic() - due)

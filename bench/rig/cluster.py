@@ -1,21 +1,23 @@
 """An oncegate cluster from `cluster init`, with a load balancer and an API in each region."""
 
-import asyncio
-import hashlib
+import json
 import random
 import re
-from contextlib import suppress
-from dataclasses import dataclass
+import tomllib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from . import api
+from . import api, files
+from .cgroup import Limits
 from .native import compiled
 from .network import REGIONS
-from .store import Order, Site, Store, region_of
+from .process import Process
+from .store import Order, Site, Store
 from .wire import REFUSED, Response, send, until
 
-API_KEY = "client"
+API_KEY = files.API_KEY
 CLIENT_TIMEOUT = 80
 
 PEER_PORT = 7101
@@ -28,50 +30,100 @@ FIRST_GATEWAY = 100
 
 @dataclass(frozen=True)
 class Setup:
-    nodes: int = 3
+    nodes: int = 3  # A cluster forms with one, three or five. The others join it.
+    placement: str = REGIONS  # The regions that the nodes take in turn.
+    is_one_region: bool = False  # Gives every node the same region in its configuration.
+    has_zones: bool = False  # Gives every first member a zone of its own.
+    has_standalone_gateways: bool = False
+    keeps_node_gateways: bool = False  # Beside the standalone ones.
+    limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
+
+    is_plain: bool = False  # Without TLS, encryption and the library that slows disks.
+    init_flags: tuple[str, ...] = ()  # Of `cluster init`.
+    flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
+    settings: Mapping[str, object] = field(default_factory=dict)  # Such as "memory.bodies".
+    has_own_api: bool = False  # The case starts the API, in place of the rig's.
+
+    policy: str | None = None  # Replaces the policy that the next four fields describe.
     respond: str = "durable"
     lease_seconds: int = 10
     max_snapshot: str = "64KiB"
     home: str | None = None  # The region that the tenant's home prefers.
-    has_standalone_gateways: bool = False
-    is_one_region: bool = False  # Gives every node the same region in its configuration.
-    flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
+
+
+# Three nodes on one host, with the default settings. Vary it with `dataclasses.replace`.
+PLAIN = Setup(placement=REGIONS[0], is_plain=True, policy=files.tenant())
+
+
+def client_headers(key: str, api_key: str = API_KEY) -> dict[str, str]:
+    return {"authorization": f"Bearer {api_key}", "idempotency-key": key}
 
 
 class Cluster(Store):
     def __init__(self, binary: Path, site: Site, setup: Setup | None = None) -> None:
         self.binary = binary
         self.setup = setup or Setup()
-        super().__init__(site, self.setup.nodes)
+        first_members = max(size for size in (1, 3, 5) if size <= self.setup.nodes)
+        super().__init__(site, first_members, self.setup.placement)
 
-        standalone = [FIRST_GATEWAY + index for index in range(len(REGIONS))]
+        standalone = [FIRST_GATEWAY + index for index in range(len(self.regions))]
         self.gateways = standalone if self.setup.has_standalone_gateways else self.nodes
         self.processes = sorted({*self.nodes, *self.gateways})
         self.withdrawn: set[int] = set()  # Processes that the load balancers do not use.
         self.api = api.Api()
 
     async def prepare(self) -> None:
-        for namespace in self.network.namespaces.values():
-            server = await self.api.listen(namespace)
-            self.cleanup.callback(server.close)
+        if not self.setup.has_own_api:
+            for namespace in self.network.namespaces.values():
+                server = await self.api.listen(namespace)
+                self.cleanup.callback(server.close)
+
+        for process, limits in self.setup.limits.items():
+            self.limit(process, limits)
 
         await self._init()
         for process in self.processes:
             await self.start(process)
         for process in self.processes:
             await self.wait_ready(process)
+        while len(self.nodes) < self.setup.nodes:
+            await self.add_node()
 
     def command(self, process: int) -> list[str]:
+        role = ["serve", "--policy=policy.toml"] if process in self.nodes else ["gateway"]
+        command = [str(self.binary), *role, f"--config={self._file(process)}", *self.setup.flags]
+        if self.setup.is_plain:
+            return command
+
         preload = compiled("jepsen/preload/fsync.c", "-shared", "-fPIC", "-ldl")
         disk = ["env", f"LD_PRELOAD={preload}", f"ONCEGATE_FSYNC_FILE={self.folder}/fsync"]
-        role = ["serve", "--policy=node-1/policy.toml"] if process in self.nodes else ["gateway"]
+        return disk + command
+
+    async def start_api(self, command: Sequence[str], **env: str) -> list[Process]:
+        """Run the case's own API in every region. It must listen on 127.0.0.1, at $PORT."""
+        if not self.setup.has_own_api:
+            raise RuntimeError("the rig's API is running; set `has_own_api` in the Setup")
+
+        env["PORT"] = str(api.PORT)
         return [
-            *disk,
-            str(self.binary),
-            *role,
-            f"--config={self._file(process)}",
-            *self.setup.flags,
+            await self.spawn(f"api-{region}", command, port=api.PORT, region=region, env=env)
+            for region in self.regions
         ]
+
+    async def add_node(self) -> None:
+        """Start one more node, and wait until it has its share of the replicas."""
+        if not self.setup.is_plain:
+            raise RuntimeError("a joining node has no certificate; set `is_plain` in the Setup")
+
+        node = len(self.nodes) + 1
+        self.nodes.append(node)
+        self.processes.append(node)
+        self._adapt_file(node)
+        await self.start(node)
+
+        place = f"--addr={self.address(node, PEER_PORT)}", f"--region={self._stated_region(node)}"
+        await self.cli(1, "cluster", "add-node", f"--id={node}", *place, "--wait=10m")
+        await self.wait_ready(node)
 
     async def start(self, process: int, output: int | None = None) -> None:
         self.withdrawn.add(process)
@@ -89,6 +141,8 @@ class Cluster(Store):
 
     def slow_disks(self, seconds: float) -> None:
         """Add this time to every sync of every node."""
+        if seconds and self.setup.is_plain:
+            raise RuntimeError("a plain cluster cannot slow its disks")
         (self.folder / "fsync").write_text(f"slow {seconds * 1000:.0f}" if seconds else "")
 
     def heal(self) -> None:
@@ -96,21 +150,21 @@ class Cluster(Store):
         self.slow_disks(0)
 
     async def attempt(self, region: str, order: Order) -> Response:
-        headers = {"authorization": f"Bearer {API_KEY}", "idempotency-key": order.key}
+        headers = client_headers(order.key)
         usable = [gateway for gateway in self.gateways if gateway not in self.withdrawn]
         random.shuffle(usable)
 
         # The load balancer leaves its region only if no gateway there accepts a connection.
-        for gateway in sorted(usable, key=lambda process: region_of(process) != region):
+        for gateway in sorted(usable, key=lambda process: self.region_of(process) != region):
             address = self.address(gateway, GATEWAY_PORT)
-            response = await send(address, "/payments", order._asdict(), headers, CLIENT_TIMEOUT)
+            response = await send(address, order.path, order.body(), headers, CLIENT_TIMEOUT)
             if response is not REFUSED:
                 return response
         return REFUSED
 
     async def get(self, process: int, path: str, timeout: float = 5) -> Response:
         """Call a process's API listener as its operator."""
-        headers = {"authorization": f"Bearer {self._admin_token}"}
+        headers = {"authorization": f"Bearer {files.ADMIN_TOKEN}"}
         return await send(self.address(process, API_PORT), path, None, headers, timeout)
 
     async def admin(self, node: int, path: str, timeout: float = 5) -> Any:
@@ -128,79 +182,116 @@ class Cluster(Store):
         is_upgraded = version["active"] == version["supported"]
         return [shard["leader"] for shard in status["shards"]] if is_upgraded else None
 
+    async def metric(self, pattern: str) -> list[float]:
+        """Every process's values of the series that match, without their prefix `oncegate_`."""
+        values: list[str] = []
+        for process in list(self.running):
+            response = await self.get(process, "/metrics", timeout=30)
+            if response.status != 200:
+                raise RuntimeError(f"process {process} does not serve its metrics")
+            values += re.findall(
+                rf"(?m)^oncegate_{pattern}(?:{{.*}})? (\S+)$", response.body.decode()
+            )
+        return [float(value) for value in values]
+
+    def addresses(self, port: int, processes: Iterable[int]) -> str:
+        return ",".join(str(self.address(process, port)) for process in processes)
+
     async def cli(self, node: int, *arguments: str) -> str:
         """Run an oncegate command beside a node, as its operator."""
-        access = f"ONCEGATE_API={self.address(node, API_PORT)}", "ONCEGATE_TOKEN_FILE=admin.token"
+        api_address = self.address(node, API_PORT)
+        access = f"ONCEGATE_API={api_address}", f"ONCEGATE_TOKEN={files.ADMIN_TOKEN}"
         return await self.run(node, "env", *access, str(self.binary), *arguments)
 
     async def run(self, node: int, *words: str) -> str:
         """Run a program beside a node, and return its output."""
-        command = self.network.namespaces[region_of(node)].command(*words)
-        pipe = asyncio.subprocess.PIPE
-        child = await asyncio.create_subprocess_exec(
-            *command, cwd=self.folder, stdout=pipe, stderr=pipe
-        )
-        try:
-            output, errors = await child.communicate()
-        finally:
-            with suppress(ProcessLookupError):
-                child.kill()
+        return await self.output(*words, region=self.region_of(node))
 
-        if child.returncode:
-            raise RuntimeError(f"{' '.join(words)}: {(output + errors).decode()[-3000:]}")
-        return output.decode()
+    async def bench(self, kind: str, nodes: Sequence[int], **options: object) -> list[Any]:
+        """Run `oncegate bench KIND` against nodes, beside the first, and return its results."""
+        if kind in ("gateway", "replays"):
+            options["gateway"] = self.addresses(GATEWAY_PORT, nodes)
+        else:
+            options["api"] = self.addresses(API_PORT, nodes)
+        options.setdefault("api_key", API_KEY)
+
+        flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+        lines = await self.cli(nodes[0], "bench", kind, "--json", *flags)
+        return [json.loads(line) for line in lines.splitlines()]
+
+    async def start_bench_api(self) -> None:
+        """Run the minimal API that `bench` needs behind a gateway."""
+        address = f"{api.HOST}:{api.PORT}"
+        await self.start_api([str(self.binary), "bench", "upstream", f"--listen={address}"])
+
+    async def apply(self, policy: str) -> None:
+        (self.folder / "policy.toml").write_text(files.with_admin(policy))
+        await self.cli(min(self.running), "policy", "apply", "policy.toml")
 
     async def _init(self) -> None:
-        (self.folder / "policy.toml").write_text(self._policy())
-        options = ["--folders", "--policy=policy.toml", f"--data-dir={self.folder}/data"]
-        options += [f"--upstream=http://{api.HOST}:{api.PORT}"]
-        for node in self.nodes:
-            region = REGIONS[0] if self.setup.is_one_region else region_of(node)
-            options += [f"--node={self.address(node, PEER_PORT)}={region}"]
+        setup = self.setup
+        (self.folder / "policy.toml").write_text(files.with_admin(setup.policy or self._policy()))
 
-        await self.cli(1, "cluster", "init", "rig", *options)
-        self._admin_token = (self.folder / "admin.token").read_text().strip()
+        options = ["--dir=nodes" if setup.is_plain else "--folders", "--policy=policy.toml"]
+        options += [f"--data-dir={self.folder}/data", f"--upstream=http://{api.HOST}:{api.PORT}"]
+        for node in self.nodes:
+            zone = f",zone=zone-{node}" if setup.has_zones else ""
+            options += [f"--node={self.address(node, PEER_PORT)}={self._stated_region(node)}{zone}"]
+
+        await self.cli(1, "cluster", "init", "rig", *options, *setup.init_flags)
         for process in self.processes:
             self._adapt_file(process)
 
+    def _stated_region(self, process: int) -> str:
+        return REGIONS[0] if self.setup.is_one_region else self.region_of(process)
+
+    def _original_file(self, process: int) -> Path:
+        if self.setup.is_plain:
+            return self.folder / "nodes/node-1.toml"
+
+        # A standalone gateway shares the secrets and the certificate of a node.
+        node = process if process in self.nodes else (process - FIRST_GATEWAY) % len(self.nodes) + 1
+        return self.folder / f"node-{node}/oncegate.toml"
+
     def _file(self, process: int) -> Path:
-        # A standalone gateway shares the secrets and the certificate of its region's first node.
-        node = process if process in self.nodes else process - FIRST_GATEWAY + 1
-        return self.folder / f"node-{node}/{process}.toml"
+        return self._original_file(process).with_name(f"{process}.toml")
 
     def _adapt_file(self, process: int) -> None:
-        text = self._file(process).with_name("oncegate.toml").read_text()
+        tables = tomllib.loads(self._original_file(process).read_text())
 
         # A region's processes share a namespace, so each listens only on its own address.
-        text = text.replace("[::]", self.address(process, 0).host)
+        # Only peers use TLS. The clients' handshakes would take processor time from the nodes.
+        for table, port in (("api", API_PORT), ("gateway", GATEWAY_PORT)):
+            tables.setdefault(table, {}).update(listen=str(self.address(process, port)), tls=None)
+        tables["node"].update(
+            id=process,
+            data_dir=f"{self.folder}/data/{process}",
+            peer_listen=str(self.address(process, PEER_PORT)),
+        )
 
-        # Peers keep TLS. The clients' handshakes would only take processor time from the nodes.
-        text = re.sub(r"(?m)^tls = .*\n", "", text)
+        for name, value in self.setup.settings.items():
+            table, key = name.split(".", 1)
+            tables.setdefault(table, {})[key] = value
 
-        if process not in self.gateways:
-            text = re.sub(r"\[gateway]\n(.+\n)+", "", text)
         if process not in self.nodes:
-            text = re.sub(r"\[node]\n(.+\n)+", "", text)
-            text = text.replace("[gateway]", f'[gateway]\nregion = "{region_of(process)}"')
-        self._file(process).write_text(text)
+            del tables["node"]
+            tables["gateway"]["region"] = self._stated_region(process)
+        elif process not in self.gateways and not self.setup.keeps_node_gateways:
+            del tables["gateway"]
+        self._file(process).write_text(files.toml(tables))
 
     def _policy(self) -> str:
         setup = self.setup
-        digest = hashlib.sha256(API_KEY.encode()).hexdigest()
-        homes = f'homes = [{{ name = "home", shards = 2, prefer = "{setup.home}" }}]'
-        return f"""
-{homes if setup.home else ""}
+        payments = files.operation(
+            "POST /payments",
+            money=setup.respond == "durable",
+            respond=setup.respond,
+            wait="0s",
+            lease=f"{setup.lease_seconds}s",
+            max_snapshot=setup.max_snapshot,
+        )
+        if not setup.home:
+            return files.tenant() + payments
 
-[[tenant]]
-name = "shop"
-{'home = "home"' if setup.home else ""}
-credentials = [{{ name = "client", api_key_sha256 = "{digest}", use = ["gateway", "claims"] }}]
-
-[[operation]]
-match = "POST /payments"
-money = {"true" if setup.respond == "durable" else "false"}
-respond = "{setup.respond}"
-wait = "0s"
-lease = "{setup.lease_seconds}s"
-max_snapshot = "{setup.max_snapshot}"
-"""
+        homes = files.toml({"homes": [{"name": "home", "shards": 2, "prefer": setup.home}]})
+        return homes + files.tenant(home="home") + payments

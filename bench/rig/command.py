@@ -39,16 +39,30 @@ def between(least: float, most: float) -> Callable[[str], float]:
     return number
 
 
-def parser(case: str, description: str | None) -> argparse.ArgumentParser:
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+class Help(argparse.RawDescriptionHelpFormatter):
+    def _get_help_string(self, action: argparse.Action) -> str | None:
+        is_number = type(action.default) in (int, float)
+        needs_default = is_number and "default" not in (action.help or "")
+        return f"{action.help} (default: %(default)s)" if needs_default else action.help
+
+
+def parser(case: str, description: str | None, has_jobs: bool = False) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         f"bench/run.sh {case}",
         description=description,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
+        formatter_class=Help,
     )
     add = parser.add_argument
     add("--binary", type=program, required=True, help="the oncegate binary")
     add("--logs", type=directory, help="keeps logs and each payment's attempts in this directory")
-    add("--jobs", type=int, choices=range(1, 9), default=1, help="clusters at a time (default: 1)")
+    if has_jobs:
+        add("--jobs", type=int, choices=range(1, 9), default=1, help="clusters at a time")
     return parser
 
 

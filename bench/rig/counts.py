@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from .clients import Payment, pay
 from .cluster import Cluster
-from .store import region_of
 from .wire import until
 
 REPLAYS_AT_ONCE = 32
@@ -48,14 +47,14 @@ async def indeterminate_keys(cluster: Cluster) -> set[str]:
 
 
 async def lost_keys(cluster: Cluster, payments: list[Payment]) -> set[str]:
-    """Retry every success in another region. It is lost unless it gets the same receipt."""
+    """Retry every success in another region, if any. It is lost unless its receipt is the same."""
     turns = asyncio.Semaphore(REPLAYS_AT_ONCE)
-    regions = {region_of(process) for process in cluster.running}
+    regions = {cluster.region_of(process) for process in cluster.running}
     lost = set()
 
     async def replay(payment: Payment) -> None:
         was_charged = payment.order.key in cluster.api.effects
-        retry = Payment(min(regions - {payment.region}), payment.order)
+        retry = Payment(min(regions - {payment.region} or regions), payment.order)
 
         # A cluster that is still unavailable has said nothing about the record.
         async def is_decided() -> bool:

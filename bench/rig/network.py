@@ -124,17 +124,20 @@ class Links(list[Direction]):
 
 
 class Network:
-    def __init__(self, round_trips: Sequence[float], host: Host) -> None:
-        self.namespaces = {region: Namespace() for region in REGIONS}
-        self._forwarder = Forwarder(self.namespaces)
-        for region in REGIONS:
+    def __init__(self, round_trips: Sequence[float], host: Host, regions: str = REGIONS) -> None:
+        # A single region has no links, and so needs neither a compiler nor a tunnel device.
+        has_links = regions != REGIONS[0]
+        self.namespaces = {region: Namespace() for region in (REGIONS if has_links else regions)}
+        self._forwarder = Forwarder(self.namespaces) if has_links else None
+        for region in self.namespaces:
             self._configure(region, host)
 
         self.directions: dict[tuple[str, str], Direction] = {}
-        pairs = itertools.combinations(REGIONS, 2)
-        for (one, other), round_trip in zip(pairs, round_trips, strict=True):
-            for ends in ((one, other), (other, one)):
-                self.directions[ends] = Direction(self._forwarder, *ends, round_trip / 2)
+        if self._forwarder:
+            pairs = itertools.combinations(REGIONS, 2)
+            for (one, other), round_trip in zip(pairs, round_trips, strict=True):
+                for ends in ((one, other), (other, one)):
+                    self.directions[ends] = Direction(self._forwarder, *ends, round_trip / 2)
         self.links = Links(self.directions.values())
 
     def one_way(self, source: str, target: str) -> Links:
@@ -161,19 +164,22 @@ class Network:
         return sum(each.late for each in counters) / max(1, sum(each.packets for each in counters))
 
     def close(self) -> None:
-        self._forwarder.close()
+        if self._forwarder:
+            self._forwarder.close()
         for namespace in self.namespaces.values():
             namespace.close()
 
     def _configure(self, region: str, host: Host) -> None:
         namespace = self.namespaces[region]
 
+        # On loopback, every address of the subnet is local, so each process can have its own.
+        namespace.ip("link set lo up", f"address add {subnet(region)}.254/24 dev lo")
+        if not self._forwarder:
+            return
+
         # A namespace's default must be an algorithm that the machine allows, but a route's need not.
         algorithm = "lock cubic" if host is Host.CUBIC else "cubic"
         namespace.ip(
-            "link set lo up",
-            # On loopback, every address of the subnet is local, so each process can have its own.
-            f"address add {subnet(region)}.254/24 dev lo",
             f"link set wan mtu {MTU} txqueuelen 10000 up",
             f"route add 10.78.0.0/16 dev wan src {subnet(region)}.254 congctl {algorithm}",
         )

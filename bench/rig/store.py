@@ -1,29 +1,20 @@
-"""What oncegate and etcd have in common here: processes in three regions, and their network."""
+"""What oncegate and etcd have in common here: numbered processes in their regions."""
 
 import asyncio
-import shutil
+import os
 import signal
-import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
-from .network import REGIONS, ROUND_TRIPS, Host, Network, subnet
+from .cgroup import Cgroup, Limits
+from .network import REGIONS, subnet
+from .process import Process
+from .testbed import Site, Testbed
 from .wire import Address, Response, until
 
-
-@dataclass(frozen=True)
-class Site:
-    """Where a store runs."""
-
-    name: str  # Begins the name of its folder.
-    logs: Path | None = None  # Keeps the folder in this directory.
-    round_trips: Sequence[float] = ROUND_TRIPS
-    host: Host = Host.BBR
+__all__ = ["Order", "Site", "Store", "region_of"]
 
 
 class Order(NamedTuple):
@@ -33,24 +24,26 @@ class Order(NamedTuple):
     handler_seconds: float
     response_bytes: int
     is_dropped: bool = False  # The API charges, and then closes the connection.
+    padding_bytes: int = 0  # Enlarges the request.
+    path: str = "/payments"
+
+    def body(self) -> dict[str, object]:
+        return {**self._asdict(), "padding": "x" * self.padding_bytes}
 
 
-def region_of(process: int) -> str:
-    return REGIONS[(process - 1) % len(REGIONS)]
+def region_of(process: int, placement: str = REGIONS) -> str:
+    return placement[(process - 1) % len(placement)]
 
 
-class Store(ABC):
+class Store(Testbed, ABC):
     """`async with` starts the store on a new network, and finally removes both."""
 
-    def __init__(self, site: Site, nodes: int) -> None:
-        self.site = site
+    def __init__(self, site: Site, nodes: int, placement: str = REGIONS) -> None:
+        super().__init__(site, "".join(sorted(set(placement))))
+        self._placement = placement
         self.nodes = list(range(1, nodes + 1))
-        self.running: dict[int, asyncio.subprocess.Process] = {}
-        self.cleanup = ExitStack()
-
-    @abstractmethod
-    async def prepare(self) -> None:
-        """Start every process, and wait until the store serves."""
+        self.running: dict[int, Process] = {}
+        self.cgroups: dict[int, Cgroup] = {}
 
     @abstractmethod
     def command(self, process: int) -> list[str]: ...
@@ -63,26 +56,15 @@ class Store(ABC):
     async def attempt(self, region: str, order: Order) -> Response:
         """Send a payment once."""
 
-    async def __aenter__(self) -> Self:
-        self.folder = Path(tempfile.mkdtemp("", f"{self.site.name}-", self.site.logs)).resolve()
-        discarded = self.folder / "data" if self.site.logs else self.folder
-        self.cleanup.callback(shutil.rmtree, discarded, ignore_errors=True)
-
-        try:
-            self.network = Network(self.site.round_trips, self.site.host)
-            self.cleanup.callback(self.network.close)
-            await self.prepare()
-        except BaseException:
-            await self.__aexit__()
-            raise
-        return self
-
     async def __aexit__(self, *_: object) -> None:
-        with self.cleanup:
+        async with self.cleanup:
             await asyncio.gather(*(self.stop(process, signal.SIGKILL) for process in self.running))
 
+    def region_of(self, process: int) -> str:
+        return region_of(process, self._placement if process in self.nodes else self.regions)
+
     def address(self, process: int, port: int) -> Address:
-        region = region_of(process)
+        region = self.region_of(process)
         return Address(self.network.namespaces[region], f"{subnet(region)}.{process}", port)
 
     def log(self, process: int) -> Path:
@@ -90,32 +72,30 @@ class Store(ABC):
 
     async def start(self, process: int, output: int | None = None) -> None:
         """Start a process that writes to its log, or else to the file descriptor `output`."""
-        command = self.network.namespaces[region_of(process)].command(*self.command(process))
+        command = self.network.namespaces[self.region_of(process)].command(*self.command(process))
+        if process in self.cgroups:
+            command = self.cgroups[process].command(*command)
 
-        # Linux shares the processors between sessions first, so each process gets its own.
-        with self.log(process).open("a") as log:
-            self.running[process] = await asyncio.create_subprocess_exec(
-                *command,
-                stdout=output or log,
-                stderr=output or log,
-                cwd=self.folder,
-                start_new_session=True,
-            )
+        child = Process(command, self.log(process), os.environ)
+        await child.start(output)
+        self.running[process] = child
 
     async def stop(self, process: int, how: signal.Signals) -> None:
-        with suppress(ProcessLookupError):
-            self.running[process].send_signal(how)
-        await self.running[process].wait()
+        await self.running[process].stop(how)
         del self.running[process]
 
+    def limit(self, process: int, limits: Limits) -> None:
+        """Limit a process from now on. It sizes its threads and buffers only when it starts."""
+        self.cgroups[process] = self.new_cgroup(limits)
+        if process in self.running:
+            self.cgroups[process].add(self.running[process].pid)
+
     def check_running(self) -> None:
-        for process, child in self.running.items():
-            if child.returncode is not None:
-                last_words = self.log(process).read_text(errors="replace")[-400:]
-                raise RuntimeError(f"process {process} has exited: {last_words}")
+        for child in self.running.values():
+            child.check_running()
 
     def running_in(self, region: str) -> list[int]:
-        return [process for process in self.running if region_of(process) == region]
+        return [process for process in self.running if self.region_of(process) == region]
 
     async def settle(self, seconds: float, regions: str = REGIONS) -> None:
         """Wait until every leader is in one of `regions`, and none has moved for `seconds`."""
@@ -126,7 +106,7 @@ class Store(ABC):
             nonlocal seen, since
             self.check_running()
             leaders = await self.leaders()
-            is_placed = leaders and all(region_of(node) in regions for node in leaders)
+            is_placed = leaders and all(self.region_of(node) in regions for node in leaders)
             if not is_placed or leaders != seen:
                 seen = leaders
                 since = time.monotonic()

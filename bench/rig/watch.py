@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from .cluster import Cluster
-from .store import region_of
 
 PERIOD_SECONDS = 1
 
@@ -41,10 +40,10 @@ async def sample(cluster: Cluster) -> Sample:
             known = shard.get("term") or 0, shard["leader"] or 0
             newest[shard["id"]] = max(known, newest.get(shard["id"], known))
 
-    leaders = "".join(region_of(node) if node else "?" for _, node in newest.values())
+    leaders = "".join(cluster.region_of(node) if node else "?" for _, node in newest.values())
     terms = sum(term for term, _ in newest.values())
     results = zip(cluster.nodes, checks, strict=True)
-    unready = "".join(region_of(node) for node, check in results if check.status != 200)
+    unready = "".join(cluster.region_of(node) for node, check in results if check.status != 200)
     return Sample(at, leaders, terms, troubled, unready, carried)
 
 

@@ -4,10 +4,13 @@ import asyncio
 import json
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, NamedTuple
 
 from .namespace import Namespace
+
+Reader = asyncio.StreamReader
+Writer = asyncio.StreamWriter
 
 
 class Address(NamedTuple):
@@ -34,7 +37,7 @@ NO_RESPONSE = Response(0, {}, b"")
 REFUSED = Response(0, {}, b"refused")
 
 
-async def read_message(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], bytes]:
+async def read_message(reader: Reader) -> tuple[str, dict[str, str], bytes]:
     """Return the first line, the headers and the body."""
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
     fields = (line.split(":", 1) for line in lines)
@@ -45,10 +48,11 @@ async def read_message(reader: asyncio.StreamReader) -> tuple[str, dict[str, str
     body = b""
     while size := int(await reader.readline(), 16):
         body += (await reader.readexactly(size + 2))[:-2]
+    await reader.readline()
     return first, headers, body
 
 
-async def _connect(address: Address) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def connect(address: Address) -> tuple[Reader, Writer]:
     socket = address.namespace.new_socket()
     try:
         await asyncio.get_running_loop().sock_connect(socket, (address.host, address.port))
@@ -58,6 +62,38 @@ async def _connect(address: Address) -> tuple[asyncio.StreamReader, asyncio.Stre
     return await asyncio.open_connection(sock=socket)
 
 
+async def is_listening(address: Address) -> bool:
+    try:
+        _, writer = await connect(address)
+    except ConnectionError:
+        return False
+    writer.close()
+    return True
+
+
+async def listen(
+    address: Address, serve: Callable[[Reader, Writer], Awaitable[None]]
+) -> asyncio.Server:
+    """Serve each connection until either side ends it."""
+
+    async def accept(reader: Reader, writer: Writer) -> None:
+        with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
+            await serve(reader, writer)
+
+    listener = address.namespace.new_socket()
+    listener.bind((address.host, address.port))
+    return await asyncio.start_server(accept, sock=listener, backlog=4096)
+
+
+def request(address: Address, path: str, body: object, headers: dict[str, str] | None) -> bytes:
+    """A GET, or a POST if there is a body."""
+    content = b"" if body is None else json.dumps(body).encode()
+    fields = {"host": address.host, "content-type": "application/json", **(headers or {})}
+    head = f"{'POST' if content else 'GET'} {path} HTTP/1.1\r\ncontent-length: {len(content)}\r\n"
+    head += "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+    return f"{head}\r\n".encode() + content
+
+
 async def send(
     address: Address,
     path: str,
@@ -65,17 +101,12 @@ async def send(
     headers: dict[str, str] | None = None,
     timeout: float = 5,
 ) -> Response:
-    """Send a GET, or a POST if there is a body."""
-    content = b"" if body is None else json.dumps(body).encode()
-    fields = {"host": address.host, "content-type": "application/json", **(headers or {})}
-    head = f"{'POST' if content else 'GET'} {path} HTTP/1.1\r\ncontent-length: {len(content)}\r\n"
-    head += "".join(f"{name}: {value}\r\n" for name, value in fields.items())
-
+    """Send one request on a connection of its own."""
     try:
         async with asyncio.timeout(timeout):
-            reader, writer = await _connect(address)
+            reader, writer = await connect(address)
             with closing(writer):
-                writer.write(f"{head}\r\n".encode() + content)
+                writer.write(request(address, path, body, headers))
                 first, fields, content = await read_message(reader)
                 return Response(int(first.split()[1]), fields, content)
     except ConnectionRefusedError:

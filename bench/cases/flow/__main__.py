@@ -70,7 +70,7 @@ async def print_rows(options: Namespace) -> bool:
 
 
 def parse_options() -> Namespace:
-    parser = command.parser("flow", __doc__)
+    parser = command.parser("flow", __doc__, has_jobs=True)
     parser.epilog = "\n  ".join(["rows:", *(describe(name, row) for name, row in ROWS.items())])
 
     add = parser.add_argument

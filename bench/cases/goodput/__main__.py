@@ -92,7 +92,7 @@ async def sweep(options: Namespace) -> bool:
 
 
 def parse_options() -> Namespace:
-    parser = command.parser("goodput", __doc__)
+    parser = command.parser("goodput", __doc__, has_jobs=True)
     add = parser.add_argument
     add("--label", default="oncegate", help="the name of the binary's curve")
     add("--etcd", type=command.program, default=shutil.which("etcd"), help="default: on the PATH")

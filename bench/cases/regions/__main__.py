@@ -160,7 +160,7 @@ async def print_table(options: Options) -> bool:
 
 
 def parse_options() -> Options:
-    parser = command.parser("regions", __doc__)
+    parser = command.parser("regions", __doc__, has_jobs=True)
     add = parser.add_argument
     add("--previous", type=command.program, help="the binary that the upgrade starts from")
     add("--etcd", type=command.program, default=shutil.which("etcd"), help="default: on the PATH")
