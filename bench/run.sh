@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
-# usage: bench/run.sh CASE [OPTION...]           (a case of bench/cases, such as flow; each has its own --help)
+# usage: bench/run.sh CASE [OPTION...]           (bench/rig/README.md lists the cases; each has its own --help)
 #        bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy overload counters)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
@@ -20,11 +20,10 @@ here=$(dirname "$(realpath "$0")")
 root=$(dirname "$here")
 PATH=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/bin:$PATH:/usr/sbin
 
-if [[ ${1:-} =~ ^[a-z][a-z0-9_]*$ && (-d $here/cases/$1 || -f $here/cases/$1.py) ]]; then
-    # A user namespace lets any user create networks, but not run the forwarder at real-time priority.
-    as_root=()
-    ((UID == 0)) || as_root=(unshare --map-root-user --net)
-    PYTHONPATH=$here exec "${as_root[@]}" python3 -B -m "cases.$1" "${@:2}"
+module=${1:-}
+module=${module//-/_}
+if [[ $module =~ ^[a-z][a-z0-9_]*$ && (-d $here/cases/$module || -f $here/cases/$module.py) ]]; then
+    PYTHONPATH=$here exec python3 -B -m "cases.$module" "${@:2}"
 fi
 
 fail() {

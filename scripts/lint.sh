@@ -10,8 +10,8 @@ export PATH=$lint/bin:$lint/node_modules/.bin:$PATH NODE_PATH=$lint/node_modules
 
 # Files that predate these checks.
 exempt=(':!tests/clients/stripe_sdk.py'
-    ':!scripts/'{bench,capacity,clock,cluster-down,cluster-up,disk,heal,jepsen,kill,model}.sh
-    ':!scripts/'{netns,partition,pause,powercut,reorder,upgrade,wan}.sh)
+    ':!scripts/'{capacity,clock,cluster-down,cluster-up,disk,heal,jepsen,kill,model}.sh
+    ':!scripts/'{netns,partition,pause,powercut,reorder,upgrade}.sh)
 files() { git ls-files -z --cached --others --exclude-standard -- "$@" "${exempt[@]}"; }
 
 files '*.sh' .ci ':!.ci/allowed-skips' ':!bench' | xargs -0 shellcheck
@@ -21,4 +21,4 @@ files '*.py' ':!sdk' ':!examples' | xargs -0r ruff check --no-cache --quiet
 files '*.py' ':!sdk' ':!examples' ':!tests' | xargs -0r mypy --strict --cache-dir /dev/null
 files '*.js' '*.cjs' '*.mjs' ':!sdk' | xargs -0r eslint --config tests/apps/lint/eslint.config.cjs
 tsc --project src/api/console
-scripts/payments.sh --check
+PYTHONPATH=bench python3 -B -m cases.payments.check

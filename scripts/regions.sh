@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The same as `bench/run.sh regions`, which measures what clients see when links and regions fail.
+# The former name of `bench/run.sh regions`.
 #
-# usage: scripts/regions.sh --binary BINARY [--previous BINARY] [--events NAME...] [OPTION...]     (see --help)
+# usage: scripts/regions.sh --binary BINARY [OPTION...]
 set -euo pipefail
 exec "$(dirname "$0")/../bench/run.sh" regions "$@"

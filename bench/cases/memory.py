@@ -94,7 +94,7 @@ async def measure(options: Namespace, name: str) -> bool:
 
 async def print_rows(options: Namespace) -> bool:
     memory = "Limit", "Kills", "Peak memory (with the page cache)"
-    counts = [name.replace("_", " ").capitalize() for name in Counts._fields]
+    counts = table.titles(Counts._fields)
     table.heading("Row", *memory, "Served", *counts, "Charged and failed", "Failures", "Target")
     verdicts = [await measure(options, name) for name in options.rows]
     return all(verdicts)

@@ -17,6 +17,9 @@ class Api:
     def __init__(self) -> None:
         self.effects: dict[str, list[float]] = {}  # When each key was charged.
 
+    def executed_keys(self) -> list[str]:
+        return [key for key, times in self.effects.items() for _ in times]
+
     async def listen(self, namespace: Namespace) -> asyncio.Server:
         return await listen(Address(namespace, HOST, PORT), self._serve)
 

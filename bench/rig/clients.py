@@ -19,8 +19,7 @@ from .wire import Response
 
 RETRIES = 2
 
-# Beyond these, a run has measured the machine and not the store.
-LATE_SHARE_MAX = 0.005
+# Beyond this, a run has measured the machine and not the store.
 STALL_SECONDS_MAX = 0.5
 
 # A larger allowance for processing could hide a whole round trip.
@@ -170,11 +169,9 @@ class Clients:
 
     def why_invalid(self) -> str | None:
         """The reason to discard this run, if the machine did not keep up with it."""
-        if (late := self.store.network.late_share()) > LATE_SHARE_MAX:
-            return f"the forwarder delivered {late:.1%} of the packets late"
         if self._longest_stall > STALL_SECONDS_MAX:
             return f"the clients stalled for {self._longest_stall:.1f} s"
-        return None
+        return self.store.network.why_invalid()
 
     def _write_history(self) -> None:
         """Keep every payment's attempts beside the processes' logs, with Unix times."""

@@ -219,6 +219,14 @@ class Cluster(Store):
         lines = await self.cli(nodes[0], "bench", kind, "--json", *flags)
         return [json.loads(line) for line in lines.splitlines()]
 
+    async def throughput(self, seconds: int, warm_up: int = 1) -> tuple[float, float]:
+        """Claims a second at all nodes, and then protected requests a second at one gateway."""
+        claims, *_ = await self.bench("claims", self.nodes, seconds=seconds, warm_up=warm_up)
+        requests, *_ = await self.bench(
+            "gateway", self.gateways[:1], seconds=seconds, warm_up=warm_up
+        )
+        return claims["per_second"], requests["per_second"]
+
     async def start_bench_api(self) -> None:
         """Run the minimal API that `bench` needs behind a gateway."""
         address = f"{api.HOST}:{api.PORT}"

@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from .namespace import become_root
+
 T = TypeVar("T")
 
 
@@ -27,7 +29,7 @@ def directory(name: str) -> Path:
         Path(name).mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
-    return Path(name)
+    return Path(name).resolve()
 
 
 def between(least: float, most: float) -> Callable[[str], float]:
@@ -59,7 +61,8 @@ def parser(case: str, description: str | None, has_jobs: bool = False) -> argpar
         formatter_class=Help,
     )
     add = parser.add_argument
-    add("--binary", type=program, required=True, help="the oncegate binary")
+    binary = os.environ.get("ONCEGATE_BIN")
+    add("--binary", type=program, default=binary, required=not binary, help="or $ONCEGATE_BIN")
     add("--logs", type=directory, help="keeps logs and each payment's attempts in this directory")
     if has_jobs:
         add("--jobs", type=int, choices=range(1, 9), default=1, help="clusters at a time")
@@ -93,9 +96,11 @@ def run(case: Coroutine[None, None, bool]) -> None:
         os.nice(-10)
 
     try:
+        if os.getuid() != 0:
+            become_root()
         if not asyncio.run(case):
             sys.exit("a run has missed its target, or was invalid")
-    except (RuntimeError, TimeoutError) as error:
+    except (RuntimeError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:
         sys.exit(130)

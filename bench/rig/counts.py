@@ -1,6 +1,8 @@
 """The four counts: second effects, lost effects, failed clients and keys that needed an operator."""
 
 import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from .clients import Payment, pay
@@ -8,6 +10,9 @@ from .cluster import Cluster
 from .wire import until
 
 REPLAYS_AT_ONCE = 32
+
+# Lists a key once for each time that the API has executed it.
+Effects = Callable[[], Iterable[str]]
 
 
 class Counts(NamedTuple):
@@ -46,14 +51,15 @@ async def indeterminate_keys(cluster: Cluster) -> set[str]:
     return keys
 
 
-async def lost_keys(cluster: Cluster, payments: list[Payment]) -> set[str]:
+async def lost_keys(cluster: Cluster, payments: list[Payment], effects: Effects) -> set[str]:
     """Retry every success in another region, if any. It is lost unless its receipt is the same."""
     turns = asyncio.Semaphore(REPLAYS_AT_ONCE)
     regions = {cluster.region_of(process) for process in cluster.running}
+    charged = set(effects())
     lost = set()
 
     async def replay(payment: Payment) -> None:
-        was_charged = payment.order.key in cluster.api.effects
+        was_charged = payment.order.key in charged
         retry = Payment(min(regions - {payment.region} or regions), payment.order)
 
         # A cluster that is still unavailable has said nothing about the record.
@@ -70,11 +76,17 @@ async def lost_keys(cluster: Cluster, payments: list[Payment]) -> set[str]:
     return lost
 
 
-async def count(cluster: Cluster, payments: list[Payment]) -> Counts:
+async def count(
+    cluster: Cluster, payments: list[Payment], effects: Effects | None = None
+) -> Counts:
     """End every fault and count. A process that was stopped stays down."""
+    if cluster.setup.has_own_api and not effects:
+        raise RuntimeError("the rig cannot see the effects of a case's own API; pass `effects`")
+    effects = effects or cluster.api.executed_keys
+
     cluster.heal()
     cluster.check_running()
-    lost = await lost_keys(cluster, payments)
+    lost = await lost_keys(cluster, payments, effects)
 
     # An abandoned claim shows only after its lease, which a new leader may have extended.
     if failed_keys(payments) or lost:
@@ -82,5 +94,5 @@ async def count(cluster: Cluster, payments: list[Payment]) -> Counts:
         await asyncio.sleep(cluster.setup.lease_seconds + 1)
 
     left = await indeterminate_keys(cluster)
-    repeated = {key for key, times in cluster.api.effects.items() if len(times) > 1}
+    repeated = {key for key, times in Counter(effects()).items() if times > 1}
     return Counts(repeated, lost, failed_keys(payments), left)

@@ -5,17 +5,29 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from socket import socket
+from pathlib import Path
 
+CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
 CURRENT = "/proc/thread-self/ns/net"
 LIBC = ctypes.CDLL(None, use_errno=True)
+
+# Begins the command of a server that refuses to run as root. It still owns the rig's files.
+UNPRIVILEGED = ("unshare", "--map-user=65534", "--map-group=65534")
 
 
 def _check(result: int) -> None:
     if result < 0:
         reason = os.strerror(ctypes.get_errno())
-        raise RuntimeError(f"the rig needs root for its network namespaces: {reason}")
+        raise RuntimeError(f"the rig needs root, or permission to create user namespaces: {reason}")
+
+
+def become_root() -> None:
+    """Enter a user namespace, in which any user can create networks but reaches no other."""
+    maps = {"setgroups": "deny", "uid_map": f"0 {os.getuid()} 1", "gid_map": f"0 {os.getgid()} 1"}
+    _check(LIBC.unshare(CLONE_NEWUSER | CLONE_NEWNET))
+    for name, text in maps.items():
+        Path("/proc/self", name).write_text(text)
 
 
 class Namespace:
@@ -34,12 +46,6 @@ class Namespace:
             yield
         finally:
             _check(LIBC.setns(self._outside, CLONE_NEWNET))
-
-    def new_socket(self) -> socket:
-        with self.entered():
-            created = socket()
-        created.setblocking(False)
-        return created
 
     def command(self, *words: str) -> list[str]:
         """A command that runs in the namespace, and ends even if the rig is killed."""

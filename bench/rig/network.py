@@ -19,6 +19,9 @@ NO_DISTANCE = (0.0, 0.0, 0.0)
 
 MTU = 1500
 
+# Beyond this, a run has measured the machine and not the store.
+LATE_SHARE_MAX = 0.005
+
 # The share of a full packet that remains after the headers of IP and TCP.
 PAYLOAD_SHARE = 1448 / MTU
 
@@ -162,6 +165,11 @@ class Network:
     def late_share(self) -> float:
         counters = [direction.counters() for direction in self.links]
         return sum(each.late for each in counters) / max(1, sum(each.packets for each in counters))
+
+    def why_invalid(self) -> str | None:
+        if (late := self.late_share()) > LATE_SHARE_MAX:
+            return f"the forwarder delivered {late:.1%} of the packets late"
+        return None
 
     def close(self) -> None:
         if self._forwarder:

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from .wire import Address, is_listening, until
+
 
 class Process:
     def __init__(self, command: Sequence[str], log: Path, env: Mapping[str, str]) -> None:
@@ -44,6 +46,13 @@ class Process:
 
     async def wait(self) -> int:
         return await self._child.wait()
+
+    async def wait_listening(self, address: Address) -> None:
+        async def has_started() -> bool:
+            self.check_running()
+            return await is_listening(address)
+
+        await until(f"{self.log.stem} to listen on {address}", has_started)
 
     async def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         # A killed server cannot stop its workers.

@@ -13,6 +13,10 @@ def heading(*columns: str) -> None:
     print("|" + "---|" * len(columns), flush=True)
 
 
+def titles(fields: Sequence[str]) -> list[str]:
+    return [field.replace("_", " ").capitalize() for field in fields]
+
+
 def row(*cells: object) -> None:
     print(f"| {' | '.join(map(str, cells))} |", flush=True)
 

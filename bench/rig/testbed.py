@@ -14,7 +14,7 @@ from typing import Self
 from .cgroup import Cgroup, Limits
 from .network import REGIONS, ROUND_TRIPS, Host, Network
 from .process import Process
-from .wire import Address, is_listening, until
+from .wire import Address
 
 LOOPBACK = "127.0.0.1"
 
@@ -81,6 +81,7 @@ class Testbed:
         region: str = REGIONS[0],
         env: Mapping[str, str] | None = None,
         limits: Limits | None = None,
+        output: int | None = None,
         ends_with: signal.Signals = signal.SIGKILL,
     ) -> Process:
         """Start a program that logs to NAME.log, and wait until it listens on a loopback `port`."""
@@ -89,14 +90,11 @@ class Testbed:
             command = self.new_cgroup(limits).command(*command)
 
         process = Process(command, self.folder / f"{name}.log", self._environment(env))
-        await process.start()
+        await process.start(output)
         self.cleanup.push_async_callback(process.stop, ends_with)
 
-        async def has_started() -> bool:
-            process.check_running()
-            return port is None or await is_listening(self.loopback(port, region))
-
-        await until(f"{name} to listen on port {port}", has_started)
+        if port:
+            await process.wait_listening(self.loopback(port, region))
         return process
 
     async def output(

@@ -4,7 +4,8 @@ import asyncio
 import json
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
+from socket import IPPROTO_TCP, socket
 from typing import Any, NamedTuple
 
 from .namespace import Namespace
@@ -16,9 +17,16 @@ Writer = asyncio.StreamWriter
 class Address(NamedTuple):
     """A listener. The rig connects from within its namespace, and so crosses no link."""
 
-    namespace: Namespace
+    namespace: Namespace | None  # None in a program that already runs there.
     host: str
     port: int
+
+    def new_socket(self) -> socket:
+        # asyncio turns Nagle's algorithm off only if a socket names its protocol.
+        with self.namespace.entered() if self.namespace else nullcontext():
+            created = socket(proto=IPPROTO_TCP)
+        created.setblocking(False)
+        return created
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}"
@@ -53,13 +61,13 @@ async def read_message(reader: Reader) -> tuple[str, dict[str, str], bytes]:
 
 
 async def connect(address: Address) -> tuple[Reader, Writer]:
-    socket = address.namespace.new_socket()
+    client = address.new_socket()
     try:
-        await asyncio.get_running_loop().sock_connect(socket, (address.host, address.port))
+        await asyncio.get_running_loop().sock_connect(client, (address.host, address.port))
     except BaseException:
-        socket.close()
+        client.close()
         raise
-    return await asyncio.open_connection(sock=socket)
+    return await asyncio.open_connection(sock=client)
 
 
 async def is_listening(address: Address) -> bool:
@@ -80,7 +88,7 @@ async def listen(
         with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
             await serve(reader, writer)
 
-    listener = address.namespace.new_socket()
+    listener = address.new_socket()
     listener.bind((address.host, address.port))
     return await asyncio.start_server(accept, sock=listener, backlog=4096)
 

@@ -1,4 +1,4 @@
-//! Fills a data directory for `scripts/search.sh`, far faster than requests could.
+//! Fills a data directory for `bench/run.sh search`, far faster than requests could.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ const BATCH: u64 = 2000;
 
 /// Adds copies of the first record of shard 0, each with a random key and random search terms.
 #[tokio::test]
-#[ignore = "prepares a benchmark: scripts/search.sh runs it"]
+#[ignore = "prepares a benchmark: bench/run.sh search runs it"]
 async fn fill_a_stopped_node() {
     let variable = |name| std::env::var_os(name).unwrap();
     let count: u64 = variable("RECORDS").to_str().unwrap().parse().unwrap();

@@ -11,9 +11,9 @@ import { post } from "./post.mjs";
 /** A phase's first payments do not count, because all its clients start together. */
 const RAMP_MS = 500;
 
-/** @type {{ ports: number[], phases: [clients: number, seconds: number][] }} */
-const { ports, phases } = JSON.parse(process.argv[2]);
-const urls = ports.map((port) => new URL(`http://127.0.0.1:${port}/payments/pay`));
+/** @type {{ addresses: string[], phases: [clients: number, seconds: number][] }} */
+const { addresses, phases } = JSON.parse(process.argv[2]);
+const urls = addresses.map((address) => new URL(`http://${address}/payments/pay`));
 /** @type {[reference: string, charge: unknown][]} */
 const paid = [];
 let turn = 0;
@@ -54,8 +54,11 @@ async function measure(clients, seconds) {
 
 for (const phase of phases) {
   const before = paid.length;
+  const cpuBefore = process.cpuUsage();
   const latencies = await measure(...phase);
-  console.log(JSON.stringify({ latencies, payments: paid.length - before }));
+  const { user, system } = process.cpuUsage(cpuBefore);
+  const cpuSeconds = (user + system) / 1e6;
+  console.log(JSON.stringify({ latencies, payments: paid.length - before, cpuSeconds }));
 }
 // Without working idempotency keys, these retries would have effects.
 for (const [reference, charge] of paid.slice(-20)) assert.equal(await pay(reference), charge);

@@ -1,9 +1,9 @@
 """What happens to the API, or to its proxy, while payments arrive."""
 
 import signal
-from collections.abc import Callable
+from asyncio import sleep
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from time import sleep
 
 from .clients import BROKEN_ROUTE, Clients
 from .stack import SERVERS, Stack
@@ -14,104 +14,103 @@ PYTHON = ("gunicorn-sync", "gunicorn-gthread", "uvicorn")
 @dataclass(frozen=True)
 class Event:
     title: str
-    run: Callable[[Stack, Clients], None]
+    run: Callable[[Stack, Clients], Awaitable[None]]
     servers: tuple[str, ...] = ("node",)
     checks_health: bool = False
     has_one_proxy: bool = False
     is_upgrade: bool = False
 
 
-def occupy(clients: Clients, seconds: float) -> None:
+async def occupy(clients: Clients, seconds: float) -> None:
     """Start enough slow payments that each replica is likely to have one."""
     for _ in range(3):
         clients.pay(seconds)
-    sleep(0.3)
+    await sleep(0.3)
 
 
-def restart(stack: Stack, clients: Clients) -> None:
+async def restart(stack: Stack, clients: Clients) -> None:
     for replica in stack.replicas * 2:
-        occupy(clients, 1.5)
-        replica.child.terminate()
-        replica.child.wait()
-        replica.start()
-        replica.wait_until_ready()
-        sleep(2)
+        await occupy(clients, 1.5)
+        await replica.process.stop(signal.SIGTERM)
+        await replica.process.start()
+        await replica.wait_healthy()
+        await sleep(2)
 
 
-def reload(stack: Stack, clients: Clients) -> None:
+async def reload(stack: Stack, clients: Clients) -> None:
     for replica in stack.replicas * 2:
-        occupy(clients, 1.5)
-        replica.child.send_signal(signal.SIGHUP)
-        sleep(2.5)
+        await occupy(clients, 1.5)
+        replica.process.send_signal(signal.SIGHUP)
+        await sleep(2.5)
 
 
-def failing_replica(stack: Stack, _clients: Clients) -> None:
+async def failing_replica(stack: Stack, _clients: Clients) -> None:
     stack.fail(0, 500)
-    sleep(12)
+    await sleep(12)
 
 
-def failing_route(_stack: Stack, clients: Clients) -> None:
+async def failing_route(_stack: Stack, clients: Clients) -> None:
     for _ in range(160):
         clients.post(BROKEN_ROUTE)
-        sleep(0.05)
+        await sleep(0.05)
 
 
-def outage(stack: Stack, seconds: float, headers: dict[str, str]) -> None:
+async def outage(stack: Stack, seconds: float, headers: dict[str, str]) -> None:
     for status, duration in ((503, seconds), (None, 2)):
         for replica in range(len(stack.replicas)):
             stack.fail(replica, status, headers)
-        sleep(duration)
+        await sleep(duration)
 
 
-def killed_replica(stack: Stack, clients: Clients) -> None:
-    occupy(clients, 1.5)
-    stack.replicas[0].kill()
-    sleep(2)
+async def killed_replica(stack: Stack, clients: Clients) -> None:
+    await occupy(clients, 1.5)
+    await stack.replicas[0].process.stop()
+    await sleep(2)
 
 
-def crashing_request(stack: Stack, clients: Clients) -> None:
+async def crashing_request(stack: Stack, clients: Clients) -> None:
     clients.pay(crashes=True)
     for _ in range(15):
-        sleep(1)
+        await sleep(1)
         for replica in stack.replicas:
-            if replica.child.poll() is not None:
-                replica.start()
+            if replica.process.returncode is not None:
+                await replica.process.start()
 
 
-def frozen_replica(stack: Stack, clients: Clients) -> None:
-    occupy(clients, 1)
-    stack.replicas[0].signal_with_workers(signal.SIGSTOP)
-    sleep(20)
-    stack.replicas[0].signal_with_workers(signal.SIGCONT)
+async def frozen_replica(stack: Stack, clients: Clients) -> None:
+    await occupy(clients, 1)
+    stack.replicas[0].process.send_signal(signal.SIGSTOP, with_workers=True)
+    await sleep(20)
+    stack.replicas[0].process.send_signal(signal.SIGCONT, with_workers=True)
 
 
-def killed_proxy(stack: Stack, clients: Clients) -> None:
-    occupy(clients, 1.5)
-    clients.port = stack.proxies[1].port
-    stack.proxies[0].kill()
-    sleep(12)  # Abandoned keys are listed once their leases have ended.
+async def killed_proxy(stack: Stack, clients: Clients) -> None:
+    await occupy(clients, 1.5)
+    clients.proxy = stack.proxies[1].address
+    await stack.proxies[0].process.stop()
+    await sleep(12)  # Abandoned keys are listed once their leases have ended.
 
 
-def stopped_proxy(stack: Stack, clients: Clients) -> None:
-    occupy(clients, 10)
-    clients.port = stack.proxies[1].port
+async def stopped_proxy(stack: Stack, clients: Clients) -> None:
+    await occupy(clients, 10)
+    clients.proxy = stack.proxies[1].address
     stack.stop_proxy_gracefully()
-    sleep(18)
+    await sleep(18)
 
 
-def restarted_proxy(stack: Stack, clients: Clients) -> None:
+async def restarted_proxy(stack: Stack, clients: Clients) -> None:
     """Restart once with only the event stream open, and once during slow payments."""
     for seconds in (0, 10):
-        sleep(3)
-        occupy(clients, seconds)
-        stack.restart_proxy()
-    sleep(3)
+        await sleep(3)
+        await occupy(clients, seconds)
+        await stack.restart_proxy()
+    await sleep(3)
 
 
-def upgraded_proxy(stack: Stack, _clients: Clients) -> None:
-    sleep(3)
-    stack.restart_proxy()
-    sleep(12)  # The new feature version becomes active after five seconds.
+async def upgraded_proxy(stack: Stack, _clients: Clients) -> None:
+    await sleep(3)
+    await stack.restart_proxy()
+    await sleep(12)  # The new feature version becomes active after five seconds.
 
 
 EVENTS = {

@@ -1,0 +1,1 @@
+"""What the journal costs the payments example, and how soon that recovers."""

@@ -1,0 +1,1 @@
+"""One tenant beside the flood of another."""

@@ -1,0 +1,1 @@
+"""Tenants whose shards have a home region."""

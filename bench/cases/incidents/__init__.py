@@ -1,0 +1,1 @@
+"""Compares oncegate with nginx while the API misbehaves."""

@@ -1,0 +1,1 @@
+"""An example of a case that brings its own application."""

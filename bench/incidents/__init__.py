@@ -1,1 +1,0 @@
-"""Compares oncegate with nginx while the API misbehaves. Run it with scripts/incidents.sh."""

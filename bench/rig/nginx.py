@@ -1,0 +1,24 @@
+"""nginx in a testbed's first region, as a proxy to compare with or as a fast API."""
+
+from .namespace import UNPRIVILEGED
+from .process import Process
+from .testbed import LOOPBACK, Testbed
+
+BUFFERS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+
+
+async def start(testbed: Testbed, port: int, http: str, server: str) -> Process:
+    """Start one worker, with these directives in its `http` and `server` blocks."""
+    name = f"nginx-{port}"
+    (testbed.folder / f"{name}.conf").write_text(f"""
+        daemon off; pid {name}.pid; error_log stderr;
+        events {{ worker_connections 1024; }}
+        http {{
+            access_log off;
+            {" ".join(f"{kind}_temp_path buffers;" for kind in BUFFERS)}
+            {http}
+            server {{ listen {LOOPBACK}:{port}; {server} }}
+        }}
+    """)
+    command = [*UNPRIVILEGED, "nginx", "-e", "stderr", "-p", ".", "-c", f"{name}.conf"]
+    return await testbed.spawn(name, command, port=port)

@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# Checks the rig. With EXHAUSTIVE=1, it also runs every case in its shortest form, whose figures mean
+# nothing. That needs root and the programs of .ci/install, and leaves out etcd and Restate.
+#
+# usage: scripts/ci/rig.sh BINARY
+set -euo pipefail
+ONCEGATE_BIN=$(realpath -e "${1:?a binary is required}")
+export ONCEGATE_BIN
+cd "$(dirname "$0")/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+declare -A shortest=(
+    [basics]="--seconds 1"
+    [cost]="--payments 5 --kills 1 --no-targets"
+    [fairness]="--seconds 1 --connections 10"
+    [flow]="--seconds 20 clean"
+    [goodput]="--stores oncegate --seconds 20 --offered 100 --plot $work/goodput.svg"
+    [homes]="--seconds 1 --megabytes 1"
+    [incidents]="--events killed-replica --servers uvicorn node --rate 2"
+    [memory]="--rows small gateway --seconds 2 --rate 5"
+    [namings]="--runs 1 --seconds 1"
+    [overhead]="--runs 1 --seconds 1"
+    [payments]="--systems oncegate --runs 1 --seconds 1 --warm-up 1 --clients 2"
+    [regions]="--stores oncegate --events link --regions AB"
+    [scale]="--runs 1 --seconds 2 --connections 4 --no-targets"
+    [search]="--records 2000 --tests $work/cluster-tests"
+    [stored_requests]="--seconds 0.2 --outage 30 --backlog 20 --no-targets"
+)
+
+if [[ ${EXHAUSTIVE-} == 1 ]]; then
+    tests=$(cargo test --workspace --locked --no-run --quiet --message-format json-render-diagnostics |
+        jq -r 'select(.target.name == "cluster") | .executable // empty')
+    ln -s "$tests" "$work/cluster-tests"
+fi
+
+for path in bench/cases/[a-z]*; do
+    name=$(basename "$path" .py)
+    if [[ ${EXHAUSTIVE-} == 1 || $name == smoke ]]; then
+        # A case that is not listed runs with its defaults, so none can be forgotten.
+        read -ra options <<<"${shortest[$name]-}"
+        printf '\n-- %s, at %d s\n' "$name" "$SECONDS"
+        bench/run.sh "$name" "${options[@]}"
+    else
+        bench/run.sh "$name" --help >/dev/null
+    fi
+done
