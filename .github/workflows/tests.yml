@@ -14,9 +14,11 @@ jobs:
     container:
       # .ci/install needs Debian, and the fault tests need namespaces, TUN and loop devices.
       image: node:20-bookworm
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --init --cgroupns host --volume /dev:/dev
     env:
       EXHAUSTIVE: ${{ github.ref_type == 'tag' && '1' || '' }}
+      # The rig limits its nodes below a group that holds no process.
+      RIG_CGROUP: /sys/fs/cgroup/rig
     steps:
       - uses: actions/checkout@v5
         # The compatibility tests take released libraries from the history.
@@ -29,4 +31,5 @@ jobs:
           apt-get update -qq && apt-get install -y -qq python3-dev python3-pip python3-venv zstd
           curl -fsS https://sh.rustup.rs | sh -s -- -y --default-toolchain none
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+      - run: mkdir "$RIG_CGROUP"
       - run: rustup toolchain install && .ci/run

@@ -75,7 +75,11 @@ async def cost(cluster: Cluster, seconds: float) -> bool:
     for path in table.interleaved(list(runs), 8):
         writes_before = sum(await cluster.metric("entry_commands_sum"))
         cpu_before = cpu_seconds(cluster.running.values())
-        served = len((await clients(cluster, path, 64).run(lasting(seconds)))[201])
+        waits = await clients(cluster, path, 64).run(lasting(seconds))
+        if 201 not in waits:
+            raise RuntimeError(f"{path} served nothing in {seconds} s; statuses: {list(waits)}")
+
+        served = len(waits[201])
         cpu = cpu_seconds(cluster.running.values()) - cpu_before
         writes = sum(await cluster.metric("entry_commands_sum")) - writes_before
         runs[path].append((served / seconds, writes / served, cpu / served * 1e6))

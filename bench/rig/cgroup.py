@@ -32,11 +32,12 @@ def _own_group(controller: str) -> Path | None:
 
 
 def _parent(controller: str) -> Path:
-    """Where to create a group. It is below the rig's own, whose limits therefore still apply."""
+    """Where to create a group. By default it is below the rig's own, whose limits still apply."""
     if group := _own_group(controller):
         return group
 
-    group = _own_group("")
+    chosen = os.environ.get("RIG_CGROUP")
+    group = Path(chosen) if chosen else _own_group("")
     if not group or controller not in (group / "cgroup.controllers").read_text().split():
         raise OSError(f"there is no {controller} controller")
 
@@ -45,8 +46,8 @@ def _parent(controller: str) -> Path:
         members = _lines(group / "cgroup.procs")
         if not all(_belongs_to_rig(int(pid)) for pid in members):
             raise OSError(f"other programs are in {group}")
-        (group / "rig").mkdir(exist_ok=True)
         for pid in members:
+            (group / "rig").mkdir(exist_ok=True)
             (group / "rig/cgroup.procs").write_text(pid)
 
     (group / "cgroup.subtree_control").write_text(f"+{controller}")

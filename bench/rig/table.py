@@ -32,6 +32,9 @@ class Ratio:
     """The median of the ratios within each run. It is printed with their range."""
 
     def __init__(self, own: Sequence[float], other: Sequence[float]) -> None:
+        if not all(other):
+            raise RuntimeError("a run has served nothing; give it more seconds")
+
         self._ratios = [above / below for above, below in zip(own, other, strict=True)]
         self.median = median(self._ratios)
 
