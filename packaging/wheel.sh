@@ -16,7 +16,7 @@ case $target in
 *) echo "$target is not a target for Linux or macOS" >&2 && exit 2 ;;
 esac
 cd "$(dirname "$0")/.."
-scripts/test-tools.sh packaging
+scripts/ci/test-tools.sh packaging
 PATH=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/packaging/bin:$PATH
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT

@@ -11,7 +11,7 @@ tools=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}
 binary=$(realpath -e "${ONCEGATE_BIN:-target/debug/oncegate}")
 PATH=$PATH:$tools/bin:$tools/kubernetes/bin
 
-scripts/test-tools.sh deploy
+scripts/ci/test-tools.sh deploy
 if ! hash etcd kubectl kube-apiserver kube-controller-manager 2>/dev/null; then
     micromamba create --quiet -y -p "$tools/kubernetes" -c conda-forge \
         etcd=3.4.16 kubernetes-client=1.34.3 kubernetes-server=1.34.3

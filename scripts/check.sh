@@ -51,14 +51,14 @@ dependencies() {
 static_checks() {
     step "format" cargo fmt --all --check
     step "shape" shape
-    step "lint" scripts/lint.sh
-    step "manual" scripts/manual.sh
+    step "lint" scripts/ci/lint.sh
+    step "manual" scripts/ci/manual.sh
     step "dependencies" dependencies
     step "benchmark tools" benchmark_tools
     step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
     # Test targets enable the feature `testing`, so only this run sees the code that is released.
     step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
-    step "docs and public API" scripts/public-api.sh
+    step "docs and public API" scripts/ci/public-api.sh
 }
 
 # Running the README's own command keeps the README from promising another.

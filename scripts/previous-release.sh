@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the previous release's client tests, examples and manual, unchanged, against this checkout's
-# libraries and a built server. Only the tests in scripts/previous-release/exceptions.toml may fail,
+# libraries and a built server. Only the tests in scripts/ci/previous-release/exceptions.toml may fail,
 # and each of those must. Needs that release's commit, and what scripts/sdk.sh and
-# scripts/test-manual.sh need.
+# scripts/ci/test-manual.sh need.
 #
 # usage: scripts/previous-release.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: PARTS selects what runs [clients manual]. The examples are among the client tests.
@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 tree=$work/tree
 
 # The release's programs, the pages whose code they run, and the scripts that build and run them.
-released=(docs examples tests/manual scripts/{sdk,sdk-build,test-manual}.sh
+released=(docs examples tests/manual scripts/{sdk,sdk-build,test-manual,test-tools,java-libraries}.sh
     sdk/{tests,rust/examples,typescript/{examples,test},{go,java,python,rust,typescript}/README.md})
 
 if ! git -C "$root" cat-file -e "$release" 2>/dev/null; then
@@ -51,4 +51,4 @@ for part in ${PARTS:-clients manual}; do
         exit 1
     fi
 done
-python3 "$root/scripts/previous-release/compare.py" "${reports[@]}"
+python3 "$root/scripts/ci/previous-release/compare.py" "${reports[@]}"

@@ -36,7 +36,7 @@ mkdir -p "$out" "$stage/files/completions"
 for shell in bash zsh fish; do
     "$binary" completions "$shell" >"$stage/files/completions/oncegate.$shell"
 done
-scripts/manual.sh "$stage/files/manual" >&2
+scripts/ci/manual.sh "$stage/files/manual" >&2
 
 contents=(LICENSE ./*.md docs deploy)
 if [[ -e .git ]]; then

@@ -7,7 +7,7 @@
 # Environment: ONCEGATE_TOOLS holds the test tools and the Rust build cache [.oncegate/tools].
 #              LANGUAGES selects the clients [python typescript rust go java].
 #              EXHAUSTIVE=1 runs the whole matrix of faults, as sdk/tests/README.md describes.
-#              SDK_BUILD names a directory that scripts/sdk-build.sh has filled, and skips the build.
+#              SDK_BUILD names a directory that scripts/ci/sdk-build.sh has filled, and skips the build.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
@@ -19,7 +19,7 @@ work=${SDK_BUILD:-}
 if [[ -z $work ]]; then
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
-    "$root/scripts/sdk-build.sh" "$work"
+    "$root/scripts/ci/sdk-build.sh" "$work"
 fi
 work=$(realpath -e "$work")
 export PYTHONPATH=$work/site-packages

@@ -9,4 +9,4 @@ run = Path(__file__).resolve().parents[1] / "bench/run.sh"
 arguments = sys.argv[1:]
 if arguments and not arguments[0].startswith("-"):
     arguments.insert(0, "--binary")
-os.execv(run, [run, "stored-requests", *arguments])
+os.execv(run, [str(run), "stored-requests", *arguments])

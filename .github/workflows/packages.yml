@@ -68,7 +68,7 @@ jobs:
           chmod +x binaries/*
           for file in binaries/*; do all+=(--with "${file#*/}=$file"); done
           scripts/release.sh --binary binaries/x86_64-unknown-linux-gnu "${all[@]}" --out release
-          scripts/check-packages.sh --binary binaries/x86_64-unknown-linux-gnu
+          scripts/release/check-packages.sh --binary binaries/x86_64-unknown-linux-gnu
           sudo scripts/check-image.sh binaries/x86_64-unknown-linux-gnu
       - uses: actions/upload-artifact@v4
         with: { name: release, path: release }
@@ -87,14 +87,14 @@ jobs:
       - run: |
           python3 -m venv wheel
           wheel/bin/pip install --no-index --find-links release oncegate-server
-          scripts/check-dev.sh "$PWD/wheel/bin/oncegate-server"
+          scripts/release/check-dev.sh "$PWD/wheel/bin/oncegate-server"
           npm install --global --prefix npm ./release/*.tgz
-          scripts/check-dev.sh "$PWD/npm/bin/oncegate-server"
+          scripts/release/check-dev.sh "$PWD/npm/bin/oncegate-server"
       - name: Run on Alpine and RHEL 8
         if: runner.os == 'Linux'
         run: |
           tar -xzf release/*-"$(uname -m)"-unknown-linux-gnu.tar.gz
-          docker run --rm --volume "$PWD:/src" redhat/ubi8 sh -c '/src/scripts/check-dev.sh /src/*-gnu/oncegate'
+          docker run --rm --volume "$PWD:/src" redhat/ubi8 sh -c '/src/scripts/release/check-dev.sh /src/*-gnu/oncegate'
           docker run --rm --volume "$PWD:/src" python:3-alpine sh -ec 'apk add curl
             pip install --no-index --find-links /src/release oncegate-server
-            /src/scripts/check-dev.sh oncegate-server'
+            /src/scripts/release/check-dev.sh oncegate-server'

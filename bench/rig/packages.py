@@ -22,7 +22,9 @@ PYTHON_PATH = f"{ROOT}/bench:{ROOT}/sdk/python/src"
 def install(*names: str) -> None:
     """Install the pinned packages of these folders of tests/apps."""
     env = os.environ | {"ONCEGATE_TOOLS": str(TOOLS)}
-    subprocess.run([ROOT / "scripts/test-tools.sh", *names], env=env, stdout=sys.stderr, check=True)
+    subprocess.run(
+        [ROOT / "scripts/ci/test-tools.sh", *names], env=env, stdout=sys.stderr, check=True
+    )
 
 
 @contextmanager

@@ -19,13 +19,13 @@ declare -A shortest=(
     [homes]="--seconds 1 --megabytes 1"
     [incidents]="--events killed-replica --servers uvicorn node --rate 2"
     [memory]="--rows small gateway --seconds 2 --rate 5"
-    [namings]="--runs 1 --seconds 1"
-    [overhead]="--runs 1 --seconds 1"
+    [namings]="--runs 1 --seconds 2"
+    [overhead]="--runs 1 --seconds 2"
     [payments]="--systems oncegate --runs 1 --seconds 1 --warm-up 1 --clients 2"
     [regions]="--stores oncegate --events link --regions AB"
     [scale]="--runs 1 --seconds 2 --connections 4 --no-targets"
     [search]="--records 2000 --tests $work/cluster-tests"
-    [stored_requests]="--seconds 0.2 --outage 30 --backlog 20 --no-targets"
+    [stored_requests]="--seconds 1 --outage 30 --backlog 20 --no-targets"
 )
 
 if [[ ${EXHAUSTIVE-} == 1 ]]; then

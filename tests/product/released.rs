@@ -1,6 +1,6 @@
 //! Data directories, backups and policies written by a released binary open in this one.
 //!
-//! `scripts/fixtures.sh` writes the archives in `tests/fixtures`.
+//! `scripts/release/fixtures.sh` writes the archives in `tests/fixtures`.
 
 use std::fs::{self, File};
 use std::path::Path;

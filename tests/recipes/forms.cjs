@@ -1,5 +1,5 @@
 // Submits each framework's form in Chromium, under the policy of the manual's recipe, and counts
-// the handler's effects. scripts/recipes.sh runs this in a network of its own.
+// the handler's effects. scripts/release/recipes.sh runs this in a network of its own.
 
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");

@@ -1,4 +1,4 @@
-"""Checks the types of this case's JavaScript. scripts/lint.sh runs it."""
+"""Checks the types of this case's JavaScript. scripts/ci/lint.sh runs it."""
 
 import subprocess
 import sys

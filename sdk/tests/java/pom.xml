@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The libraries of the Java tests. scripts/java-libraries.sh turns them into class paths. -->
+<!-- The libraries of the Java tests. scripts/ci/java-libraries.sh turns them into class paths. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
 

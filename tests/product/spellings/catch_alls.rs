@@ -1,5 +1,5 @@
 //! The records that release 0.5.0 gave to a catch-all, although their paths were spellings of
-//! other routes; see `scripts/path-fixture.sh`.
+//! other routes; see `scripts/release/path-fixture.sh`.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! The records that release 0.4.0 wrote under many spellings; see `scripts/path-fixture.sh`.
+//! The records that release 0.4.0 wrote under many spellings; see
+//! `scripts/release/path-fixture.sh`.
 
 use std::fs;
 

@@ -42,6 +42,6 @@ fn root() -> PathBuf {
 fn installed(name: &str, file: &str) -> PathBuf {
     let directory = root().join(name);
     let is_installed = directory.join("installed").exists();
-    assert!(is_installed, "run `scripts/test-tools.sh {name}` to install what this test needs");
+    assert!(is_installed, "run `scripts/ci/test-tools.sh {name}` to install what this test needs");
     directory.join(file)
 }

@@ -3,13 +3,13 @@
 # the quickstart, under qemu if the architecture differs. For macOS it only type-checks, because
 # linking needs Apple's frameworks.
 #
-# usage: scripts/check-platforms.sh [TARGET...]     (default: every released target)
+# usage: scripts/release/check-platforms.sh [TARGET...]     (default: every released target)
 # Needs `pip install ziglang cargo-zigbuild`, Debian's qemu-user, and what test-manual.sh needs.
 # A glibc target of another architecture also needs a package such as libc6-arm64-cross.
 # Environment: BUILD_STD=1 builds the standard library from rust-src instead of asking rustup for it.
 set -euo pipefail
 [[ ${1-} != -* ]] || { echo "usage: $0 [TARGET...]" >&2 && exit 2; }
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 (($#)) || set -- {aarch64,x86_64}-{unknown-linux-{musl,gnu},apple-darwin}
 directory=$(realpath -m "${CARGO_TARGET_DIR:-target}/platforms")
 # The version in RHEL 8.
@@ -38,7 +38,7 @@ quickstart() { # TARGET
         binary+=.sh
         chmod +x "$binary"
     fi
-    scripts/test-manual.sh "$binary" -k 'test_sessions and quickstart'
+    scripts/ci/test-manual.sh "$binary" -k 'test_sessions and quickstart'
 }
 
 for target; do

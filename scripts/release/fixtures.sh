@@ -2,7 +2,7 @@
 # Writes the compatibility fixture of a release: a policy, a data directory and a backup produced by that release's binary, and the
 # responses it gave. tests/product/released.rs opens them. Never regenerate the fixture of an earlier release.
 #
-# usage: scripts/fixtures.sh [--encrypted | --continuous] BINARY ARCHIVE
+# usage: scripts/release/fixtures.sh [--encrypted | --continuous] BINARY ARCHIVE
 #   --encrypted    use encryption and key digests, and leave out the bulk data, which would not compress
 #   --continuous   keep a continuous backup instead of a single one, and leave out the bulk data
 # Requires curl, jq, zstd and libfaketime.

@@ -2,15 +2,15 @@
 # Tests the examples of every page in docs/ against a built server. CONTRIBUTING.md explains how
 # to write one. Needs curl, jq, ip, Prometheus, and permission to create user namespaces.
 #
-# usage: scripts/test-manual.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
+# usage: scripts/ci/test-manual.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools [.oncegate/tools].
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/sdk
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"$root/scripts/test-tools.sh" sdk
+"$root/scripts/ci/test-tools.sh" sdk
 ln -s "$binary" "$work/oncegate"
 
 # The examples get neither the caller's environment nor a route to another host.

@@ -2,9 +2,9 @@
 # Builds each client package, installs it with its test driver in DIRECTORY, and lints and
 # type-checks it. scripts/sdk.sh describes the programs and the environment that it needs.
 #
-# usage: scripts/sdk-build.sh DIRECTORY     (empty, and outside the checkout)
+# usage: scripts/ci/sdk-build.sh DIRECTORY     (empty, and outside the checkout)
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 work=$(realpath -e "${1:?usage: $0 DIRECTORY}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
 tools=$ONCEGATE_TOOLS/sdk
@@ -18,7 +18,7 @@ is_selected() { [[ " ${LANGUAGES:-$1} " == *" $1 "* ]]; }
 
 # The tests of every client import this package.
 python_package() (
-    scripts/test-tools.sh sdk
+    scripts/ci/test-tools.sh sdk
     cd "$work/sdk"
     "$tools/bin/python" -m build --quiet --no-isolation --outdir "$work" python
     "$tools/bin/pip" install --quiet --disable-pip-version-check --no-deps --target "$PYTHONPATH" "$work"/*.whl
@@ -32,7 +32,7 @@ python_package() (
 typescript_package() (
     export npm_config_loglevel=error npm_config_audit=false npm_config_fund=false
     local orms=$ONCEGATE_TOOLS/orms/node_modules
-    scripts/test-tools.sh orms callers
+    scripts/ci/test-tools.sh orms callers
     cd "$work/sdk/typescript"
     npm ci --ignore-scripts
     npm pack --pack-destination "$work"
@@ -100,7 +100,7 @@ java_package() (
     local plain='jackson-(annotations|core|databind)|jakarta.annotation|postgresql|tomcat-embed-core|HikariCP|mariadb|slf4j-api'
     local jdbc='spring-(beans|core|jcl|jdbc|tx)|mysql|junit|opentest4j|open-test|apiguardian'
     jars() { grep -E "/($2)[^/]*$" "$libraries/boot$1" | tr '\n' :; }
-    scripts/java-libraries.sh
+    scripts/ci/java-libraries.sh
     cd "$work/sdk/java"
     MAVEN_OPTS=${quick[*]} mvn --batch-mode --quiet --file ../tests/java -Dmaven.repo.local="$libraries/repository" \
         -DargLine="${quick[*]}" -Dmaven.compiler.failOnWarning package

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Lints and type-checks shell, Python and JavaScript. scripts/sdk.sh checks the clients and examples.
 #
-# usage: scripts/lint.sh
+# usage: scripts/ci/lint.sh
 set -euo pipefail
-cd "$(dirname "$0")/.."
-scripts/test-tools.sh lint
+cd "$(dirname "$0")/../.."
+scripts/ci/test-tools.sh lint
 lint=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/lint
 export PATH=$lint/bin:$lint/node_modules/.bin:$PATH NODE_PATH=$lint/node_modules
 

@@ -2,8 +2,8 @@
 # Writes a data directory and a backup with records under many spellings of their paths. Release 0.4.0 kept them apart,
 # and release 0.5.0 gave some to a catch-all. The tests in tests/product/spellings open them.
 #
-# usage: scripts/path-fixture.sh oncegate-0.4.0 tests/fixtures/b39db48f-paths.tar.zst
-#        scripts/path-fixture.sh oncegate-0.5.0 tests/fixtures/f5ff9293-paths.tar.zst
+# usage: scripts/release/path-fixture.sh oncegate-0.4.0 tests/fixtures/b39db48f-paths.tar.zst
+#        scripts/release/path-fixture.sh oncegate-0.5.0 tests/fixtures/f5ff9293-paths.tar.zst
 # Requires curl, jq, zstd and libfaketime.
 set -euo pipefail
 

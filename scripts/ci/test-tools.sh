@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Installs the PyPI and npm packages that the tests in tests/apps need.
 #
-# usage: scripts/test-tools.sh [NAME...]     (default: all of tests/apps)
+# usage: scripts/ci/test-tools.sh [NAME...]     (default: all of tests/apps)
 # Environment: ONCEGATE_TOOLS is the installation directory [.oncegate/tools].
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 tools=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}
 
 (($#)) || set -- tests/apps/*/

@@ -2,7 +2,7 @@
 # Runs `COMMAND dev` in an empty directory and sends the first request that it suggests. A retry must
 # get the replay, also after a kill and a restart. This script runs on Alpine and macOS too.
 #
-# usage: scripts/check-dev.sh [--no-restart] COMMAND...
+# usage: scripts/release/check-dev.sh [--no-restart] COMMAND...
 set -eu
 restart=yes
 [ "${1-}" != --no-restart ] || { restart='' && shift; }

@@ -3,7 +3,7 @@
 # wheel and the npm package each give a binary that runs `oncegate dev` outside the checkout. Also
 # checks that every released package name resolves as a git dependency.
 #
-# usage: scripts/check-packages.sh [--release | --binary FILE]
+# usage: scripts/release/check-packages.sh [--release | --binary FILE]
 #   (default)  install with the dev profile, which reuses the dependencies in the target directory
 #   --release  install with the release profile, as users do
 #   --binary   build nothing: check only the names and the release files, made from FILE
@@ -15,7 +15,7 @@ case ${1-} in
 --binary) binary=$(realpath -e "${2:?--binary needs a file}") ;;
 *) echo "usage: $0 [--release | --binary FILE]" >&2 && exit 2 ;;
 esac
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -24,7 +24,7 @@ fail() {
     exit 1
 }
 
-check_dev() { scripts/check-dev.sh --no-restart "$@"; }
+check_dev() { scripts/release/check-dev.sh --no-restart "$@"; }
 
 # Resolves the named packages as git dependencies of a new project, without compiling them.
 check_git_dependencies() {

@@ -3,9 +3,9 @@
 # It is not part of CI. Needs Node.js, ip, permission to create user namespaces, and Debian's
 # chromium, php-cli, php-laravel-framework, ruby-railties and puma.
 #
-# usage: scripts/recipes.sh [BINARY]     (default: target/debug/oncegate)
+# usage: scripts/release/recipes.sh [BINARY]     (default: target/debug/oncegate)
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 for program in chromium php puma; do
     command -v "$program" >/dev/null || { echo "$program is missing; see the top of $0" >&2 && exit 1; }

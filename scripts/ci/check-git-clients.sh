@@ -2,9 +2,9 @@
 # Installs the Python, TypeScript and Go clients from the committed tree's Git URL, with the commands
 # of docs/operations/install.md. Git maps that page's example URL to a local clone.
 #
-# usage: scripts/check-git-clients.sh
+# usage: scripts/ci/check-git-clients.sh
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools} repository=git.example.com/you/oncegate.git
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Checks the documentation comments, and compares the public Rust API with its committed snapshot.
 #
-# usage: scripts/public-api.sh [--update]
+# usage: scripts/ci/public-api.sh [--update]
 #   --update  rewrite the snapshot. A removed or changed line breaks users, and a new one is frozen.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 snapshot=tests/released_api/snapshot.txt
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
@@ -16,7 +16,7 @@ chmod +x "$target/rustdoc-json"
 RUSTDOC=$target/rustdoc-json \
     RUSTDOCFLAGS='-D warnings -Z unstable-options --output-format json --document-hidden-items' \
     cargo doc --workspace --no-deps --document-private-items --keep-going --locked --quiet
-python3 scripts/public_api.py "$target/doc" oncegate cluster protocol oncegate_client >"$target/public-api.txt"
+python3 scripts/ci/public_api.py "$target/doc" oncegate cluster protocol oncegate_client >"$target/public-api.txt"
 
 if [[ ${1-} == --update ]]; then
     cp "$target/public-api.txt" "$snapshot"
