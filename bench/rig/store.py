@@ -1,7 +1,9 @@
 """What oncegate and etcd have in common here: numbered processes in their regions."""
 
 import asyncio
+import base64
 import os
+import random
 import signal
 import time
 from abc import ABC, abstractmethod
@@ -28,7 +30,9 @@ class Order(NamedTuple):
     path: str = "/payments"
 
     def body(self) -> dict[str, object]:
-        return {**self._asdict(), "padding": "x" * self.padding_bytes}
+        # The padding hardly compresses, and is the same in every retry.
+        noise = random.Random(self.key).randbytes(self.padding_bytes * 3 // 4)
+        return {**self._asdict(), "padding": base64.b64encode(noise).decode()}
 
 
 def region_of(process: int, placement: str = REGIONS) -> str:
