@@ -71,6 +71,7 @@ class Cluster(Store):
         self.processes = sorted({*self.nodes, *self.gateways})
         self.withdrawn: set[int] = set()  # Processes that the load balancers do not use.
         self.api = api.Api()
+        self._admin_token = files.ADMIN_TOKEN
 
     async def prepare(self) -> None:
         if not self.setup.has_own_api:
@@ -164,7 +165,7 @@ class Cluster(Store):
 
     async def get(self, process: int, path: str, timeout: float = 5) -> Response:
         """Call a process's API listener as its operator."""
-        headers = {"authorization": f"Bearer {files.ADMIN_TOKEN}"}
+        headers = {"authorization": f"Bearer {self._admin_token}"}
         return await send(self.address(process, API_PORT), path, None, headers, timeout)
 
     async def admin(self, node: int, path: str, timeout: float = 5) -> Any:
@@ -200,7 +201,7 @@ class Cluster(Store):
     async def cli(self, node: int, *arguments: str) -> str:
         """Run an oncegate command beside a node, as its operator."""
         api_address = self.address(node, API_PORT)
-        access = f"ONCEGATE_API={api_address}", f"ONCEGATE_TOKEN={files.ADMIN_TOKEN}"
+        access = f"ONCEGATE_API={api_address}", f"ONCEGATE_TOKEN={self._admin_token}"
         return await self.run(node, "env", *access, str(self.binary), *arguments)
 
     async def run(self, node: int, *words: str) -> str:

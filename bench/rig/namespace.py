@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from socket import IPPROTO_TCP, socket
 
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
@@ -30,6 +31,13 @@ def become_root() -> None:
         Path("/proc/self", name).write_text(text)
 
 
+def tcp_socket() -> socket:
+    # asyncio turns Nagle's algorithm off only if a socket names its protocol.
+    created = socket(proto=IPPROTO_TCP)
+    created.setblocking(False)
+    return created
+
+
 class Namespace:
     def __init__(self) -> None:
         self._outside = os.open(CURRENT, os.O_RDONLY)
@@ -46,6 +54,10 @@ class Namespace:
             yield
         finally:
             _check(LIBC.setns(self._outside, CLONE_NEWNET))
+
+    def new_socket(self) -> socket:
+        with self.entered():
+            return tcp_socket()
 
     def command(self, *words: str) -> list[str]:
         """A command that runs in the namespace, and ends even if the rig is killed."""

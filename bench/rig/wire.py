@@ -4,11 +4,11 @@ import asyncio
 import json
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import closing, nullcontext, suppress
-from socket import IPPROTO_TCP, socket
+from contextlib import closing, suppress
+from socket import socket
 from typing import Any, NamedTuple
 
-from .namespace import Namespace
+from .namespace import Namespace, tcp_socket
 
 Reader = asyncio.StreamReader
 Writer = asyncio.StreamWriter
@@ -22,11 +22,7 @@ class Address(NamedTuple):
     port: int
 
     def new_socket(self) -> socket:
-        # asyncio turns Nagle's algorithm off only if a socket names its protocol.
-        with self.namespace.entered() if self.namespace else nullcontext():
-            created = socket(proto=IPPROTO_TCP)
-        created.setblocking(False)
-        return created
+        return self.namespace.new_socket() if self.namespace else tcp_socket()
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}"
