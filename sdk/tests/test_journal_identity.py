@@ -1,12 +1,13 @@
-"""The identities of Aurora and MariaDB, and the pins of 0.6.0, for every client."""
+"""The identities of PostgreSQL, Aurora and MariaDB, and the pins of 0.6.0, for every client."""
 
 from contextlib import closing
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from databases import Relay, Servers, connect, query
 from harness import wait_for
-from journal_harness import Application, RequiredRequest, create_database, needs_database
+from journal_harness import Application, Control, RequiredRequest, create_database, needs_database
 
 OPEN = {"fails": {"sent:charge": 500}}
 UNSTARTED = "incomplete; unstarted"
@@ -22,6 +23,12 @@ AURORA = """
         END IF;
         RETURN real_lsn();
     END $$
+"""
+# The identifier begins with the time of `initdb`, and has its sign bit set from 2038.
+NEGATIVE_SYSTEM = """
+    ALTER FUNCTION pg_catalog.pg_control_system RENAME TO real_system;
+    CREATE FUNCTION pg_catalog.pg_control_system(OUT system_identifier bigint, OUT unused int)
+    LANGUAGE sql AS 'SELECT -abs(system_identifier), 0 FROM real_system()'
 """
 RELEASED_IDENTITY = """
     SELECT CONCAT_WS('-', token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
@@ -125,3 +132,47 @@ def test_mariadb_keeps_its_identity_in_a_restart_but_not_in_a_dump(
         relay.switch(urlsplit(second).port)
         wait_for(lambda: request.send() not in (UNSTARTED, request.marked("incomplete")))
         request.finish()
+
+
+@pytest.mark.parametrize("variant", [f"{it}-mariadb" for it in ON_MARIADB])
+def test_mariadb_has_one_identity_after_maintenance(
+    variant: str, databases: Servers, control: Control
+) -> None:
+    database = create_database(databases, variant)
+    [(directory,)] = query(database, "SELECT CONCAT(@@datadir, DATABASE())")
+    file = Path(directory, "oncegate_database.frm")
+
+    def has_changed_since(second: int) -> bool:
+        file.chmod(0o660)
+        return int(file.stat().st_ctime) > second
+
+    with closing(Application(variant, database, control)) as app:
+        app.database = database
+        earlier = RequiredRequest(app, control, "always").repin()
+        created = int(file.stat().st_ctime)
+        wait_for(lambda: has_changed_since(created))
+
+        # The payment begins on handles from before the change, and ends on new ones.
+        request = RequiredRequest(app, control, "always").repin()
+        assert request.send(**OPEN) == request.marked("incomplete")
+        query(database, "FLUSH TABLES oncegate_database")
+        request.finish()
+        assert earlier.send() == request.marked("wrong-database")
+
+        query(database, "OPTIMIZE TABLE oncegate_database")
+        RequiredRequest(app, control, "always").repin().finish()
+
+
+@pytest.mark.parametrize("variant", ["threads-sqlalchemy-postgresql", "typescript", "go", "java"])
+def test_a_system_identifier_can_be_negative(
+    variant: str, databases: Servers, control: Control
+) -> None:
+    database = create_database(databases, variant)
+    query(database, f"{AURORA}; {NEGATIVE_SYSTEM}")
+    with closing(Application(variant, database, control)) as app:
+        app.database = database
+        for refusal in (None, WAL_LEVEL):
+            refuse_timeline(database, refusal)
+            request = RequiredRequest(app, control, "always").repin()
+            assert "--" in request.pin
+            request.finish()

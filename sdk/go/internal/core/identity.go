@@ -26,9 +26,10 @@ const (
 
 	sqlIdentityPartsMySQL = `token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
     LEFT(SHA2(DATABASE(), 256), 8)`
+	// The view "partitions" reads the file's time anew, whereas "tables" caches it per open handle.
 	sqlFullIdentityMySQL = `CONCAT_WS('-', ` + sqlIdentityPartsMySQL + ` /*M! , (
     SELECT CONVERT(LEFT(SHA2(CONCAT(@@datadir, UNIX_TIMESTAMP(create_time)), 256), 16) USING ascii)
-    FROM information_schema.tables
+    FROM information_schema.partitions
     WHERE table_schema = DATABASE() AND table_name = 'oncegate_database') */)`
 	sqlShortIdentityMySQL = `CONCAT_WS('-', ` + sqlIdentityPartsMySQL + `)`
 )
@@ -55,7 +56,10 @@ type pin struct {
 	isMovable bool
 }
 
-func (p pin) parts() int { return strings.Count(p.identity, "-") + 1 }
+// parts does not take the sign of a negative system identifier for a separator.
+func (p pin) parts() int {
+	return strings.Count(strings.ReplaceAll(p.identity, "--", "-"), "-") + 1
+}
 
 func (p pin) isOfOlderMariaDB() bool { return p.parts() == 3 && !p.isMovable }
 

@@ -6,11 +6,14 @@ const POSTGRESQL = `token, (pg_control_system()).system_identifier,
         (SELECT oid FROM pg_database WHERE datname = current_database()), tableoid`;
 const MYSQL = `token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
         LEFT(SHA2(DATABASE(), 256), 8)`;
-/** MariaDB has no unique ID of a server. */
+/**
+ * MariaDB has no unique ID of a server.
+ * The view `partitions` reads the file's time anew, whereas `tables` caches it per open handle.
+ */
 const MARIADB_FILE = `(
         SELECT CONVERT(LEFT(SHA2(CONCAT(@@datadir, UNIX_TIMESTAMP(create_time)), 256), 16)
             USING ascii)
-        FROM information_schema.tables
+        FROM information_schema.partitions
         WHERE table_schema = DATABASE() AND table_name = 'oncegate_database')`;
 
 const EXPRESSIONS = {
@@ -61,6 +64,7 @@ function isOfOlderMariadb(own: Pinned): boolean {
   return partsOf(own) === 3 && !own.movable;
 }
 
+/** The sign of a negative system identifier separates nothing. */
 function partsOf({ pin = "" }: Pinned): number {
-  return pin.split("-").length;
+  return pin.split(/--?/).length;
 }

@@ -84,9 +84,10 @@ _TIMELINE = "left(pg_walfile_name(pg_current_wal_lsn()), 8)"
 _MYSQL_PARTS = """token, /*!50700 @@server_uuid, */ /*M! @@server_id, */
     LEFT(SHA2(DATABASE(), 256), 8)"""
 # MariaDB has no server UUID. A dump copies neither the data directory nor this file's age.
+# The view `partitions` reads the file's time anew, whereas `tables` caches it per open handle.
 _DISK = """(
     SELECT CONVERT(LEFT(SHA2(CONCAT(@@datadir, UNIX_TIMESTAMP(create_time)), 256), 16) USING ascii)
-    FROM information_schema.tables
+    FROM information_schema.partitions
     WHERE table_schema = DATABASE() AND table_name = 'oncegate_database'
 )"""
 _DATABASE_ID = {

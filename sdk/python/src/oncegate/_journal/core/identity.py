@@ -65,4 +65,5 @@ def _keeps_released_form(header: Header) -> bool:
 
 
 def _parts(header: Header) -> int:
-    return header.database.count("-") + 1
+    """The sign of a negative system identifier separates nothing."""
+    return header.database.replace("--", "-").count("-") + 1

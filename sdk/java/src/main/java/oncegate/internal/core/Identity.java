@@ -18,10 +18,13 @@ final class Identity {
   private static final String PARTS_MYSQL = """
       token, /*!50700 @@server_uuid, */ /*M! @@server_id, */ LEFT(SHA2(DATABASE(), 256), 8)
       """;
-  /** MariaDB has no unique ID of a server. */
+  /**
+   * MariaDB has no unique ID of a server.
+   * The view "partitions" reads the file's time anew, whereas "tables" caches it per open handle.
+   */
   private static final String FILE_MARIADB = """
       /*M! , (SELECT CONVERT(LEFT(SHA2(CONCAT(@@datadir, UNIX_TIMESTAMP(create_time)), 256), 16)
-          USING ascii) FROM information_schema.tables
+          USING ascii) FROM information_schema.partitions
           WHERE table_schema = DATABASE() AND table_name = 'oncegate_database') */
       """;
 

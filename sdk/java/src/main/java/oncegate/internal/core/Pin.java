@@ -20,7 +20,8 @@ record Pin(String identity, boolean isMovable) {
     return parts() == 3 && !isMovable;
   }
 
+  /** The sign of a negative system identifier separates nothing. */
   private int parts() {
-    return identity.split("-", -1).length;
+    return identity.split("--?", -1).length;
   }
 }
