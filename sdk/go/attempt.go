@@ -81,8 +81,9 @@ type ErrorRule struct{ core core.ErrorRule }
 func ErrorIs(target error) ErrorRule { return ErrorRule{core.ErrorIs(target)} }
 
 // ErrorAs selects the errors of type E that isFinal accepts, or all of them if it is nil. In every
-// attempt, [errors.As] then finds a copy with the exported fields, apart from credentials, headers
-// and requests. If E is an interface, it finds only a [FinalError].
+// attempt, [errors.As] then finds a copy with the exported fields, apart from headers and requests.
+// Credentials are not stored for later attempts.
+// If E is an interface, it finds only a [FinalError].
 func ErrorAs[E error](isFinal func(E) bool) ErrorRule { return ErrorRule{legacy.ErrorAs(isFinal)} }
 
 // ErrorPolicy selects the errors that a policy for [WithErrorPolicy] turns into a [FinalError].

@@ -1,6 +1,7 @@
 """Temporary failures, the keys of a step's HTTP requests, and what an error's copy leaves out."""
 
 import asyncio
+import base64
 import json
 import sqlite3
 from contextlib import suppress
@@ -240,7 +241,7 @@ def test_an_own_error_keeps_its_fields_unless_the_journal_is_required(
     error = ChallengeError()
     kept = {"client_secret": "pi_1_secret", "remaining_tokens": 3, "more": {"page_token": "next"}}
     vars(error).update(kept, api_key="sk_test_1")
-    for copy in (*copies(journal, raising(error)), replayed_by_a_worker(error)):
+    for copy in (copies(journal, raising(error))[-1], replayed_by_a_worker(error)):
         assert vars(copy) == kept | {"api_key": None}
     [warning] = caplog.messages
     assert "ChallengeError lacks its field 'api_key'" in warning
@@ -251,6 +252,34 @@ def test_an_own_error_keeps_its_fields_unless_the_journal_is_required(
             attempt.call(step, raising(error), final_on=ChallengeError)
         assert raised.value.client_secret is None
     assert caplog.text.count("'client_secret'") == 1
+
+
+@pytest.mark.parametrize("kind", ["call", "transaction"])
+@pytest.mark.parametrize("base", [Exception, FinalError])
+def test_only_the_attempt_that_raised_an_error_sees_its_listed_names(
+    journal: Journal, kind: str, base: type[Exception], caplog: pytest.LogCaptureFixture
+) -> None:
+    listed = json.loads((HERE / "vectors/redaction.json").read_text())["listed"]
+    fields = dict.fromkeys([*listed, "_Login__password"], "hidden")
+    error = type(f"Login{kind}{base.__name__}", (base,), {})("hidden has expired")
+    vars(error).update(fields, deep=[{"sent": fields}], pairs=[[it, "hidden"] for it in listed])
+
+    unrecorded, first, replayed = copies(journal, raising(error), kind)
+    assert vars(unrecorded) == vars(first) == vars(error)
+    assert replayed.password is None
+    assert "hidden" not in journal.inspect(HEADER).steps["step"].error
+    assert "hidden" not in str(vars(replayed_by_a_worker(first)))
+    assert all(caplog.text.count(f"field {name!r}") == 1 for name in fields)
+
+
+@pytest.mark.parametrize("name", ["headers", "sent"])
+@pytest.mark.parametrize("headers", [[(b"x-auth-token", b"hidden")], {"X-Auth-Token": ["hidden"]}])
+def test_headers_lose_their_listed_names(journal: Journal, name: str, headers: object) -> None:
+    error = LookupError(headers)
+    vars(error)[name] = headers
+    copies(journal, raising(error))
+    stored = journal.inspect(HEADER).steps["step"].error
+    assert "hidden" not in stored and base64.b64encode(b"hidden").decode() not in stored
 
 
 def test_the_error_of_an_http_client_always_loses_its_credentials(journal: Journal) -> None:

@@ -30,7 +30,9 @@ export interface Stored {
 export const MARKER = "\x1e";
 const HEADERS = [["content-type", "application/vnd.oncegate.error+json-seq"]];
 const SHORT_MESSAGE = 256;
-let hasWarnedOfRedaction = false;
+/** The names in a warning come from data, so their number needs a limit. */
+const MAX_WARNINGS = 100;
+const warned = new Set<string>();
 
 export function checkPolicy({ releaseOn, finalOn }: Policy): void {
   for (const rule of [releaseOn ?? [], finalOn ?? []]) {
@@ -78,9 +80,10 @@ export function responses(error: unknown, isStrict: boolean): object[] {
     error instanceof FinalError
       ? { data: orNull(error.data), attributes: redaction.copy(error, own.filter(isAttribute)) }
       : { data: redaction.copy(Object(error) as object, own) };
-  if (redaction.warning && !hasWarnedOfRedaction) {
-    hasWarnedOfRedaction = true;
-    console.warn(`oncegate: ${redaction.warning}`);
+  const { warning } = redaction;
+  if (warning && !warned.has(warning) && warned.size < MAX_WARNINGS) {
+    warned.add(warning);
+    console.warn(`oncegate: ${warning}`);
   }
 
   const short = { message: [...message].slice(0, SHORT_MESSAGE).join(""), data: null };

@@ -216,14 +216,32 @@ test("the application's own error keeps the fields that it kept in 0.5.0", async
   const needed = { client_secret: "pi_secret", remaining_tokens: 3 };
   const error = Object.assign(new RangeError(), needed, { apiKey: "sk_1" });
   for (const copy of [inStep, inWorker]) {
-    const { client_secret, remaining_tokens, apiKey } = Object(await copy(error));
-    assert.deepEqual({ client_secret, remaining_tokens, apiKey }, { ...needed, apiKey: undefined });
+    const { client_secret, remaining_tokens } = Object(await copy(error));
+    assert.deepEqual({ client_secret, remaining_tokens }, needed);
   }
 
   const redact = async (): Promise<void> =>
     assert.equal(Object(await inStep(error, REQUIRED)).client_secret, undefined);
   assert.match(await warningsOf(redact), /lacks client_secret, remaining_tokens, apiKey/);
   assert.equal(await warningsOf(redact), "");
+});
+
+test("only the attempt that threw an error sees its listed names", async () => {
+  const pairs = vectors<Record<string, string[]>>("redaction").listed.map((it) => [it, "hidden"]);
+  const fields = Object.fromEntries(pairs);
+  const error = Object.assign(new RangeError(), fields, { deep: [{ fields }], pairs });
+
+  // Under the second rule, the copy is a FinalError.
+  for (const rule of [{ finalOn: [RangeError] }, ALWAYS]) {
+    const header = newHeader();
+    const first = Object(await call(header, () => Promise.reject(error), rule));
+    for (const [name, value] of Object.entries(error)) assert.deepEqual(first[name], value);
+
+    const replayed = await call(header, () => "again", rule);
+    assert.ok(replayed instanceof Error);
+    const stored = [replayed, await journal.inspect(header), await inWorker(first)];
+    assert.doesNotMatch(JSON.stringify(stored), /hidden/);
+  }
 });
 
 test("a provider's response keeps what 3-D Secure needs", async (context) => {

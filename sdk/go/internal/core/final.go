@@ -1,12 +1,14 @@
 package core
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 // StoredErrorMax is the size of the largest final error that a journal keeps.
@@ -17,6 +19,9 @@ type ErrorRule struct {
 	// Describe returns nil unless the error is final. It also names the fields that it has left out
 	// because they look like credentials.
 	Describe func(err error, isRequired bool) (final *FinalError, secrets []string)
+	// Reveal returns the data of a described error with the listed credentials, for the attempt
+	// that returned it. Only rules that copy have it.
+	Reveal func(err error) any
 	// Rebuild returns nil unless this rule described the error.
 	Rebuild func(*FinalError) error
 	// IsFaithful compares an error with what Rebuild makes of it. Only rules that copy have it.
@@ -87,7 +92,8 @@ func (s *step) finalForm(err error) json.RawMessage {
 			content = content.With(cut)
 		}
 	}
-	return content.Encode()
+	s.revealedAs = content.Encode()
+	return s.revealedAs
 }
 
 // judge applies the application's rules to an error of the work.
@@ -109,6 +115,7 @@ func (s *step) judge(err error) (final *FinalError) {
 			s.checkCopy(rule, err, described)
 			if len(secrets) > 0 {
 				s.warnOfRedaction(described.Type, secrets)
+				s.reveal(rule, err, *described)
 			}
 			return described
 		}
@@ -116,10 +123,31 @@ func (s *step) judge(err error) (final *FinalError) {
 	return nil
 }
 
+// reveal does nothing in a required journal, whose attempts all get the same error.
+func (s *step) reveal(rule ErrorRule, original error, described FinalError) {
+	if rule.Reveal == nil || s.slot.isRequired() {
+		return
+	}
+	s.guard(func() {
+		described.Data = rule.Reveal(original)
+		s.revealed = rule.Rebuild(&described)
+	})
+}
+
+// The names of fields can come from data, so the warnings about them need a limit.
+const redactionWarningsMax = 1000
+
+var redactionWarnings atomic.Int64
+
 func (s *step) warnOfRedaction(kind string, fields []string) {
-	message := "the recorded copy of a " + kind + " lacks the fields that are named like " +
-		"credentials; if the handler needs them, return an oncegate.FinalError with that data"
-	WarnOnce(s.journal.Log(), message, "step", s.name, "fields", fields)
+	slices.Sort(fields)
+	message := fmt.Sprintf("the recorded copy of a %s lacks the fields %v, which are named like "+
+		"credentials; if the handler needs them, return an oncegate.FinalError with that data",
+		kind, slices.Compact(fields))
+	_, isRepeated := warnings.Load(message)
+	if !isRepeated && redactionWarnings.Add(1) <= redactionWarningsMax {
+		s.warnOnce(message)
+	}
 }
 
 func (s *step) checkCopy(rule ErrorRule, original error, described *FinalError) {
@@ -139,6 +167,11 @@ func (s *step) raise(stored json.RawMessage) error {
 	var final *FinalError
 	if !errors.As(StoredError(append([]byte{recordSeparator}, stored...), !s.hasWorked), &final) {
 		return blocked(s.name, "unrecordable", "its recorded error cannot be decoded")
+	}
+	// Another attempt may have recorded its error first. The FinalError stays redacted, because a
+	// worker around the step would store its data.
+	if s.revealed != nil && bytes.Equal(stored, s.revealedAs) {
+		return &Error{Kind: ErrFinal, cause: &rebuiltError{final, s.revealed}, isOfStep: true}
 	}
 	for _, rule := range s.rules {
 		var own error

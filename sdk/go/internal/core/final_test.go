@@ -45,7 +45,7 @@ func charge[T any](attempt *Attempt, result T, failure error) error {
 	return err
 }
 
-func TestFinalErrorKeepsItsFieldsButNoCredentials(t *testing.T) {
+func TestFinalErrorKeepsItsFieldsButStoresNoCredentials(t *testing.T) {
 	attempt, log := unjournaled()
 	original := &cardError{"expired", "sk_1", strings.Repeat("x", core.StoredErrorMax), 1<<62 + 1,
 		&http.Request{Host: "sk_1"}, map[string]string{"Authorization": "sk_1", "order": "7"}}
@@ -53,7 +53,7 @@ func TestFinalErrorKeepsItsFieldsButNoCredentials(t *testing.T) {
 	var rebuilt *cardError
 	var stored *FinalError
 	expect(t, errors.Is(err, ErrFinal) && errors.As(err, &rebuilt) && errors.As(err, &stored), true)
-	expect(t, fmt.Sprint(rebuilt.Code, rebuilt.Context), "expiredmap[order:7]")
+	expect(t, fmt.Sprint(rebuilt.Code, rebuilt.Context), "expiredmap[Authorization:sk_1 order:7]")
 	expect(t, rebuilt.Amount, original.Amount)
 	expect(t, strings.Contains(fmt.Sprint(stored.Data), "sk_1"), false)
 	key, _ := Call(background, attempt, "refund", echoKey, WithKey("own"), WithFallbackKey("other"))

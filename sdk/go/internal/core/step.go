@@ -34,6 +34,9 @@ type step struct {
 	// unrecordable is set if the work's result cannot pass through JSON, or verify interrupts it.
 	unrecordable                       error
 	hasWorked, isRolledBack, isRenewed bool
+	// revealed is the work's final error with its credentials, and revealedAs is its stored form.
+	revealed   error
+	revealedAs []byte
 	// storedKind is the step's kind in the journal, where that is known.
 	storedKind string
 	// isOpen is set if this attempt has started the call and has not withdrawn it.
@@ -297,7 +300,7 @@ func (s *step) failed(err error) error {
 	return Errorf(ErrWork, "step %q: %w", s.name, err)
 }
 
-// warnings holds the messages that were logged. They depend on the code, and never on a request.
+// warnings holds the messages that were logged. Requests must not make it grow without limit.
 var warnings sync.Map
 
 // WarnOnce logs a message, unless this process has logged it before.

@@ -19,6 +19,10 @@ var (
 	// secretName is the contract's rule. The patterns match a name's lowercase letters and digits.
 	secretName = regexp.MustCompile(`secret|passw|passphrase|credential|cookie|` +
 		`(api|private|access|signing)key|(token|header)s?$|^auth$|authorization$`)
+	// listedName has the names that no client stores, whatever the error and the policy.
+	listedName = regexp.MustCompile(
+		`^(http)?x?(password|secret|(set)?cookie|(proxy)?authorization` +
+			`|(api|private)key|(access|auth|refresh)token)$`)
 	// earlierSecretName is the rule of 0.5.0. Programs of that time may read any other field.
 	earlierSecretName = regexp.MustCompile(
 		`apikey|secret|password|credential|header|cookie|^auth(orization)?$|token$`)
@@ -43,6 +47,10 @@ func ErrorAs[E error](isFinal func(E) bool) core.ErrorRule {
 		data := redacted.save(value)
 		name := core.TypeName(value.Type())
 		return &core.FinalError{Type: name, Message: found.Error(), Data: data}, redacted.secrets
+	}, Reveal: func(err error) any {
+		var found E
+		errors.As(err, &found)
+		return (&redaction{keepsListed: true}).save(reflect.ValueOf(found))
 	}, Rebuild: func(stored *core.FinalError) error {
 		if stored.Type != core.TypeName(kind) {
 			return nil
@@ -77,6 +85,8 @@ func isConfidential(name string) bool {
 type redaction struct {
 	// isStrict is set if the journal is required.
 	isStrict bool
+	// keepsListed is set for a copy that is not stored.
+	keepsListed bool
 	// secrets has the names of the removed fields that a handler may miss.
 	secrets []string
 }
@@ -84,6 +94,9 @@ type redaction struct {
 func (r *redaction) removes(field string) bool {
 	name := plainName(field)
 	isSecret := secretName.MatchString(name) && (r.isStrict || earlierSecretName.MatchString(name))
+	if listedName.MatchString(name) {
+		isSecret = !r.keepsListed
+	}
 	if isSecret && !headerName.MatchString(name) {
 		r.secrets = append(r.secrets, field)
 	}
@@ -157,6 +170,7 @@ func (r *redaction) redact(content any) {
 	switch content := content.(type) {
 	case []any:
 		for _, item := range content {
+			r.redactPair(item)
 			r.redact(item)
 		}
 	case map[string]any:
@@ -164,6 +178,15 @@ func (r *redaction) redact(content any) {
 			if r.redact(member); r.removes(name) {
 				delete(content, name)
 			}
+		}
+	}
+}
+
+// redactPair handles headers that are a list of pairs.
+func (r *redaction) redactPair(item any) {
+	if pair, _ := item.([]any); len(pair) == 2 {
+		if name, _ := pair[0].(string); listedName.MatchString(plainName(name)) && r.removes(name) {
+			pair[1] = nil
 		}
 	}
 }

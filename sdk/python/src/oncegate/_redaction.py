@@ -1,7 +1,9 @@
 """Keeps credentials out of the stored copy of an error."""
 
+import base64
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from ._errors import FinalError, JsonObject
@@ -13,7 +15,12 @@ _CREDENTIAL = re.compile(
     "|(token|header)s?$|^auth$|authorization$"
 )
 _REQUEST = re.compile("(raw|http)?request(body|data|info|options)?")
-# Without a required journal, the application's own errors lose only these fields.
+# No client stores these names, whatever the error and the policy.
+_LISTED = re.compile(
+    "(http)?x?(password|secret|(set)?cookie|(proxy)?authorization"
+    "|(api|private)key|(access|auth|refresh)token)"
+)
+# Without a required journal, the application's own errors lose only those and these fields.
 _CERTAIN = re.compile(
     r"_*((raw|http)?_?request([_-]?(body|data|headers|info|options))?|.*api[_-]?key"
     r"|auth(orization)?|(set-)?cookies?|(access|auth|api)_?token|secret(_?key)?)",
@@ -37,8 +44,33 @@ _MAX_LOGGED = 1000
 _logged: set[tuple[type, str]] = set()
 
 
+def _letters(name: str) -> str:
+    return re.sub("[^a-z0-9]", "", name.lower())
+
+
+def _is_listed(name: str) -> bool:
+    """Python puts the name of its class before an attribute such as `__password`."""
+    spellings = name, name.rpartition("__")[2]
+    return any(_LISTED.fullmatch(_letters(spelling)) for spelling in spellings)
+
+
+def _texts(form: object) -> Iterator[str]:
+    """The strings in a JSON form. Base64 may stand for bytes, such as those of a raw header."""
+    if isinstance(form, list):
+        for item in form:
+            yield from _texts(item)
+    elif isinstance(form, str):
+        yield form
+        with suppress(ValueError):
+            yield base64.b64decode(form, validate=True).decode()
+
+
+def _listed_name(form: str) -> str | None:
+    return next(filter(_is_listed, _texts(form)), None)
+
+
 def is_private(name: str) -> bool:
-    letters = re.sub("[^a-z0-9]", "", name.lower())
+    letters = _letters(name)
     return bool(_CREDENTIAL.search(letters) or _REQUEST.fullmatch(letters))
 
 
@@ -51,14 +83,19 @@ class Redaction:
         to_json: Callable[[object], Any],
         is_required: bool,
         tag: str | None = None,
+        is_stored: bool = True,
     ) -> None:
-        """An object with the member `tag` is a response or an error that is already redacted."""
+        """An object with the member `tag` is a response or an error that is already redacted.
+
+        A copy that is not stored is for the attempt that raised the error.
+        """
         self._error = error
         self._to_json = to_json
         self._tag = tag
         self._libraries = {kind.__module__.partition(".")[0] for kind in type(error).__mro__}
         self._is_own = type(error).__module__.partition(".")[0] not in _CLIENTS
-        self._is_private = _CERTAIN.fullmatch if self._is_own and not is_required else is_private
+        self._is_wide = is_required or not self._is_own
+        self._is_stored = is_stored
         self._dropped: list[object] = []
 
     def attributes(self, given: Mapping[str, object]) -> JsonObject:
@@ -74,6 +111,10 @@ class Redaction:
                 continue
             if name in spared:
                 copies[name] = self._to_json(value)
+            elif is_for_response and isinstance(value, Mapping):
+                # A response cannot have a header without a value.
+                headers = self._search(self._to_json(value)) or {}
+                copies[name] = {key: text for key, text in headers.items() if text is not None}
             elif (name == "headers" or self._is_private(name)) and not is_for_response:
                 self._drop(name, value)
                 copies[name] = {} if name == "headers" and value is not None else None
@@ -93,9 +134,22 @@ class Redaction:
                 value = value.replace(secret, "[redacted]")
         return value
 
+    def _is_private(self, name: str) -> bool:
+        if self._is_wide:
+            return is_private(name)
+        return self._is_stored if _is_listed(name) else bool(_CERTAIN.fullmatch(name))
+
+    def _search_item(self, item: Any) -> Any:
+        """Headers are often a list of pairs."""
+        match item:
+            case [str(first), value] if (name := _listed_name(first)) and self._is_private(name):
+                self._drop(name, value)
+                return [first, None]
+        return self._search(item)
+
     def _search(self, value: Any) -> Any:
         if isinstance(value, list):
-            return [self._search(item) for item in value]
+            return [self._search_item(item) for item in value]
         if not isinstance(value, dict) or self._tag in value:
             return value
         private = set(filter(self._is_private, value))
@@ -105,6 +159,11 @@ class Redaction:
 
     def _drop(self, name: str, value: object) -> None:
         self._dropped.append(value)
+        # The message may quote a credential that is only a part of this value.
+        if _is_listed(name):
+            self._dropped.extend(_texts(self._to_json(value)))
+        elif name == "headers":
+            self._search(self._to_json(value))
 
         kind = type(self._error)
         is_new = (kind, name) not in _logged and len(_logged) < _MAX_LOGGED

@@ -17,7 +17,12 @@ const EXPLICIT_MEMBERS = ["stack", "message", "name", "type", "data", "replayed"
 export interface Copier {
   encode(error: unknown, step: Step, isStrict: boolean, warn: Warn): string;
   decode(text: string, rules: StepOptions, replayed: boolean): Error;
+  /** Returns a copy that keeps the listed credentials, for the attempt that threw the error. */
+  reveal(error: unknown, step: Step, stored: string): Error;
 }
+
+/** The final error that a step's own work has thrown. Another attempt may record one first. */
+const revealed = new WeakMap<Step, { text: string; copy: Error }>();
 
 export function encodeError(
   copier: Copier,
@@ -27,10 +32,16 @@ export function encodeError(
   warn: Warn,
 ): string {
   const explicit = hasRules(step) ? undefined : orNothing(() => encodeExplicit(error));
-  return explicit ?? copier.encode(error, step, isStrict, warn);
+  if (explicit) return explicit;
+
+  const text = copier.encode(error, step, isStrict, warn);
+  if (!isStrict) revealed.set(step, { text, copy: copier.reveal(error, step, text) });
+  return text;
 }
 
 export function decodeError(copier: Copier, text: string, step: Step, replayed: boolean): Error {
+  const own = revealed.get(step);
+  if (own?.text === text && !replayed) return own.copy;
   if (hasRules(step)) return copier.decode(text, step, replayed);
   return rebuild(decode(text) as Stored, [], replayed);
 }

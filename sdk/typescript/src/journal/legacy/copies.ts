@@ -18,11 +18,33 @@ interface Recorded extends Stored {
   declared?: number[];
 }
 
-export const COPIER: Copier = { encode: encodeCopy, decode: decodeCopy };
+export const COPIER: Copier = { encode: encodeCopy, decode: decodeCopy, reveal };
 
 function encodeCopy(error: unknown, step: Step, isStrict: boolean, warn: Warn): string {
   const redaction = new Redaction(error, isStrict);
   const copier = new FieldCopier(redaction);
+  const text = textOf(error, step, copier);
+
+  const flaw = flawOf(decodeCopy(text, step, false), error, step, copier.lost);
+  if (flaw) {
+    const remedy = "throw a FinalError with the plain data that the handler needs";
+    warn("unfaithful-error", `the recorded error of the step "${step.name}" ${flaw}; ${remedy}`);
+  }
+  if (redaction.warning) log(redaction.warning);
+  return text;
+}
+
+function reveal(error: unknown, step: Step, stored: string): Error {
+  const copier = new FieldCopier(new Redaction(error, false, { isStored: false }));
+  const copy = decodeCopy(textOf(error, step, copier), step, false);
+  if (error instanceof FinalError || !(copy instanceof FinalError)) return copy;
+
+  // A stand-in repeats the fields in its `data`, which a worker around the step would store.
+  const { data } = decodeCopy(stored, step, false) as FinalError;
+  return Object.assign(copy, { data });
+}
+
+function textOf(error: unknown, step: Step, copier: FieldCopier): string {
   const { message, ...members } = isObject(error) ? copier.copy(error) : { message: error };
   const isOwn = error instanceof FinalError;
   const head = {
@@ -33,15 +55,7 @@ function encodeCopy(error: unknown, step: Step, isStrict: boolean, warn: Warn): 
   const frame = sizeOf({ ...head, data: {}, attributes: {} });
   const { data, ...attributes } = copier.fit(members, MAX_BYTES - frame);
   const details = isOwn ? { data, attributes } : { data: { ...attributes, data } };
-  const text = encode({ ...head, ...details });
-
-  const flaw = flawOf(decodeCopy(text, step, false), error, step, copier.lost);
-  if (flaw) {
-    const remedy = "throw a FinalError with the plain data that the handler needs";
-    warn("unfaithful-error", `the recorded error of the step "${step.name}" ${flaw}; ${remedy}`);
-  }
-  if (redaction.warning) log(redaction.warning);
-  return text;
+  return encode({ ...head, ...details });
 }
 
 function decodeCopy(text: string, rules: StepOptions, replayed: boolean): Error {

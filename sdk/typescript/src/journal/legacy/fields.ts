@@ -84,7 +84,8 @@ export class FieldCopier {
 
     if (Array.isArray(value)) {
       const inner = { ...place, parents: [...place.parents, value] };
-      return value.map((item) => this.#dataOf(item, inner));
+      const items = place.isInBody ? value : value.map((item) => this.redaction.redactPair(item));
+      return items.map((item) => this.#dataOf(item, inner));
     }
     const classes = classesOf(value);
     if (!classes.length || classes.some((kind) => kind.name.endsWith("Error"))) {

@@ -2,7 +2,6 @@ package oncegate;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -86,18 +85,18 @@ class StepOutcomeTest {
   }
 
   @Test
-  void aFinalErrorKeepsItsClassAndFieldsButNoCredentials() {
+  void theFirstAttemptGetsTheClassAndFieldsOfAFinalError() {
     Attempt view = attempt.finalOn(ProviderException.class, it -> !it.code.equals("704"));
     var copy = assertThrows(CardException.class, () -> charge(view, new CardException("expired")));
     assertEquals("declined; code: expired", copy.getMessage());
-    assertEquals(List.of(TimeUnit.DAYS, DETAILS, Map.of("order", "7")),
+    assertEquals(List.of(TimeUnit.DAYS, DETAILS, Map.of("Authorization", "sk_1", "order", "7")),
         List.of(copy.status, copy.details, copy.context));
-    assertNull(copy.apiKey);
+    assertEquals("sk_1", copy.apiKey);
     assertEquals("own", attempt.call("refund", "own", String.class, key -> key));
     attempt.finish(402);
     assertEquals(2, log.size());
     assertTrue(log.get(0).contains("differs from it"), "the large body is lost");
-    assertTrue(log.get(1).contains("named like credentials"));
+    assertTrue(log.get(1).contains("[Authorization, apiKey]"));
   }
 
   @Test

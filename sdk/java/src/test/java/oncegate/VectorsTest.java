@@ -23,6 +23,7 @@ class VectorsTest {
   @SuppressWarnings("serial")
   static final class Refused extends Exception {
     final Map<String, String> details = new HashMap<>();
+    List<List<String>> pairs;
   }
 
   @Test
@@ -58,6 +59,20 @@ class VectorsTest {
     String stored = rules.describe(error, 0, values, true, warning -> {}).orElseThrow();
     var copy = (Refused) rules.rebuild(stored, false, values).orElseThrow();
     assertEquals(kept, copy.details);
+  }
+
+  @Test
+  void listedNamesAreNeverStored() throws IOException {
+    Values values = Journal.withoutDatabase().store.errorValues();
+    FinalRules rules = CopyRules.add(new FinalRules(null), Refused.class, it -> true);
+    for (JsonNode name : read("redaction").get("listed")) {
+      Refused error = new Refused();
+      error.details.put(name.asText(), "hidden");
+      error.pairs = List.of(List.of(name.asText(), "hidden"));
+
+      String stored = rules.describe(error, 0, values, false, warning -> {}).orElseThrow();
+      assertFalse(stored.contains("hidden"), stored);
+    }
   }
 
   private static JsonNode read(String name) throws IOException {

@@ -73,6 +73,8 @@ class Work:
         self._pool, self._store, self._function = pool, store, function
         self._codec = options.serializer or Inferred(function)
         self._scope = scope
+        # The work's own final error, by its stored form. Another attempt may record one first.
+        self._revealed: dict[str, Exception | None] = {}
         self._host = scope.core.host
         self._is_required = bool(store and store.header.required)
         # The step may run in an `except` block, whose exception becomes the context of its own.
@@ -89,7 +91,9 @@ class Work:
         (codec.restore if isinstance(codec, Inferred) else codec.decode)(form)
 
     def decode_error(self, text: str) -> Exception:
-        error: Exception | None = decode_explicit(text)
+        error = self._revealed.get(text)
+        if error is None:
+            error = decode_explicit(text)
         if error is None:
             error = decode_bare(text, self.rule)
         return self._scope.core.copier(self.rule).decode(text) if error is None else error
@@ -193,6 +197,9 @@ class Work:
         """Return the stored form of an error that is no plain `FinalError`."""
         copier = self._scope.core.copier(self.rule)
         text = copier.encode(error, self._is_required)
+        if not self._is_required:
+            self._revealed[text] = copier.reveal(error)
+
         copy = copier.decode(text)
         if not (flaw := copier.flaw(error, copy)):
             return text

@@ -58,6 +58,9 @@ class Copier(Protocol):
 
     def decode(self, text: str) -> Exception: ...
 
+    def reveal(self, error: Exception) -> Exception | None:
+        """Return a copy that keeps the listed credentials, for the attempt that raised it."""
+
     def flaw(self, error: Exception, copy: Exception) -> str | None:
         """Say how a handler could tell the copy from the error, if it could."""
 

@@ -36,6 +36,12 @@ class ErrorCopier:
     def decode(self, text: str) -> Exception:
         return self._rebuild(from_text(text, self._revive))
 
+    def reveal(self, error: Exception) -> Exception | None:
+        copy = self.decode(_encode(error, is_required=False, is_stored=False))
+        # A stand-in has the fields in its `data`, which a worker around the step would store.
+        is_stand_in = isinstance(copy, FinalError) and not isinstance(error, FinalError)
+        return None if is_stand_in else copy
+
     def flaw(self, error: Exception, copy: Exception) -> str | None:
         """Say how a handler could tell the copy from the error, if it could."""
         if type(copy) is not type(error):
@@ -111,9 +117,9 @@ def _instantiate(kind: type[Exception], stored: JsonObject) -> Exception:
     return error
 
 
-def _encode(error: Exception, is_required: bool) -> str:
+def _encode(error: Exception, is_required: bool, is_stored: bool = True) -> str:
     """An error that is too large loses its largest values."""
-    stored = _describe(error, (), is_required)
+    stored = _describe(error, (), is_required, is_stored)
     attributes = stored["attributes" if isinstance(error, FinalError) else "data"]
     places = [(attributes, name) for name in attributes]
     optional = ["args", "cause", "diagnostics", "state", *["data"] * isinstance(error, FinalError)]
@@ -125,14 +131,16 @@ def _encode(error: Exception, is_required: bool) -> str:
     return text
 
 
-def _describe(error: Any, outer: tuple[Exception, ...], is_required: bool) -> JsonObject:
+def _describe(
+    error: Any, outer: tuple[Exception, ...], is_required: bool, is_stored: bool
+) -> JsonObject:
     kind, libraries, message = type(error), packages(error), ""
     with suppress(Exception):
         message = str(error)
     given = vars(error) | {it: getattr(error, it, None) for it in _slots(kind)}
     chain = (*outer, error)
-    form = functools.partial(_form, chain=chain, is_required=is_required)
-    redaction = Redaction(error, form, is_required, TAG)
+    form = functools.partial(_form, chain=chain, is_required=is_required, is_stored=is_stored)
+    redaction = Redaction(error, form, is_required, TAG, is_stored)
     attributes = redaction.attributes(given)
     state = redaction.attributes(_native_state(error))
     args = redaction.arguments()
@@ -169,7 +177,9 @@ def _native_state(error: Exception) -> JsonObject:
     return {name: value for name, value in fields.items() if isinstance(value, str)}
 
 
-def _form(value: object, chain: tuple[Exception, ...], is_required: bool) -> object:
+def _form(
+    value: object, chain: tuple[Exception, ...], is_required: bool, is_stored: bool
+) -> object:
     """The stored form of a part of the last error in `chain`. What has none becomes None."""
 
     def convert(part: object) -> object:
@@ -178,7 +188,7 @@ def _form(value: object, chain: tuple[Exception, ...], is_required: bool) -> obj
         if isinstance(part, Exception):
             if len(chain) >= _MAX_DEPTH:
                 return None
-            return _describe(part, chain, is_required) | {TAG: ["error"]}
+            return _describe(part, chain, is_required, is_stored) | {TAG: ["error"]}
         if isinstance(part, str) and hasattr(part, "code") and "rest_framework" in packages(part):
             return {"string": "".join(part), "code": part.code, TAG: ["rest_framework"]}
         if isinstance(part := flatten(part), Mapping):

@@ -24,6 +24,8 @@ public final class Background {
   public static final ExecutorService CALLS = Executors.newCachedThreadPool(Background::daemon);
 
   /** The warnings that were logged. They depend on the code, and never on a request. */
+  /** A step's warning can have names that come from data. */
+  private static final int WARNINGS_MAX = 1000;
   private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
 
   private Background() {}
@@ -35,7 +37,7 @@ public final class Background {
   }
 
   public static void warnOnce(String step, String message) {
-    if (WARNINGS.add(message)) {
+    if (WARNINGS.size() < WARNINGS_MAX && WARNINGS.add(message)) {
       LOG.log(Level.WARNING, "step " + step + ": " + message);
     }
   }

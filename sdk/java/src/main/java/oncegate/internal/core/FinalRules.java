@@ -21,6 +21,9 @@ public record FinalRules(Copier copier) {
 
     Optional<Throwable> restore(JsonNode data, Values values);
 
+    /** Returns a copy that keeps the listed credentials, for the attempt that threw the error. */
+    Optional<Throwable> reveal(Throwable error, Values values);
+
     /** Returns whether a handler that catches the recorded copy sees what the original had. */
     boolean isFaithful(Throwable original, Throwable copy);
 

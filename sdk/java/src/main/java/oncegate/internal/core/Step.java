@@ -4,7 +4,9 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.lang.reflect.Type;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -27,6 +29,8 @@ public abstract class Step {
   private final View attempt;
   private final FinalRules rules;
   private final Type type;
+  /** The work's own final error, by its stored form. Another attempt may record one first. */
+  private final Map<String, Throwable> revealed = new HashMap<>();
   /** Null unless the step is a call inside a transaction. */
   Nested parent;
   Ledger.Nesting nesting = Ledger.Nesting.NONE;
@@ -140,6 +144,9 @@ public abstract class Step {
   }
 
   final Throwable rebuild(String error) {
+    if (revealed.containsKey(error)) {
+      return revealed.get(error);
+    }
     return rules.rebuild(error, isReplayed, journal.errorValues()).orElseThrow(
         () -> Failures.blocked(name, "unrecordable", "its recorded error cannot be decoded"));
   }
@@ -160,6 +167,10 @@ public abstract class Step {
               + " differs from it; throw a FinalException with the data that you need");
         }
         losses.forEach(text -> Background.warnOnce(name, text));
+        if (!losses.isEmpty() && !progress.isRequired()) {
+          rules.copier().reveal(original, journal.errorValues())
+              .ifPresent(copy -> revealed.put(stored.get(), copy));
+        }
         return stored;
       }
     }

@@ -74,6 +74,12 @@ public final class CopyRules implements FinalRules.Copier {
   }
 
   @Override
+  public Optional<Throwable> reveal(Throwable error, Values values) {
+    FinalError copy = ExceptionCopy.save(error, values, Redaction.keepingListed());
+    return restore((JsonNode) copy.data(), values);
+  }
+
+  @Override
   public boolean isFaithful(Throwable original, Throwable copy) {
     return copy.getClass() == original.getClass()
         && selects(copy) && !ExceptionCopy.lacksData(original, copy);

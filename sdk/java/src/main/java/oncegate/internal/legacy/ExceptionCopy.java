@@ -1,6 +1,7 @@
 package oncegate.internal.legacy;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
@@ -162,9 +163,20 @@ final class ExceptionCopy {
   private static JsonNode redact(JsonNode content, Redaction redaction) {
     if (content instanceof ObjectNode object) {
       object.remove(names(object).stream().filter(redaction::removes).toList());
+    } else {
+      content.forEach(item -> redactPair(item, redaction));
     }
     content.forEach(member -> redact(member, redaction));
     return content;
+  }
+
+  /** Headers are often a list of pairs. */
+  private static void redactPair(JsonNode item, Redaction redaction) {
+    String name = item.path(0).asText();
+    if (item instanceof ArrayNode pair && pair.size() == 2
+        && Redaction.isListed(name) && redaction.removes(name)) {
+      pair.set(1, pair.nullNode());
+    }
   }
 
   private static List<String> names(JsonNode object) {
