@@ -107,6 +107,25 @@ def test_a_rule_that_names_a_timeout_makes_it_final(
         assert attempt.finish(201) == "complete"
 
 
+def test_a_timeout_by_name_is_reported_with_its_rule(
+    journal: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
+    class HoldTimedOut(Refused):
+        pass
+
+    def reason(error: Exception, rule: type[Exception]) -> object:
+        attempt = journal.begin(f"{HEADER}; report")
+        with pytest.raises(type(error)):
+            attempt.call("hold", raising(error), final_on=rule)
+        return decoded(attempt.finish(500)).get("reason")
+
+    for _ in range(2):
+        assert reason(HoldTimedOut("late"), Refused) == "timeout_name"
+    assert caplog.text.count("final_on=(HoldTimedOut, Refused)") == 1
+    assert reason(HoldTimedOut("late"), KeyError) is None
+    assert reason(httpx.ReadTimeout(""), Exception) is None
+
+
 def test_a_named_timeout_of_asyncio_is_final(tmp_path: Path) -> None:
     async def look_up(_: str) -> None:
         await asyncio.wait_for(asyncio.Event().wait(), 0.001)

@@ -154,12 +154,25 @@ impl Request<'_> {
 
         let age = now.since(generation.first_granted_at);
         let is_young = operation.lookup_max_age.is_some_and(|max_age| age <= max_age);
+        // Attempts go on, because the error may be a real timeout. If it is a refusal, each of them
+        // meets it again until somebody changes the step's rule.
+        let needs_rule =
+            matches!(next.reason, Reason::Resend | Reason::Retry) && self.has_timeout_by_name();
+
         Next {
+            reason: if needs_rule { Reason::TimeoutName } else { next.reason },
             resend_at,
             finishes_alone: next.reason == Reason::Resend,
             allows_lookup: is_queued && is_young && generation.allows_lookup(now),
             ..next
         }
+    }
+
+    /// Whether the latest report has such a step, and no operator has decided a step since.
+    fn has_timeout_by_name(&self) -> bool {
+        let Some(journal) = &self.generation.journal else { return false };
+        let reported = journal.steps.report.as_ref().and_then(|report| report.reason.as_deref());
+        reported == Some("timeout_name") && journal.steps.pending_decision().is_none()
     }
 
     /// When the record expires without a verdict, if it does.

@@ -208,6 +208,7 @@ var (
 type report struct {
 	Finished        int
 	Error, Decision string
+	Reason          string
 	Warnings        []string
 	Steps           []struct{ State, Start string }
 }
@@ -234,6 +235,23 @@ func TestOperatorsResultMustHaveTheStepsType(t *testing.T) {
 		result := base64.RawURLEncoding.EncodeToString([]byte(it[0]))
 		expect(t, send(fmt.Sprintf(happened, first.Steps[0].Start, result)).Decision, it[1])
 	}
+}
+
+type seatTimedOut struct{}
+
+func (seatTimedOut) Error() string { return "the seat is gone" }
+
+func TestTimeoutByNameIsReported(t *testing.T) {
+	j := newJournal(t, 1)
+	reason := func(failure error, rules ...oncegate.ErrorRule) string {
+		attempt := must(begin(t, j, "; report")).FinalOn(rules...)
+		_, _ = oncegate.Call(background, attempt, "hold",
+			func(context.Context, string) (int, error) { return 0, failure })
+		return reportOf(attempt).Reason
+	}
+	expect(t, reason(seatTimedOut{}, oncegate.ErrorAs[error](nil)), "timeout_name")
+	expect(t, reason(seatTimedOut{}), "")
+	expect(t, reason(context.DeadlineExceeded, oncegate.ErrorAs[error](nil)), "")
 }
 
 func TestResultThatWasNotCommittedIsNotReported(t *testing.T) {

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assumptions.assumeFalse;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.ByteArrayOutputStream;
+import java.net.SocketTimeoutException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -551,6 +552,25 @@ final class DatabaseTest {
       String message = assertThrows(JournalException.class, checkout).getMessage();
       assertTrue(message.contains(problem), message);
     }
+  }
+
+  @Test
+  void aTimeoutByNameIsReported() throws Exception {
+    @SuppressWarnings("serial")
+    class SeatTimedOut extends IllegalStateException {}
+
+    assertEquals("timeout_name", reasonAfter(new SeatTimedOut(), IllegalStateException.class));
+    assertEquals("", reasonAfter(new SeatTimedOut(), SQLException.class));
+    assertEquals("", reasonAfter(new SocketTimeoutException(), Exception.class));
+  }
+
+  private String reasonAfter(Exception error, Class<? extends Exception> rule) throws Exception {
+    Journal journal = new Database().journal();
+    Attempt attempt = journal.beginHeader(header + "; report").finalOn(rule);
+    assertThrows(error.getClass(), () -> attempt.call("hold", int.class, key -> {
+      throw error;
+    }));
+    return reportOf(attempt.finish(500).orElseThrow()).path("reason").asText();
   }
 
   private void writeInCall(Attempt attempt, boolean declines) {

@@ -169,6 +169,23 @@ test("a call that another step's error cancels stays open", async (context) => {
   }
 });
 
+test("a timeout by name is reported with its rule", async () => {
+  class SeatTimedOut extends RangeError {}
+  const reason = async (error: Error, rules: StepOptions): Promise<unknown> => {
+    const attempt = await journal.beginHeader(`${newHeader()}; report`);
+    await assert.rejects(attempt.call("hold", () => Promise.reject(error), rules));
+    const [, report] = String(await attempt.finish(500)).split('"');
+    return JSON.parse(Buffer.from(report, "base64url").toString()).reason;
+  };
+
+  const hold = async (): Promise<void> =>
+    assert.equal(await reason(new SeatTimedOut(), { finalOn: [RangeError] }), "timeout_name");
+  assert.match(await warningsOf(hold), /finalOn: \[RangeError, SeatTimedOut]/);
+  assert.equal(await warningsOf(hold), "");
+  assert.equal(await reason(new SeatTimedOut(), {}), undefined);
+  assert.equal(await reason(new DOMException("", "TimeoutError"), ALWAYS), undefined);
+});
+
 test("the fetch wrapper derives its keys from the step", async (context) => {
   const echo = createServer((req, res) => res.end(req.headers["idempotency-key"]));
   const origin = await listen(context, echo);

@@ -50,6 +50,10 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
             "No attempt starts until you resume the request, or decide one of its open steps."
         }
         Reason::Blocked => generation.journal.as_deref().map_or(NO_REASON, blocked),
+        Reason::TimeoutName => {
+            "A call stays open, because its error is named like a timeout. If that error proves \
+             that the call had no effect, deploy the rule that the API's log shows."
+        }
         Reason::Crashing => "The request keeps crashing its handler. Fix the handler, and resume.",
         Reason::Unjournaled => {
             "An attempt may have run without a journal, so another could repeat its effects. Check \

@@ -53,6 +53,11 @@ pub fn after_command(
     };
     let mut next = next(&changed, &operation_of(&changed)?, now)?;
 
+    // That report blocks nothing, and only the next attempt shows whether the rule has changed.
+    if next.reason == Reason::TimeoutName {
+        next.reason = if next.finishes_alone { Reason::Resend } else { Reason::Retry };
+    }
+
     // Resuming makes a gateway check these obstacles again, but does not remove them.
     let noted = record.generation().and_then(|before| before.stored.as_ref()?.obstacle);
     if let Some(

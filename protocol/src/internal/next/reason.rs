@@ -44,6 +44,8 @@ pub enum Reason {
     Paused,
     /// Its handler cannot continue the journal.
     Blocked,
+    /// A call stays open only because its error is named like a timeout. Attempts go on.
+    TimeoutName,
     /// It kept crashing its handler.
     Crashing,
     /// One of its attempts may have run without a journal.
@@ -116,6 +118,7 @@ impl Reason {
             Self::Quarantined => "quarantined",
             Self::Paused => "paused",
             Self::Blocked => "blocked",
+            Self::TimeoutName => "timeout_name",
             Self::Crashing => "crashing",
             Self::Unjournaled => "unjournaled",
             Self::Unmarked => "unmarked",

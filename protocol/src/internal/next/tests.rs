@@ -98,7 +98,10 @@ fn check(shard: &Shard, operation: &Operation) -> Option<Reason> {
         Actor::Reconciler => next.allows_lookup,
         Actor::Client => retry != Retry::Refused || next.reason == Reason::Rejected,
         // A person is never called for a request that a retry may simply wait for.
-        Actor::Operator => retry == Retry::Refused || matches!(next.reason, Reason::NotResent(_)),
+        Actor::Operator => {
+            retry == Retry::Refused
+                || matches!(next.reason, Reason::NotResent(_) | Reason::TimeoutName)
+        }
         Actor::Nobody => {
             retry == Retry::Refused && next.at > Some(shard.now) && record.due_at().is_some()
         }
@@ -167,4 +170,20 @@ fn requests_that_look_alike_in_the_queue_have_different_actors() {
         reason(Setting::Resume, queued, |operation| operation.has_journal = Some(false)),
         (Actor::Operator, "journal_missing")
     );
+}
+
+#[test]
+fn timeout_by_name_calls_an_operator_while_attempts_go_on() {
+    for (setting, usual) in [(Setting::Resume, Reason::Retry), (Setting::ResumeFor, Reason::Resend)]
+    {
+        let next_of = |shard: &Shard| {
+            next(shard.record.as_ref().unwrap(), &shard.operation(setting), shard.now).unwrap()
+        };
+        let failed = Shard::with_first_claim(setting).after(Event::Fails);
+        let doubtful = Shard::with_first_claim(setting).after(Event::TimesOutByName);
+
+        assert_eq!(next_of(&doubtful).actor(), Actor::Operator);
+        assert_eq!(next_of(&doubtful), Next { reason: Reason::TimeoutName, ..next_of(&failed) });
+        assert_eq!(next_of(&doubtful.after(Event::Retried).after(Event::Fails)).reason, usual);
+    }
 }

@@ -103,7 +103,8 @@ func (s *step) judge(err error) (final *FinalError) {
 	}
 	// What a nested call's rule has made final is for this step's own rules to judge.
 	isExplicit := errors.As(err, &final) && !errors.As(err, new(*rebuiltError))
-	if isExplicit && final != nil && !final.stored && !s.hasTimedOut(err, false) {
+	isSelected := isExplicit && final != nil && !final.stored
+	if isSelected && !s.hasTimedOut(err, false) {
 		return final
 	}
 
@@ -119,6 +120,11 @@ func (s *step) judge(err error) (final *FinalError) {
 			}
 			return described
 		}
+		isSelected = isSelected || described != nil
+	}
+
+	if isSelected {
+		s.noteTimeoutName(err)
 	}
 	return nil
 }

@@ -50,6 +50,8 @@ type report struct {
 	isWanted, isLost, hasDetails bool
 	// isSent is set once a marker has told which steps have started. No other work may then begin.
 	isSent bool
+	// timeoutsByName has the steps whose error would be final but for its name.
+	timeoutsByName []string
 }
 
 type stepReport struct {
@@ -221,6 +223,10 @@ func (r *reporter) appendTo(marker string) string {
 
 // Encode works on a copy, from which it removes what does not fit.
 func (r report) Encode() (encoded []byte) {
+	if r.Reason == "" && slices.Contains(r.timeoutsByName, r.Step) {
+		r.Reason = "timeout_name"
+	}
+
 	var steps []stepReport
 	if r.Steps != nil {
 		steps = slices.Clone(*r.Steps)

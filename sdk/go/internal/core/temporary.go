@@ -5,6 +5,7 @@ package core
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"reflect"
 	"regexp"
@@ -119,4 +120,23 @@ func (s *step) hasTimedOut(err error, isNamed bool) bool {
 		timedOut = Unknown
 	}
 	return countsAsTimeout(timedOut, isNamed, s.slot.isRequired())
+}
+
+// noteTimeoutName reports an error that would be final but for a name. No resend gets past it.
+func (s *step) noteTimeoutName(err error) {
+	var doubtful error
+	isEvident := anyCause(err, func(cause error) bool {
+		answer := host.TimedOut(cause)
+		if answer == Unknown {
+			doubtful = cause
+		}
+		return answer == Yes
+	})
+	if doubtful == nil || isEvident || isCancellation(err) {
+		return
+	}
+
+	s.reporter.update(func(r *report) { r.timeoutsByName = append(r.timeoutsByName, s.name) })
+	s.warn("timeout-name", fmt.Sprintf("the step stays open, because %[1]T may be a timeout; if it "+
+		"proves that the call had no effect, write FinalOn(oncegate.ErrorAs[%[1]T](nil))", doubtful))
 }

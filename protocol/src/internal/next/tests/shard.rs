@@ -9,7 +9,7 @@ use crate::internal::lineage::Handover;
 use crate::internal::naming::Qualifier;
 use crate::internal::next::Operation;
 use crate::internal::record::{Generation, OnUnknown, Retention};
-use crate::internal::steps::Steering;
+use crate::internal::steps::{Report, Steering};
 use crate::internal::stored::{Obstacle, StoredRequest};
 use crate::internal::{Record, RecordPolicy, ReleaseEvidence};
 use crate::{Fence, Fingerprint, HolderId, Millis, RecordName, Timestamp, Token};
@@ -36,6 +36,7 @@ pub(super) enum Event {
     Retried,
     Unknown(Cause),
     Fails,
+    TimesOutByName,
     Blocks,
     RejectsAfterEffects,
     Misses(fn() -> Miss),
@@ -79,6 +80,7 @@ impl Event {
         Self::Unknown(Cause::UpstreamStatus(401)),
         Self::Unknown(Cause::Crashing),
         Self::Fails,
+        Self::TimesOutByName,
         Self::Blocks,
         Self::RejectsAfterEffects,
         Self::Misses(|| Miss::UnmarkedSuccess(200)),
@@ -146,12 +148,12 @@ impl Shard {
     fn prepare(&mut self, event: Event) -> Option<Command> {
         let Generation { id, fence, token, .. } = *self.generation()?;
         let grant = Grant { fence, token };
-        let report = |marker| Command::Report {
+        let report = |marker, steps| Command::Report {
             name: name(),
             grant,
             marker,
             keeps_journal: true,
-            steps: None,
+            steps,
             starts_over: false,
         };
         let name = name();
@@ -164,9 +166,13 @@ impl Shard {
                 Command::Expire { name }
             }
             Event::Unknown(cause) => Command::Unknown { name, grant, cause },
-            Event::Fails => report(Marker::Incomplete),
-            Event::Blocks => report(Marker::Blocked(Some("receipt".into()))),
-            Event::RejectsAfterEffects => report(Marker::Complete),
+            Event::Fails => report(Marker::Incomplete, None),
+            Event::TimesOutByName => {
+                let steps = Report { reason: Some("timeout_name".into()), ..Report::default() };
+                report(Marker::Incomplete, Some(Box::new(steps)))
+            }
+            Event::Blocks => report(Marker::Blocked(Some("receipt".into())), None),
+            Event::RejectsAfterEffects => report(Marker::Complete, None),
             Event::Misses(miss) => Command::Miss { name, grant, miss: miss(), steps: None },
             Event::Postponed(obstacle) => {
                 Command::Postpone { name, fence, obstacle: Some(obstacle), retry_at: soon }

@@ -8,7 +8,7 @@ import { encodeError } from "./final.js";
 import type { Progress } from "./finish.js";
 import { Answer } from "./host.js";
 import type { Outcome, Settings, Step } from "./step.js";
-import { isFinal } from "./temporary.js";
+import { isFinal, noteTimeoutName } from "./temporary.js";
 import type { Work } from "./work.js";
 
 /** `perform` runs the work, and returns the stored form of its result. */
@@ -32,7 +32,10 @@ export async function runCall<C>(
     if (await isCancellation(progress, step, host.causesOf(cause))) throw cause;
     const isUnsent = cause instanceof NothingSent && !isConsumed(cause);
     if (isUnsent && step.kind === "call_once") await recorder?.withdraw(step);
-    if (!isFinal(host, cause, step, isRequired)) throw cause;
+    if (!isFinal(host, cause, step, isRequired)) {
+      noteTimeoutName(host, cause, step, report);
+      throw cause;
+    }
     const error = encodeError(copier, cause, step, isRequired, report.warn);
     return recorder?.fail(step, error) ?? { error };
   }

@@ -22,6 +22,8 @@ export class Report {
   readonly reached = new Map<string, Step["kind"]>();
   /** In the order in which the steps failed. */
   readonly errors = new Map<string, unknown>();
+  /** The steps whose error would be final but for its name. */
+  readonly timeoutsByName = new Set<string>();
   readonly #warnings = new Set<string>();
 
   constructor(private readonly hasDetails: boolean) {}
@@ -55,7 +57,8 @@ export class Report {
     if (failure === undefined) return {};
     if (failure instanceof BlockedError) return { step: failure.step, reason: failure.reportedAs };
     const [step] = this.errors.keys();
-    return { step, ...this.#describe(step ? this.errors.get(step) : failure) };
+    const reason = step && this.timeoutsByName.has(step) ? "timeout_name" : undefined;
+    return { step, reason, ...this.#describe(step ? this.errors.get(step) : failure) };
   }
 
   #step(recorder: Recorder, name: string): Members {

@@ -13,6 +13,7 @@ import { classesOf, classify, type ErrorClass, listed } from "../../failures.js"
 import { OutcomeUnknownError } from "../../fetch.js";
 import { JournalError, type Warn } from "./errors.js";
 import { Answer, type Host } from "./host.js";
+import type { Report } from "./report.js";
 import type { Step } from "./step.js";
 import { memberOf, orNothing } from "./values.js";
 
@@ -37,6 +38,27 @@ export function isFinal(host: Host, error: unknown, step: Step, isStrict: boolea
   const causes = host.causesOf(error);
   if (causes.some(isUndecided) || isCutShort(host, error, causes, step, isStrict)) return false;
   return classify(error, { finalOn: step.finalOn }) === "final";
+}
+
+/** Reports a call's error that would be final but for a name. No resend gets past it. */
+export function noteTimeoutName(host: Host, error: unknown, step: Step, report: Report): void {
+  const causes = host.causesOf(error);
+  const doubtful = causes.find((cause) => host.timedOut(cause) === Answer.Unknown);
+  const isOpenAnyway = causes.some(
+    (cause) =>
+      isUndecided(cause) || host.wasCancelled(cause) || host.timedOut(cause) === Answer.Yes,
+  );
+  if (!doubtful || isOpenAnyway || classify(error, { finalOn: step.finalOn }) !== "final") return;
+
+  const name = classesOf(doubtful)[0]?.name;
+  const classes = new Set([...listed(step.finalOn).map((kind) => kind.name), name]);
+  report.timeoutsByName.add(step.name);
+  report.warn(
+    "timeout-name",
+    `the step "${step.name}" stays open, because ${name} is named like a timeout; if it proves ` +
+      "that the call had no effect, throw it unwrapped, and write " +
+      `finalOn: [${[...classes].join(", ")}]`,
+  );
 }
 
 /** Throws if a call's result is an HTTP response after which the call must be made again. */

@@ -21,6 +21,8 @@ class Report:
         self.errors: dict[str, BaseException] = {}
         self.handler_error: BaseException | None = None
         self.warnings: set[str] = set()
+        self.timeouts_by_name: set[str] = set()
+        """The steps whose error would be final but for its name."""
         self._hidden = () if has_details else _DETAILS
 
     def encode(self, store: Store, failure: BaseException | None, step: str | None) -> str:
@@ -28,6 +30,8 @@ class Report:
         report = _describe(failure) | {"step": step, "decision": store.verdict}
         if isinstance(failure, BlockedError):
             report |= {"step": failure.step, "reason": failure._reason}
+        elif step in self.timeouts_by_name:
+            report["reason"] = "timeout_name"
         if store.header.verify:
             report |= {"verify": True, "interrupted": store.interruption.has_happened or None}
             report["warnings"] = sorted(self.warnings) or None

@@ -10,7 +10,7 @@ from ..._retries import OutcomeUnknownError
 from .errors import JournalError, TemporaryResultError
 from .final import Rule
 from .host import Answer, Host
-from .scope import warn
+from .scope import running_step, warn
 
 _UNDECIDED = (
     _errors.InProgressError,
@@ -60,7 +60,24 @@ def is_temporary(
         causes.remove(error)  # Only its name suggests a timeout, but it may wrap one.
     elif is_named and not is_required:
         return False  # Its causes are the same timeout in lower layers, or its cancellation.
-    return any(isinstance(it, _CANCELLED) or (is_call and may_be_timeout(it)) for it in causes)
+
+    if any(isinstance(cause, _CANCELLED) for cause in causes):
+        return True
+    timeouts = [cause for cause in causes if is_call and may_be_timeout(cause)]
+    if timeouts and all(host.timed_out(cause) is Answer.UNKNOWN for cause in timeouts):
+        _note_timeout_name(type(timeouts[0]).__name__, rule)
+    return bool(timeouts)
+
+
+def _note_timeout_name(name: str, rule: Rule) -> None:
+    """No resend gets past a refusal with such a name, so a person must hear of it."""
+    if scope := running_step():
+        scope.core.report.timeouts_by_name.add(scope.name)
+
+    classes = ", ".join(sorted({name, *(kind.__name__ for kind in rule.classes)}))
+    problem = f"stays open, because {name} is named like a timeout"
+    remedy = f"raise it unwrapped, and write final_on=({classes})"
+    warn("timeout-name", f"{problem}; if it proves that the call had no effect, {remedy}")
 
 
 def _is_undecided(error: BaseException) -> bool:

@@ -136,11 +136,34 @@ final class Call extends Step {
       withdraw();
     }
     // Work that waits for another step can fail with that step's error, after its own effect.
-    if (hasTimedOut(error) || progress.isErrorOfStep(error)) {
+    if (progress.isErrorOfStep(error)) {
+      throw error;
+    }
+    if (hasTimedOut(error)) {
+      noteTimeoutName(error);
       throw error;
     }
     String stored = describeFinal(error, Stream.of(error)).orElseThrow(() -> error);
     return settle(error, stored, Statements.FAIL, key);
+  }
+
+  /** Reports an exception that would be final but for a name. No resend gets past it. */
+  private void noteTimeoutName(Exception error) {
+    boolean isOpenAnyway = host.timedOut(error) == Answer.YES
+        || Temporary.isCancellation(error) || Temporary.isOurs(error);
+    if (isOpenAnyway || options.rules()
+        .describe(error, started, journal.errorValues(), true, loss -> {}).isEmpty()) {
+      return;
+    }
+
+    // The host's answer covers an exception's causes, so the innermost one has the name.
+    String type = ErrorPolicy.causes(error).stream()
+        .filter(cause -> host.timedOut(cause) == Answer.UNKNOWN)
+        .reduce(error, (outer, inner) -> inner).getClass().getSimpleName();
+    report.timedOutByName(name);
+    warn("timeout-name", "it stays open, because " + type + " is named like a timeout; if that"
+        + " proves that the call had no effect, throw it unwrapped, and write finalOn("
+        + type + ".class)");
   }
 
   private boolean hasTimedOut(Exception error) {

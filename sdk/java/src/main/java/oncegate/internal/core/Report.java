@@ -24,6 +24,7 @@ public final class Report {
   private final ObjectNode head = JsonNodeFactory.instance.objectNode();
   private final Map<String, ObjectNode> steps = new LinkedHashMap<>();
   private final Set<String> warnings = new TreeSet<>();
+  private final Set<String> timeoutsByName = new TreeSet<>();
   private boolean isWanted;
   private boolean isLost;
   private boolean hasDetails;
@@ -53,6 +54,11 @@ public final class Report {
 
   synchronized void warned(String code) {
     warnings.add(code);
+  }
+
+  /** Notes a step whose error would be final but for its name. */
+  synchronized void timedOutByName(String step) {
+    timeoutsByName.add(step);
   }
 
   synchronized void forgetFailure() {
@@ -146,6 +152,8 @@ public final class Report {
     }
     if (!marker.startsWith(Finish.INCOMPLETE)) {
       report.remove(List.of("error", "message"));
+    } else if (timeoutsByName.contains(head.path("step").asText())) {
+      report.put("reason", "timeout_name");
     }
     ArrayNode list = report.arrayNode();
     if (head.has("began")) {
