@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing
 from itertools import islice
 from pathlib import Path
 
+import go_skips
 import httpx
 import pytest
 from databases import Relay, Servers, connect, query
@@ -31,8 +32,24 @@ STRIPE = runpy.run_path(str(HERE / "../../examples/payments/provider.py"))
 
 def test_frameworks(databases: Servers, cluster: Cluster) -> None:
     env = {"DATABASE_URL": create_database(databases, "go"), "ONCEGATE_URL": cluster.endpoints[0]}
-    command = [f"{DRIVER}.test", "-test.run=Frameworks"]
-    subprocess.run(command, env=os.environ | env, timeout=TIMEOUT, check=True)
+    command = [f"{DRIVER}.test", "-test.v", "-test.run=Frameworks"]
+    go_skips.run(command, env=os.environ | env, timeout=TIMEOUT)
+
+
+def test_a_skip_fails_unless_it_is_listed(
+    databases: Servers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    allowed = tmp_path / "allowed-skips"
+    monkeypatch.setenv("ALLOWED_SKIPS", str(allowed))
+    monkeypatch.setenv("DATABASE_URL", create_database(databases, "go"))
+    command = [f"{DRIVER}.test", "-test.v", "-test.run=HostProbes"]
+
+    allowed.write_text("hosts_test.go: another reason")
+    with pytest.raises(AssertionError, match="does not allow the skip"):
+        go_skips.run(command, timeout=TIMEOUT)
+
+    allowed.write_text("hosts_test.go: the probes replace the host*")
+    go_skips.run(command, timeout=TIMEOUT)
 
 
 def test_readme_functions_are_those_of_the_tests() -> None:

@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
+import go_skips
 import pytest
 from databases import Servers, query
 from harness import APP, TIMEOUT
@@ -258,13 +259,13 @@ def assert_answers(command: list[str], table: list[Row], databases: Servers, cwd
     ]
 
     env = os.environ | {"HOST_PROBES": json.dumps(probes)}
-    subprocess.run(command, cwd=cwd, env=env, timeout=TIMEOUT, check=True)
+    go_skips.run(command, cwd=cwd, env=env, timeout=TIMEOUT)
     found = json.loads((cwd / "answers.json").read_text())
     assert dict(zip(table, found, strict=True)) == {row: row.expected() for row in table}
 
 
 def test_go_answers(databases: Servers, tmp_path: Path) -> None:
-    command = [f"{os.environ['GO_DRIVER']}.test", "-test.run=HostProbes"]
+    command = [f"{os.environ['GO_DRIVER']}.test", "-test.v", "-test.run=HostProbes"]
     assert_answers(command, rows("go"), databases, tmp_path)
 
 

@@ -1,10 +1,10 @@
 """Runs the Go and JUnit tests that need a database: drivers' errors, Spring and shared pools."""
 
 import os
-import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import go_skips
 import pytest
 from databases import Servers
 from harness import TIMEOUT
@@ -31,8 +31,10 @@ JUNIT = [
     "--config=junit.jupiter.execution.parallel.enabled=true",
     "--config=junit.jupiter.execution.parallel.mode.default=concurrent",
 ]
+# Other files run these tests, with what they need.
+GO_ELSEWHERE = "-test.skip=Frameworks|HostProbes"
 SUITES = {
-    "go": [f"{os.environ['GO_DRIVER']}.test", "-test.parallel=8"],
+    "go": [f"{os.environ['GO_DRIVER']}.test", "-test.v", "-test.parallel=8", GO_ELSEWHERE],
     "java": [*JAVA_WITH_SPRING, *JUNIT],
 }
 
@@ -42,7 +44,7 @@ SUITES = {
 def test_database_suite(databases: Servers, language: str, kind: str) -> None:
     env = os.environ | {"DATABASE_URL": create_database(databases, f"{language}--{kind}")}
     env["ONCEGATE_VERIFY"] = "1"
-    subprocess.run(SUITES[language], env=env, timeout=TIMEOUT, check=True)
+    go_skips.run(SUITES[language], env=env, timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize("language", SUITES)
