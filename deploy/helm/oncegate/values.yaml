@@ -22,6 +22,9 @@ ipv6: null
 # Kernel settings of the pods, as strings by name. See "Host settings" in docs/guides/regions.md.
 sysctls: {}
 
+# Leaves out the pods' user, group and fsGroup 65532, for a platform that assigns them, as OpenShift does.
+platformAssignsUser: false
+
 # --set-file policy=policy.toml. An upgrade applies it. Empty leaves it to `oncegate policy apply`.
 policy: ""
 
@@ -57,6 +60,7 @@ nodes:
   preStopSeconds: 5
   # Use ScheduleAnyway if machines have no zone label.
   zoneSpread: DoNotSchedule
+  # Memory budgets follow `limits.memory`, and not the request.
   resources:
     requests: { cpu: "1", memory: 1Gi }
   nodeSelector: {}
@@ -86,6 +90,7 @@ gateways:
   preStopSeconds: 5
   serviceType: ClusterIP
   zoneSpread: ScheduleAnyway
+  # Memory budgets follow `limits.memory`, and not the request.
   resources:
     requests: { cpu: 500m, memory: 512Mi }
   nodeSelector: {}

@@ -238,6 +238,16 @@ def check_http_route(resources):
     lab.run("openssl", "verify", "-CAfile", "ca.pem", "-verify_hostname", host_name, "tls.pem")
 
 
+def check_assigned_user():
+    resources = render("--set=platformAssignsUser=true").values()
+    workloads = [it for it in resources if "template" in it.get("spec", {})]
+    assert {it["kind"] for it in workloads} == {"StatefulSet", "Deployment", "Job"}
+    for workload in workloads:
+        security = workload["spec"]["template"]["spec"]["securityContext"]
+        assert security["runAsNonRoot"]
+        assert not security.keys() & {"runAsUser", "runAsGroup", "fsGroup"}
+
+
 def scenario():
     lab.run("helm", "lint", "--strict", CHART)
     workstation = lab.Host("workstation")
@@ -251,6 +261,7 @@ def scenario():
     check_http_route(resources)
     check_backup(resources)
     check_values()
+    check_assigned_user()
     check_argo_order()
     check_listeners_and_stopping()
     check_monitoring()

@@ -102,9 +102,11 @@ nodeSelector: {{ toJson .values.nodeSelector }}
 tolerations: {{ toJson .values.tolerations }}
 securityContext:
   runAsNonRoot: true
+  {{- if not .root.Values.platformAssignsUser }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
   {{- with .root.Values.sysctls }}
