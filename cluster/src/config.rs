@@ -12,7 +12,7 @@ use sha2::Sha256;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use crate::meta::{Home, PolicyDocument, Zones};
-use crate::types::address::Addresses;
+use crate::types::address::{Address, Addresses};
 
 #[doc(hidden)]
 pub use crate::compat::config::*;
@@ -176,6 +176,9 @@ pub struct NodeConfig {
 pub struct NodeOptions {
     /// Replace the addresses in [`NodeConfig::peers`]. Host names are resolved for each connection.
     pub addresses: Addresses,
+    /// Where this node can be reached. If the cluster knows it under another address, the node
+    /// tells the members, and changes that address once they have all connected to this one.
+    pub advertised: Option<Address>,
     /// Dedicated threads for shards and peer connections. Without them, these run on the caller's
     /// runtime.
     pub engine_threads: Option<NonZeroUsize>,

@@ -12,6 +12,7 @@ mod known_peers;
 mod liveness;
 mod membership;
 mod rebuild;
+mod relocation;
 mod rename_recovery;
 mod replicas;
 mod resources;
@@ -131,7 +132,7 @@ impl Node {
         peers: TcpListener,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
-        let NodeOptions { addresses, engine_threads, block_cache_bytes, .. } = options;
+        let NodeOptions { addresses, advertised, engine_threads, block_cache_bytes, .. } = options;
         let NodeOptions { zones, confined_homes, tracks_changes, checks_backup, .. } = options;
         let threads = engine_threads.map(EngineThreads::start).transpose();
         let threads = threads
@@ -149,7 +150,7 @@ impl Node {
         let (checkpoints, files, engines) =
             (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
-        let founding = FoundingOptions { zones, confined_homes, checks_backup };
+        let founding = FoundingOptions { zones, confined_homes, checks_backup, advertised };
         Self::start_on(
             resources,
             config,
@@ -423,6 +424,7 @@ impl NodeService {
                 Self::respond(reply, self.bootstrapper.serve_form(from.node, &body))
             }
             Opcode::Introduce => router.serve_introduction(&body, reply),
+            Opcode::Advertise => router.serve_advertisement(from.node, &body, reply),
             Opcode::GetMetadata => router.serve_meta(&body, reply),
             Opcode::ChangeMetadata => control.metadata.clone().serve_change(&body, reply),
             Opcode::ListOperations => control.metadata.clone().serve_operations(shard, reply),

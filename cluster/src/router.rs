@@ -92,6 +92,8 @@ pub(crate) struct Router {
     seeds: Vec<Peer>,
     /// Their addresses, including host names.
     configured: Addresses,
+    /// Where members that have moved may be. These addresses are dialed last.
+    address_hints: Mutex<Addresses>,
     table: RwLock<SlotTable>,
     shards: ShardTable,
     /// This node's replica of the meta group; a gateway has none.
@@ -143,6 +145,7 @@ impl Router {
             own,
             seeds,
             configured,
+            address_hints: Mutex::default(),
             table,
             shards: ShardTable::new(),
             meta_group,

@@ -44,7 +44,7 @@ use futures_util::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::types::address::Address;
+use crate::types::address::{Address, Addresses};
 use crate::types::{NodeId, ShardId};
 
 #[cfg(feature = "testing")]
@@ -168,6 +168,11 @@ pub(crate) trait Transport: Send + Sync {
 
     /// Whether `peer` is among the connected peers.
     fn is_connected(&self, peer: NodeId) -> bool;
+
+    /// The address of each peer to which a connection is established.
+    fn connected_addresses(&self) -> Addresses {
+        Addresses::new()
+    }
 
     /// Whether a peer's host refused the last connection attempt, so that the peer is known not to
     /// be running. A peer that is only unreachable is not down.

@@ -194,6 +194,7 @@ impl StartingNode {
 fn node_options(process: &ProcessOptions) -> NodeOptions {
     let mut options = NodeOptions::default();
     options.addresses = process.network.peers.clone();
+    options.advertised.clone_from(&process.advertised);
     options.engine_threads = Some(process.resources.engine_threads());
     options.tracks_changes = process.backup.is_some();
     options.checks_backup = process.backup.is_some();

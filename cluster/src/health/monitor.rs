@@ -8,7 +8,6 @@ use super::pauses::{Pauses, TICK};
 use super::report::{ReplicaReport, Report};
 use super::tracker::{LAG_MAX, STALL_TIMEOUT, Stall, Tracker};
 use crate::clock;
-use crate::meta::MemberAddress;
 use crate::router::Router;
 use crate::storage::records::Records;
 use crate::storage::wal::Wal;
@@ -203,12 +202,7 @@ impl Monitor {
             return None;
         }
         let meta = router.metadata();
-        let address = match router.meta_state().summary.extension.addresses.get(&self.node) {
-            Some(MemberAddress::Initial(address) | MemberAddress::Changed(address)) => {
-                address.clone()
-            }
-            None => meta.nodes.get(&self.node)?.addr.into(),
-        };
+        let address = router.recorded_address(self.node)?;
         // A node that has been added but has not joined yet sends no requests.
         let holds_shard =
             |peer: &NodeId| meta.shards.iter().any(|shard| shard.replicas.contains(peer));

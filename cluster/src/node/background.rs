@@ -11,7 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
     Inner, Node, balance, checkpoints, feature_activation, formation, joining, known_peers,
-    liveness, membership, rename_recovery, saved_time, shard_sets, witness,
+    liveness, membership, relocation, rename_recovery, saved_time, shard_sets, witness,
 };
 use crate::client::gauges;
 use crate::clock;
@@ -87,6 +87,9 @@ pub(super) fn start(inner: Inner) -> Node {
     let mut running = node.inner.tasks.lock().expect("no holder panics");
     for task in tasks {
         spawn_into(&mut running, guarded(inner(), task));
+    }
+    if let Some(address) = node.inner.founding.advertised.clone() {
+        spawn_into(&mut running, guarded(inner(), Box::pin(relocation::run(inner(), address))));
     }
     drop(running);
     node

@@ -18,6 +18,7 @@ use crate::meta::placement::SLOTS;
 use crate::meta::{
     Change, FormerNamings, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, Survive, Zones,
 };
+use crate::types::address::Address;
 use crate::types::{NodeId, ShardId};
 
 /// The timeout and retry pause for proposing the initial metadata.
@@ -33,6 +34,7 @@ pub(crate) struct FoundingOptions {
     pub(super) zones: Zones,
     pub(super) confined_homes: BTreeSet<String>,
     pub(super) checks_backup: bool,
+    pub(super) advertised: Option<Address>,
 }
 
 pub(super) async fn run(inner: Arc<Inner>) {

@@ -53,6 +53,47 @@ impl Router {
         reply.send(Bytes::new());
     }
 
+    /// Tells `peer` that this node is at `address`. Returns where that peer reaches each member, or
+    /// `None` if it does not respond or runs an earlier release.
+    pub(crate) async fn advertise(&self, peer: NodeId, address: &Address) -> Option<Addresses> {
+        let own = Addresses::from([(self.own, address.clone())]);
+        let remote = self.remote_leader(peer, NO_SHARD);
+        let call = remote.call::<_, { codec::KNOWN_PEERS }>(Opcode::Advertise, &own, AGE_MAX);
+        codec::decode(codec::KNOWN_PEERS, &call.await.ok()?).ok()
+    }
+
+    /// Serves [`Opcode::Advertise`]. A member speaks only for itself, and the handshake admits it
+    /// only with the data directory that it joined with.
+    pub(crate) fn serve_advertisement(&self, from: NodeId, body: &[u8], reply: Reply) {
+        let has_joined =
+            self.metadata().nodes.get(&from).is_some_and(|node| node.instance.is_some());
+        let advertised = codec::decode::<Addresses>(codec::KNOWN_PEERS, body).unwrap_or_default();
+        let Some(address) = advertised.get(&from).filter(|_| has_joined) else {
+            return reply.refuse();
+        };
+
+        self.change_address_hints(|hints| hints.extend([(from, address.clone())]));
+        reply.send(codec::encode(codec::KNOWN_PEERS, &self.transport.connected_addresses()).into());
+    }
+
+    /// Changes where members are dialed if their other addresses fail. The metadata must exist.
+    pub(crate) fn change_address_hints(&self, change: impl FnOnce(&mut Addresses)) {
+        let _one_at_a_time = self.updating_peers.lock().expect("no holder panics");
+        change(&mut self.address_hints.lock().expect("no holder panics"));
+        self.update_peers(&self.meta_state());
+    }
+
+    /// The address of `node` in the metadata, whatever this process is configured with.
+    pub(crate) fn recorded_address(&self, node: NodeId) -> Option<Address> {
+        let state = self.meta_state();
+        match state.summary.extension.addresses.get(&node) {
+            Some(MemberAddress::Initial(address) | MemberAddress::Changed(address)) => {
+                Some(address.clone())
+            }
+            None => Some(state.nodes.get(&node)?.addr.into()),
+        }
+    }
+
     /// The preferred address of each member, or of each initial member before bootstrap.
     pub(crate) fn addresses(&self) -> Addresses {
         let state = self.meta_state();
@@ -77,6 +118,10 @@ impl Router {
         let fallback = self.configured.get(&node).cloned().or(initial);
         let mut candidates: Vec<_> = changed.into_iter().chain(fallback).collect();
         candidates.dedup();
+
+        let hint = self.address_hints.lock().expect("no holder panics").get(&node).cloned();
+        let hint = hint.filter(|hint| !candidates.contains(hint));
+        candidates.extend(hint);
         candidates
     }
 

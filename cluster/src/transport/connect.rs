@@ -44,6 +44,8 @@ pub(super) struct Options {
 pub(super) struct Connected {
     pub(super) stream: Connection,
     pub(super) addr: SocketAddr,
+    /// What `addr` was resolved from.
+    pub(super) address: Address,
     /// The negotiated wire version.
     pub(super) version: u16,
 }
@@ -157,6 +159,7 @@ impl Target<'_> {
                             return Ok(Connected {
                                 stream: connection,
                                 addr: self.socket,
+                                address: self.address.clone(),
                                 version,
                             });
                         }

@@ -54,14 +54,23 @@ pub(super) struct Link {
 }
 
 /// An established outbound connection.
-#[derive(Default)]
 struct LiveConnection {
+    address: Address,
     data: Channel,
     control: Mutex<Option<Arc<Channel>>>,
     pending: Arc<Pending>,
 }
 
 impl LiveConnection {
+    fn new(address: Address) -> Self {
+        Self {
+            address,
+            data: Channel::default(),
+            control: Mutex::default(),
+            pending: Arc::default(),
+        }
+    }
+
     fn control(&self) -> MutexGuard<'_, Option<Arc<Channel>>> {
         self.control.lock().expect("no holder panics")
     }
@@ -134,6 +143,11 @@ impl Link {
     /// Whether the peer can be called.
     pub(super) fn is_connected(&self) -> bool {
         self.lock().is_some()
+    }
+
+    /// The address that the current connection was opened to.
+    pub(super) fn connected_address(&self) -> Option<Address> {
+        self.lock().as_ref().map(|live| live.address.clone())
     }
 
     /// See [`Transport::is_down`](super::Transport::is_down).
@@ -223,8 +237,8 @@ impl Link {
 
     /// Sends requests and reads responses until the data connection ends.
     async fn converse(&self, connected: Connected, options: Options, local: &Local) -> Ending {
-        let Connected { stream, addr, version } = connected;
-        let live = Arc::new(LiveConnection::default());
+        let Connected { stream, addr, address, version } = connected;
+        let live = Arc::new(LiveConnection::new(address));
         if options.segment_limit.is_none() {
             pings::send_full_size(&live.data.outgoing);
         }

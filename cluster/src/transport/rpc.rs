@@ -84,6 +84,8 @@ opcodes! {
     ClusterId = 100,
     /// Tells a node without metadata where the members are.
     Introduce = 101,
+    /// Tells a member where the caller is, and returns where that member reaches each node.
+    Advertise = 102,
     /// Returns whether a node checks a backup location before a new cluster may grant claims.
     ChecksBackup = 105,
     /// Returns a running node of the cluster that a node belonged to before it lost its disk.

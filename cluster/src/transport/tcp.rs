@@ -189,6 +189,11 @@ impl Transport for TcpTransport {
         self.lock().get(&peer).is_some_and(|link| link.is_connected())
     }
 
+    fn connected_addresses(&self) -> Addresses {
+        let links = self.lock();
+        links.iter().filter_map(|(peer, link)| Some((*peer, link.connected_address()?))).collect()
+    }
+
     fn is_down(&self, peer: NodeId) -> bool {
         self.lock().get(&peer).is_some_and(|link| link.is_down())
     }

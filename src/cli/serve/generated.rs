@@ -83,6 +83,7 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     let gateway = both.map_or_else(|| bind(node.listen, "--listen or PORT"), Ok)?;
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
     options.startup_wait = STARTUP_WAIT;
+    options.advertised.clone_from(&node.advertise);
     if node.advertise.is_some() && node.join.is_none() {
         // An empty backup location does not prove a first start: it may have been lost too.
         options.backup_delay = REDIAL_WAIT;

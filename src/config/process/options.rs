@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use cluster::Address;
+
 use super::network::NetworkOptions;
 use super::resources::ResourceSettings;
 use super::upstream::GatewayOptions;
@@ -27,6 +29,8 @@ pub(crate) struct ProcessOptions {
     pub(crate) startup_wait: Duration,
     /// How long the node waits before it first reads its backup location.
     pub(crate) backup_delay: Duration,
+    /// The address of `--advertise`.
+    pub(crate) advertised: Option<Address>,
     pub(crate) network: NetworkOptions,
     /// Read together with the rest of `[gateway]`.
     pub(crate) gateway: GatewayOptions,
@@ -49,6 +53,7 @@ impl ProcessOptions {
             local_admin: None,
             startup_wait: Duration::ZERO,
             backup_delay: Duration::ZERO,
+            advertised: None,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
             resources: ResourceSettings::default(),
