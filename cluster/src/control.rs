@@ -11,7 +11,7 @@ pub(crate) mod queries;
 pub(crate) mod report;
 mod scan_limiter;
 pub mod stats;
-mod status;
+pub(crate) mod status;
 pub(crate) mod stored;
 
 use std::sync::Arc;

@@ -40,6 +40,7 @@ use self::shard_engines::ShardEngines;
 use crate::client::{Client, ReadinessCheck};
 use crate::clock::{Clock, ClockGuard};
 use crate::config::{NodeConfig, NodeOptions, addresses_of};
+use crate::control::status::Predecessor;
 use crate::error::StartError;
 use crate::raft::{BulkWindows, Checkpoints, Integrity, Replica};
 use crate::router::{Eligibility, Router, relay};
@@ -209,6 +210,10 @@ impl Node {
         let failure = watch::Sender::new(None);
         let obstacle = obstacle(config.id, &service, router.clone(), failure.subscribe());
         let client = Client::new(router.clone(), clock, &config.secret, &config.cluster, obstacle);
+        if founding.checks_backup && founding.advertised.is_some() {
+            // Unlike a list of peers, this node's settings do not show whether it had any.
+            client.control().status.set_predecessor(Predecessor::Suspected);
+        }
         service.client.get_or_init(|| client.clone());
         let inner = Inner {
             config,

@@ -34,7 +34,7 @@ impl Backup {
     #[doc(hidden)]
     pub async fn has_writer(&self) -> Result<bool, BackupError> {
         match &self.source {
-            Some(store) => objects::has_writer(&**store, self).await,
+            Some(store) => objects::has_writer(&**store, self.at()).await,
             None => Ok(false),
         }
     }

@@ -22,6 +22,7 @@ mod download;
 mod index;
 mod journal;
 mod location;
+mod predecessor;
 mod shard_copy;
 mod writer;
 

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use super::Client;
 use crate::control::report::Readiness;
+use crate::control::status::Predecessor;
 use crate::health::traffic::{Level, Offer, POLL_INTERVAL};
 
 impl Client {
@@ -16,7 +17,8 @@ impl Client {
             return Readiness::NotReady(reason);
         }
         // The processes that serve better are in another cluster, so no comparison finds them.
-        if self.control().status.former_peer().is_some() {
+        let status = &self.control().status;
+        if status.former_peer().is_some() || status.predecessor() != Predecessor::Silent {
             return self.readiness();
         }
         let level = self.level(fault.is_some());

@@ -1,6 +1,6 @@
 //! One process's view of the cluster's members, shards and health.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use protocol::Millis;
 
@@ -18,15 +18,28 @@ use crate::types::{NodeId, ShardId};
 /// trips.
 const RENAMING_MAX: Millis = Millis::new(2000);
 
+/// What a new cluster knows about the one whose backup it has found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Predecessor {
+    /// It shows no sign of life.
+    #[default]
+    Silent,
+    /// This node may have belonged to it, and has yet to find out whether it runs.
+    Suspected,
+    /// It still writes its backup.
+    Running,
+}
+
 /// Reports status, readiness and replica digests.
 pub(crate) struct StatusReporter {
     router: Arc<Router>,
     scans: ScanLimiter,
+    predecessor: Mutex<Predecessor>,
 }
 
 impl StatusReporter {
     pub(super) fn new(router: Arc<Router>, scans: ScanLimiter) -> Self {
-        Self { router, scans }
+        Self { router, scans, predecessor: Mutex::default() }
     }
 
     /// The cluster as operators see it.
@@ -64,11 +77,30 @@ impl StatusReporter {
     /// Only a cluster that awaits a restore takes notice. Otherwise, a survivor that starts again
     /// after a restore could take the restored cluster out of service.
     pub(crate) fn former_peer(&self) -> Option<NodeId> {
-        if matches!(self.router.meta_state().summary.hold, None | Some(Hold::Drill)) {
+        if !self.awaits_restore() {
             return None;
         }
         let mut refused = self.router.transport().recently_refused().into_iter();
         refused.find(|peer| self.router.is_member(*peer) == Some(false))
+    }
+
+    /// Whether this cluster has found a backup, or has yet to look for one.
+    pub(crate) fn awaits_restore(&self) -> bool {
+        !matches!(self.router.meta_state().summary.hold, None | Some(Hold::Drill))
+    }
+
+    /// The state of the backup's cluster. It matters only until this one is restored or started.
+    pub(crate) fn predecessor(&self) -> Predecessor {
+        let is_new = self.router.metadata().version == 0 || self.awaits_restore();
+        if is_new {
+            *self.predecessor.lock().expect("no holder panics")
+        } else {
+            Predecessor::Silent
+        }
+    }
+
+    pub(crate) fn set_predecessor(&self, state: Predecessor) {
+        *self.predecessor.lock().expect("no holder panics") = state;
     }
 
     /// Why a new cluster executes no key, and what its operator should do.
@@ -79,6 +111,13 @@ impl StatusReporter {
                  restore a backup: empty the data directory, and start with --join and a new \
                  --node-id (with --config, a new [node] id)"
             )),
+            None if self.predecessor() == Predecessor::Running => Some(
+                "this new cluster executes no key, because another cluster is still running and \
+                 writes to its backup location. To join that cluster, empty the data directory, \
+                 and start with --join and a new --node-id (with --config, a new [node] id). To \
+                 replace it, stop it and restore its backup"
+                    .to_owned(),
+            ),
             None => self.router.meta_state().summary.hold.as_ref()?.obstacle(),
         }
     }

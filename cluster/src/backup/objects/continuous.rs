@@ -3,10 +3,12 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use super::ObjectStore;
+use futures_util::future::join;
+
 use super::location::check_for_predecessor;
 use super::shard_copy::Mode;
 use super::writer::Writer;
+use super::{ObjectStore, predecessor};
 use crate::backup::BackupError;
 use crate::client::Client;
 use crate::clock;
@@ -98,7 +100,7 @@ pub async fn run_continuously(
     };
     tokio::select! {
         never = work => never,
-        never = report => never,
+        (never, ()) = join(report, predecessor::watch(client, store)) => never,
     }
 }
 

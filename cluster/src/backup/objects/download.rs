@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use protocol::Timestamp;
 use ring::digest::{SHA256, digest};
 
 use super::index::{Index, Part, ShardLog, is_io};
@@ -126,25 +127,25 @@ pub(in crate::backup) async fn note_restore(
     Ok((index.restored, index.at != backup.at()))
 }
 
-/// Whether a cluster still backs up to the store that `backup` was downloaded from.
+/// Whether a cluster still backs up to `store`, whose backup was written at `known`.
 ///
 /// An idle cluster writes only once a minute, but it answers another's index with its own in its
 /// next round. This therefore commits a copy of the index, and watches for that answer.
 pub(in crate::backup) async fn has_writer(
     store: &dyn ObjectStore,
-    backup: &Backup,
+    known: Timestamp,
 ) -> Result<bool, BackupError> {
     let mut index = newest(store).await?.1;
-    if index.at == backup.at() {
+    if index.at == known {
         index = commit_copy(store, Some).await?;
     }
 
     let deadline = clock::now() + WRITER_TIMEOUT;
-    while index.at == backup.at() && clock::now() < deadline {
+    while index.at == known && clock::now() < deadline {
         tokio::time::sleep(WRITER_POLL).await;
         index = newest(store).await?.1;
     }
-    Ok(index.at != backup.at())
+    Ok(index.at != known)
 }
 
 /// Commits the newest index again, after passing the last restore's epoch through `epoch`.

@@ -23,7 +23,7 @@ use crate::features::{ENVELOPES, LEADER_QUERIES};
 use crate::types::ShardId;
 
 /// How often the index of an idle cluster is rewritten, so that it shows how recent it is.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// In one of this many rounds, a shard moves its tail from the journal into a part.
 const TAIL_INTERVAL: u64 = 2;
