@@ -18,6 +18,7 @@ pub(crate) mod outbound;
 pub(crate) mod raw_json;
 pub(crate) mod resolver;
 pub(crate) mod rpc;
+pub(crate) mod short_reads;
 pub mod shutdown;
 pub(crate) mod text_file;
 pub mod tls;

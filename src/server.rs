@@ -1,10 +1,13 @@
 //! Hosts nodes, gateways and the API in a process.
 
 mod backup;
+mod cgroup;
 mod credential_key;
 mod drain;
 mod event_streams;
 pub(crate) mod lifecycle;
+pub(crate) mod memory;
+mod mounts;
 pub(crate) mod open_files;
 mod public_health;
 mod removed;

@@ -66,6 +66,7 @@ pub mod internal {
     pub use crate::meta::databases::Acceptance;
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::COMPLETION_TIMEOUT;
+    pub use crate::runtime::memory::set_memory_limit;
 }
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.

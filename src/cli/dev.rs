@@ -148,7 +148,8 @@ async fn serve(
     ports: Ports,
     policy: &Policy,
 ) -> Result<(), CliError> {
-    let limits = ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() })?;
+    let limits =
+        ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() }, usize::MAX)?;
     let (edge, stop) = shutdown::channel();
     let Ports { gateway, nodes } = ports;
     let sample = match args.upstream {

@@ -12,9 +12,9 @@ use tracing::field::display;
 use super::listen::bind_table;
 use super::{CliError, LogArgs, folder, peer_tls, print_warnings};
 use crate::config::{GatewaySettings, Process, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gateway};
+use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{BoundPort, HostedGateway, ProcessContext, http_runtime, serve_api};
 use crate::service::encryption::Encryption;
@@ -41,13 +41,14 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
             format!("{file} has a [node] table: use `oncegate serve`, which also runs the gateway");
         return Err(CliError::Message(message));
     }
-    let Some(settings) = process.gateway else {
+    let Some(settings) = process.gateway.clone() else {
         return Err(CliError::Message(format!("{file} has no [gateway]")));
     };
     let api = bind_table(&options, "api", process.api.listen)?;
-    let api = BoundPort { listener: api, tls: process.api.tls };
+    let api = BoundPort { listener: api, tls: process.api.tls.clone() };
     let gateway = bind_table(&options, "gateway", settings.listen)?;
     let traces = args.log.install(LogFormat::Json, Level::INFO)?;
+    let memory = MemoryPlan::apply(&process, &options);
     let config = RemoteConfig {
         cluster: process.cluster.name,
         peers: process.cluster.peers,
@@ -55,7 +56,6 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
         secret: process.cluster.secret,
         tls: peer_tls(process.peer_tls, false, &options)?,
     };
-    let memory = BodyMemory::new(process.body_memory);
     let is_replaced = http_runtime(options.resources.http_threads(0))?.block_on(serve(
         config,
         api,
@@ -76,14 +76,14 @@ async fn serve(
     gateway: TcpListener,
     settings: GatewaySettings,
     file: PathBuf,
-    memory: BodyMemory,
+    memory: MemoryPlan,
     options: Arc<ProcessOptions>,
 ) -> Result<bool, CliError> {
     let api_addr = api.listener.local_addr().ok().map(display);
     let gateway_addr = gateway.local_addr().ok().map(display);
     let region = settings.region.clone();
     let metrics = telemetry::metrics()?;
-    let limits = ConnectionLimits::for_process(Workload::Gateway)?;
+    let limits = ConnectionLimits::for_process(Workload::Gateway, memory.connections)?;
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let signals = handle_signals(&stop, settings.finish_within)?;
@@ -94,7 +94,7 @@ async fn serve(
         folder,
         metrics,
         edge: stop,
-        memory,
+        memory: memory.bodies,
         limits,
         options,
         encryption,

@@ -25,11 +25,11 @@ use super::{
     read_policy, variable,
 };
 use crate::config::{GatewaySettings, Process, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
 use crate::server::ServerError;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
+use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
@@ -124,6 +124,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         None => generated::prepare(&args.node.resolve()?, args.policy)?,
     };
     let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
+    let memory = MemoryPlan::apply(&process, &options);
     let node = process.node.expect("the peers' listener belongs to a node");
     let idle = api.local_addr().ok().filter(|_| args.idle_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
@@ -152,7 +153,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         NodePlan { config, confined_homes, peers, api },
         gateway,
         folder,
-        BodyMemory::new(process.body_memory),
+        memory,
         options.into(),
         deployment.as_ref(),
     ));
@@ -181,7 +182,7 @@ async fn serve(
     plan: NodePlan,
     gateway: Option<(TcpListener, GatewaySettings)>,
     folder: PathBuf,
-    memory: BodyMemory,
+    memory: MemoryPlan,
     options: Arc<ProcessOptions>,
     deployment: Option<&Deployment>,
 ) -> Result<(), CliError> {
@@ -192,17 +193,15 @@ async fn serve(
     let finish_within = gateway.as_ref().map(|(_, settings)| settings.finish_within);
     let metrics = telemetry::metrics()?;
     let engine_threads = options.resources.engine_threads().get();
-    let limits = ConnectionLimits::for_process(Workload::Node {
-        gateway: gateway.is_some(),
-        engine_threads,
-    })?;
+    let workload = Workload::Node { gateway: gateway.is_some(), engine_threads };
+    let limits = ConnectionLimits::for_process(workload, memory.connections)?;
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let shared = ProcessContext {
         folder,
         metrics,
         edge: stop.clone(),
-        memory,
+        memory: memory.bodies,
         limits,
         options,
         encryption,

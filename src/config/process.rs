@@ -151,7 +151,10 @@ fn read(
     let gateway = section.table("gateway").map(|table| gateway_settings(&table, region, options));
     let largest = gateway.iter().flatten().map(|gateway| gateway.settings.max_request_body).max();
     let memory = match section.table("memory") {
-        Some(table) => body_memory(&table, largest),
+        Some(table) => {
+            resources.has_body_memory = table.has("bodies");
+            body_memory(&table, largest)
+        }
         None => (!section.has("memory")).then_some(BodyMemory::DEFAULT),
     };
     section.finish();
@@ -364,16 +367,19 @@ fn api_settings(section: &Section<'_>) -> Option<ApiSection> {
     listen.zip(tls)
 }
 
+/// The smallest `memory.bodies` for a gateway whose request body limit is `largest`.
+pub(crate) fn least_body_memory(largest: Option<ByteSize>) -> ByteSize {
+    BODY_MEMORY_MIN.max(ByteSize::b(BODIES_MIN * largest.unwrap_or_default().as_u64()))
+}
+
 /// Reads `[memory]`. `largest` is the gateway's request body limit.
 fn body_memory(section: &Section<'_>, largest: Option<ByteSize>) -> Option<ByteSize> {
     let bodies = section.size("bodies", BODY_MEMORY_MAX);
     let bodies = section.effective("bodies", bodies, BodyMemory::DEFAULT);
     section.finish();
     let bodies = bodies?.value;
-    let largest = largest.unwrap_or_default().as_u64();
-    let least = BODY_MEMORY_MIN.as_u64().max(BODIES_MIN * largest);
-    if bodies.as_u64() < least {
-        let least = ByteSize::b(least);
+    let least = least_body_memory(largest);
+    if bodies < least {
         let message = format!("must be at least {least} to hold several maximum-size bodies");
         section.wrong_value("bodies", &message);
         return None;

@@ -95,19 +95,23 @@ impl Gateway {
         body: Body,
         operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
+        let executions = &self.shared.resources.executions;
         let reserve = async {
-            self.shared.resources.executions.shed(tenant)?;
+            executions.shed(tenant)?;
+            memory.check_headroom(executions.in_flight(), 0).map_err(unbuffered)?;
             let limit = self.shared.settings.max_request_body.as_u64();
             let body =
                 buffer::read(body, limit, memory.for_new_work()).await.map_err(unbuffered)?;
-            let slot = self.shared.resources.executions.acquire(tenant).await?;
+            let slot = executions.acquire(tenant).await?;
+            // A whole burst can pass the first check before any of it takes memory.
+            memory.check_headroom(executions.in_flight(), body.len()).map_err(unbuffered)?;
             let mut response = memory.for_new_work();
             response.grow(operation.max_snapshot.as_u64() as usize).map_err(unbuffered)?;
             Ok((body, slot, response))
         };
         match reserve.await {
             Ok(reserved) => Ok(reserved),
-            Err(refusal) => Err(self.shared.resources.executions.pace(refusal).await),
+            Err(refusal) => Err(executions.pace(refusal).await),
         }
     }
 }

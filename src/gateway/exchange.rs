@@ -295,6 +295,7 @@ async fn receive(
     }
     let (effect, body) = match buffered {
         Ok(BufferOutcome::Whole(bytes)) => {
+            store_policy.memory.note_response(bytes.len());
             let effect = store_policy.confirmed_effect(&head, &bytes, attempt_no, body).await;
             (effect, UpstreamBody::Whole(bytes))
         }

@@ -161,6 +161,10 @@ impl ExecutionSlots {
         problem
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        EXECUTIONS_MAX as usize - self.free.available_permits()
+    }
+
     /// Whether every execution in flight only settles an abandoned claim.
     pub(super) fn are_all_settling(&self) -> bool {
         self.free.available_permits() + self.settling.load(Relaxed) >= EXECUTIONS_MAX as usize
@@ -173,8 +177,7 @@ impl ExecutionSlots {
 
     /// A tenant with few requests does not queue behind the flood of another.
     fn is_paced(&self, tenant: &Arc<str>) -> bool {
-        EXECUTIONS_MAX as usize - self.free.available_permits() > UNPACED_MAX
-            && self.shares.of(tenant).tenant_total() > UNPACED_MAX / 2
+        self.in_flight() > UNPACED_MAX && self.shares.of(tenant).tenant_total() > UNPACED_MAX / 2
     }
 
     fn refuse(&self, detail: &str) -> Refusal {

@@ -3,4 +3,5 @@
 pub mod budget;
 pub(crate) mod buffer;
 pub(crate) mod decompress;
+pub(crate) mod headroom;
 pub(crate) mod peek;

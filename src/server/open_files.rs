@@ -56,8 +56,9 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Raises the soft open-file limit as far as the hard limit allows, and divides it.
-    pub(crate) fn for_process(workload: Workload) -> Result<Self, ServerError> {
+    /// Raises the soft open-file limit as far as the hard limit allows, and divides it. No
+    /// listener gets more connections than are `affordable` in memory.
+    pub(crate) fn for_process(workload: Workload, affordable: usize) -> Result<Self, ServerError> {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
             ServerError::Message(format!("cannot read the open-file limit: {error}"))
         })?;
@@ -65,7 +66,10 @@ impl ConnectionLimits {
             *limit > soft && setrlimit(Resource::RLIMIT_NOFILE, *limit, hard).is_ok()
         });
         let open_files = raised.unwrap_or(soft).min(SOFT_LIMITS[0]) as usize;
-        let limits = Self::divide(open_files, workload)?;
+        let mut limits = Self::divide(open_files, workload)?;
+        limits.api = limits.api.min(affordable);
+        limits.clients = limits.clients.min(affordable);
+
         let Self { api, clients, upstream } = limits;
         tracing::info!(open_files, api, clients, upstream, "connection limits");
         Ok(limits)

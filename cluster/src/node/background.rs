@@ -19,6 +19,7 @@ use crate::error::StartError;
 use crate::raft::{FollowerLog, tallies};
 use crate::router::Eligibility;
 use crate::runtime::failpoint;
+use crate::runtime::memory::MemoryShare;
 use crate::runtime::metric_names;
 use crate::runtime::random;
 use crate::runtime::task::{self, spawn_into};
@@ -176,7 +177,8 @@ async fn rounds(inner: Arc<Inner>) {
         check_actors(&inner);
         let led = inner.router.shards().iter().filter(|(_, it)| it.replica().leads()).count();
         let budget = FollowerLog {
-            memory_bytes: FOLLOWER_MEMORY_BYTES / led.max(1) as u64,
+            replicas: inner.router.shards().len(),
+            memory_bytes: MemoryShare::FOLLOWER_LOG.cap(FOLLOWER_MEMORY_BYTES) / led.max(1) as u64,
             disk_bytes: FOLLOWER_DISK_BYTES.min(spare_bytes / 2) / led.max(1) as u64,
         };
         // Look each replica up afresh, so that one dropped meanwhile is not mistaken for a failure.

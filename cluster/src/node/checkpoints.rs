@@ -19,9 +19,10 @@ pub(super) async fn run(inner: Arc<Inner>) {
         let now = inner.guard.time().as_millis();
         sleep(Duration::from_millis(TURN_MS - now % TURN_MS)).await;
         let (turn, mut due) = (now / TURN_MS + 1, Vec::from_iter(inner.router.groups()));
+        let replicas = inner.router.shards().len();
         due.retain(|id| {
             inner.router.replica(*id).is_some_and(|replica| {
-                starts(replica.checkpoints_due(), inner.config.id, &replica.voters(), turn)
+                starts(replica.checkpoints_due(replicas), inner.config.id, &replica.voters(), turn)
             })
         });
         // The shards of a node share its disk, so they also spread over the turn.

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::runtime::memory::MemoryShare;
 use crate::runtime::random;
 
 /// The memory that the logs of a process share equally.
-const BYTES_MAX: usize = 64 << 20;
+const BYTES_MAX: u64 = 64 << 20;
 const BATCH_OVERHEAD: usize = 96;
 
 static LOGS: AtomicUsize = AtomicUsize::new(0);
@@ -84,7 +85,8 @@ impl ChangeLog {
         if !packed.is_empty() {
             self.bytes += packed.len() + BATCH_OVERHEAD;
             self.batches.push_back(Batch { index, names: packed.into(), erases });
-            self.truncate(BYTES_MAX / LOGS.load(Ordering::Relaxed).max(1));
+            let total = MemoryShare::CHANGED_NAMES.cap(BYTES_MAX) as usize;
+            self.truncate(total / LOGS.load(Ordering::Relaxed).max(1));
         }
     }
 

@@ -13,6 +13,7 @@ use super::state_machine::StateMachine;
 use super::types::TypeConfig;
 use super::{Replica, wire};
 use crate::error::StartError;
+use crate::runtime::memory::MemoryShare;
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::storage::wal::ShardLog;
@@ -53,12 +54,19 @@ impl Default for Checkpoints {
 pub(crate) struct FollowerLog {
     pub(crate) memory_bytes: u64,
     pub(crate) disk_bytes: u64,
+    /// How many replicas share the memory of the node.
+    pub(crate) replicas: usize,
 }
 
 /// The last index that can leave memory, and the last that no follower is to be sent.
 struct Targets {
     archive: u64,
     purge: u64,
+}
+
+/// As much of `bytes` as the memory limit allows to retain for followers.
+fn for_followers(bytes: u64) -> u64 {
+    MemoryShare::FOLLOWER_LOG.cap(bytes)
 }
 
 /// Checks that the records include every purged entry. Otherwise a checkpoint has been lost.
@@ -83,9 +91,11 @@ pub(super) fn check_records_cover_purged_log(
 
 impl Replica {
     /// How many times the log since the last checkpoint has reached a limit of [`Checkpoints`].
-    pub(crate) fn checkpoints_due(&self) -> u64 {
+    /// The node's memory is shared by `replicas`.
+    pub(crate) fn checkpoints_due(&self, replicas: usize) -> u64 {
+        let bytes = MemoryShare::RECENT_LOG.among(replicas).cap(self.checkpoints.bytes);
         let (durable, applied) = (self.position.durable(), self.position.shard_position().index);
-        let by_bytes = self.log.bytes_in(durable + 1..applied + 1) / self.checkpoints.bytes;
+        let by_bytes = self.log.bytes_in(durable + 1..applied + 1) / bytes;
         by_bytes.max(applied.saturating_sub(durable) / self.checkpoints.entries)
     }
 
@@ -109,7 +119,7 @@ impl Replica {
         }
         if purge > metrics.purged.map_or(0, |log_id| log_id.index) {
             let _ = self.raft.trigger().purge_log(purge).await;
-            if self.log.bytes() > STREAMING_LOG_BYTES.max(budget.memory_bytes) {
+            if self.log.bytes() > for_followers(STREAMING_LOG_BYTES).max(budget.memory_bytes) {
                 self.catch_up.cut_off_before(purge);
             }
         }
@@ -126,7 +136,8 @@ impl Replica {
         let archived = self.log.purged().map_or(0, |(index, _)| index);
         let checkpoint = durable.min(metrics.snapshot?.index);
         let by_entries = checkpoint.saturating_sub(self.checkpoints.keep_entries);
-        let by_bytes = self.log.start_of_tail(checkpoint + 1, self.checkpoints.keep_bytes);
+        let kept = MemoryShare::KEPT_LOG.among(budget.replicas).cap(self.checkpoints.keep_bytes);
+        let by_bytes = self.log.start_of_tail(checkpoint + 1, kept);
         let obsolete = by_entries.max(by_bytes.saturating_sub(1));
         let mut targets = Targets { archive: obsolete, purge: obsolete };
         // For a small shard, a snapshot is cheaper than a long log.
@@ -138,7 +149,7 @@ impl Replica {
                 self.catch_up.release(*follower);
             }
             let (needed, memory_bytes) = match self.catch_up.snapshot_index(*follower) {
-                Some(snapshot) => (matched.max(snapshot), TRANSFER_LOG_BYTES),
+                Some(snapshot) => (matched.max(snapshot), for_followers(TRANSFER_LOG_BYTES)),
                 None => (matched, follower_bytes),
             };
             let may_archive = self.may_archive(metrics, *follower, budget);
@@ -165,8 +176,9 @@ impl Replica {
         let led_for = self.catch_up.led_for(metrics.current_term);
         let responded = metrics.heartbeat.as_ref().and_then(|all| *all.get(&follower)?);
         let in_memory = self.log.bytes();
+        let in_transit = for_followers(TRANSFER_LOG_BYTES) + for_followers(STREAMING_LOG_BYTES);
         responded.map_or(led_for, |at| at.elapsed()) < self.checkpoints.archive_for
-            && in_memory <= budget.memory_bytes + TRANSFER_LOG_BYTES + STREAMING_LOG_BYTES
+            && in_memory <= budget.memory_bytes + in_transit
             && self.catch_up.archive.has_room(in_memory, budget.disk_bytes)
     }
 

@@ -65,6 +65,7 @@ use self::shard::Shard;
 use self::store::{Compactor, Directory, Format, Store, Tree, Tuning};
 use crate::codec::CodecError;
 use crate::error::StartError;
+use crate::runtime::memory::MemoryShare;
 use crate::storage::failed;
 use crate::types::ShardId;
 
@@ -143,7 +144,8 @@ impl Records {
     /// looks empty, so the caller must check [`Records::take_damage`].
     pub(crate) fn open_for_node(dir: &Path, cache_bytes: Option<u64>) -> Result<Self, StartError> {
         let mut tuning = Tuning { skips_damaged_shards: true, ..Tuning::default() };
-        tuning.cache_bytes = cache_bytes.unwrap_or(tuning.cache_bytes);
+        tuning.cache_bytes =
+            cache_bytes.unwrap_or(MemoryShare::BLOCK_CACHE.cap(tuning.cache_bytes));
         Self::open_with(dir, tuning)
     }
 

@@ -60,7 +60,7 @@ impl TemporaryCluster {
         let policy = Arc::new(Policy::parse(file, &text)?.0);
         let first = InitialPolicy::of(&policy, text);
 
-        let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 })?;
+        let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, usize::MAX)?;
         let (edge, stop) = shutdown::channel();
         let mut context = context(folder(file), telemetry::metrics()?, stop, limits);
         context.encryption = keys;

@@ -16,6 +16,8 @@ pub(crate) struct ResourceSettings {
     pub(crate) engine_threads: Option<NonZeroUsize>,
     pub(crate) http_threads: Option<NonZeroUsize>,
     pub(crate) block_cache: Option<ByteSize>,
+    /// Whether `memory.bodies` is set, so that it does not follow a memory limit.
+    pub(crate) has_body_memory: bool,
 }
 
 impl ResourceSettings {

@@ -16,6 +16,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::headroom::{Headroom, Load};
 use crate::net::fair_share::{FairShares, Share};
 use crate::problem::Problem;
 
@@ -31,6 +32,8 @@ pub struct BodyMemory {
     shares: FairShares,
     /// The tenant that this handle's reservations are charged to.
     tenant: Option<Arc<str>>,
+    /// `None` unless the budget follows a memory limit.
+    headroom: Option<Arc<Headroom>>,
 }
 
 /// Bytes reserved from a [`BodyMemory`], released on drop.
@@ -62,6 +65,43 @@ impl BodyMemory {
             total,
             shares: FairShares::default(),
             tenant: None,
+            headroom: None,
+        }
+    }
+
+    /// The same budget, in a process that must stay within `limit` as a whole.
+    pub(crate) fn within(self, limit: ByteSize) -> Self {
+        Self { headroom: Some(Arc::new(Headroom::new(limit.as_u64()))), ..self }
+    }
+
+    /// Checks that the process can afford a request beside its running `executions`. That request
+    /// has already reserved `own_bytes`.
+    pub(crate) fn check_headroom(
+        &self,
+        executions: usize,
+        own_bytes: usize,
+    ) -> Result<(), Problem> {
+        let Some(headroom) = &self.headroom else { return Ok(()) };
+        let by_tenant = self.tenant.as_ref().map_or(0, |name| self.shares.of(name).tenant_total());
+        let load = Load {
+            executions: executions as u64,
+            reserved: self.taken().saturating_sub(own_bytes) as u64,
+            reserved_by_tenant: by_tenant.saturating_sub(own_bytes) as u64,
+        };
+        if headroom.admits(load) {
+            return Ok(());
+        }
+
+        crate::telemetry::metrics::process::memory_limit_reached();
+        Err(Problem::unavailable(
+            "the gateway is near its memory limit; nothing was executed, retry later",
+        ))
+    }
+
+    /// Notes the size of a buffered response, from which those of running requests are estimated.
+    pub(crate) fn note_response(&self, bytes: usize) {
+        if let Some(headroom) = &self.headroom {
+            headroom.note_response(bytes as u64);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +49,8 @@ async fn collect(
 ) -> Result<Bytes, Problem> {
     // Most bodies are a single frame and need no copy.
     let mut first = Bytes::new();
-    let mut rest = BytesMut::new();
+    let mut rest = Vec::new();
+    let length_max = http_body::Body::size_hint(&body).exact().unwrap_or(limit);
     let mut length: u64 = 0;
     let began = Instant::now();
     while let Some(frame) = next_frame(&mut body, began, length).await? {
@@ -62,13 +63,18 @@ async fn collect(
         if first.is_empty() {
             first = data;
         } else {
+            if length > rest.capacity() as u64 {
+                // Doubling alone could take twice the memory that is reserved.
+                let capacity = (2 * length).min(length_max).max(length);
+                rest.reserve_exact(capacity as usize - rest.len());
+            }
             if rest.is_empty() {
                 rest.extend_from_slice(&first);
             }
             rest.extend_from_slice(&data);
         }
     }
-    Ok(reservation.hold(if rest.is_empty() { first } else { rest.freeze() }))
+    Ok(reservation.hold(if rest.is_empty() { first } else { rest.into() }))
 }
 
 /// The next frame of a body of which `length` bytes have been buffered since `began`.

@@ -51,7 +51,8 @@ impl Slots {
             self.warned = Some(Instant::now());
             tracing::warn!(
                 limit = self.limit,
-                "connection limit nearly reached; raise the open-file limit or add processes"
+                "connection limit nearly reached; raise the open-file limit or add processes, and \
+                 check the memory limit"
             );
         }
         Some(Slot { keep_alive, _open: open })

@@ -24,6 +24,11 @@ pub(crate) fn body_memory_exhausted() {
     counter!(OVERLOAD, "resource" => "body_memory").increment(1);
 }
 
+/// Counts a rejection because the process is near the memory limit of its cgroup.
+pub(crate) fn memory_limit_reached() {
+    counter!(OVERLOAD, "resource" => "memory_limit").increment(1);
+}
+
 pub(super) fn describe() {
     describe_gauge!(BUILD_INFO, "Always 1; the labels identify the binary");
     describe_gauge!(POLICY_VERSION, "The policy version that this process has loaded");
@@ -38,7 +43,7 @@ pub(super) fn describe() {
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {
         gauge!(name).increment(0);
     }
-    for resource in ["executions", "body_memory"] {
+    for resource in ["executions", "body_memory", "memory_limit"] {
         counter!(OVERLOAD, "resource" => resource).increment(0);
     }
     for result in ["delivered", "failed"] {

@@ -16,6 +16,7 @@ use crate::backup::BackupError;
 use crate::codec;
 use crate::codec::sealed::seal;
 use crate::raft::Entries;
+use crate::runtime::memory::MemoryShare;
 
 const MAGIC: &[u8; 8] = b"oncegjnl";
 
@@ -116,7 +117,7 @@ impl Journal {
         let mut total = 0;
         let last_excess = self.objects.iter().rposition(|part| {
             total += part.bytes;
-            total > BYTES_MAX
+            total > MemoryShare::BACKUP_JOURNAL.cap(BYTES_MAX)
         });
         let old = self.starts.iter().filter(|(_, start)| Some(**start) <= last_excess);
         let mut sizes = Vec::from_iter(tails.unstored.iter().map(|(id, it)| (bytes_of(it), *id)));
@@ -124,7 +125,7 @@ impl Journal {
         let mut total = 0;
         let large = sizes.into_iter().filter_map(|(bytes, shard)| {
             total += bytes;
-            (total > OBJECT_BYTES_MAX).then_some(shard)
+            (total > MemoryShare::BACKUP_OBJECTS.cap(OBJECT_BYTES_MAX)).then_some(shard)
         });
         old.map(|(shard, _)| *shard).chain(large).collect()
     }

@@ -23,11 +23,11 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const PHASE_MAX: Duration = Duration::from_millis(1500);
 
 /// A part is closed at this size. Small parts are merged up to half of it.
-const PART_BYTES: u64 = 8 << 20;
+pub(super) const PART_BYTES: u64 = 8 << 20;
 const MERGE_PARTS: usize = 8;
 
 /// A tail of this size is worth a part of its own.
-const TAIL_BYTES_MAX: u64 = 2 << 20;
+pub(super) const TAIL_BYTES_MAX: u64 = 2 << 20;
 
 /// Expired records leave the backup after at most this long.
 const SWEEP_INTERVAL_MAX: Millis = Millis::from_secs(24 * 3600);
@@ -61,6 +61,9 @@ pub(super) struct Round<'a> {
     pub(super) epoch: u8,
     /// What a sweep may read of each shard.
     pub(super) sweep_bytes: u64,
+    /// [`PART_BYTES`] and [`TAIL_BYTES_MAX`], as far as the memory limit allows.
+    pub(super) part_bytes: u64,
+    pub(super) tail_bytes_max: u64,
 }
 
 /// A shard's log while it is extended. After an error it must be discarded.
@@ -105,7 +108,7 @@ impl<'a> ShardCopy<'a> {
             self.reach(checkpoint, live_bytes).await?;
         }
         self.sweep().await?;
-        if self.round.has_journal && self.tail_bytes < TAIL_BYTES_MAX {
+        if self.round.has_journal && self.tail_bytes < self.round.tail_bytes_max {
             return Ok(self);
         }
         self.store_tail().await
@@ -224,7 +227,7 @@ impl<'a> ShardCopy<'a> {
         self.tail_bytes += bytes;
         self.records += entries.len() as u64;
         self.tail.extend(entries);
-        if self.tail_bytes >= PART_BYTES {
+        if self.tail_bytes >= self.round.part_bytes {
             self.flush().await?;
         }
         Ok(bytes)
@@ -245,7 +248,8 @@ impl<'a> ShardCopy<'a> {
     /// not with time.
     async fn merge(&mut self) -> Result<(), BackupError> {
         let first = self.log.sweep.as_ref().map_or(self.log.last_sweep.2, |it| it.first_part);
-        let count = mergeable(self.log.parts.get(first..).unwrap_or_default());
+        let count =
+            mergeable(self.log.parts.get(first..).unwrap_or_default(), self.round.part_bytes);
         let mut merged = BTreeMap::new();
         for part in self.log.parts.split_off(self.log.parts.len() - count) {
             match part.entries(self.round.store).await {
@@ -281,10 +285,10 @@ impl ShardLog {
 
 /// How many of the newest parts to merge. None may outweigh the later ones, so a byte is rewritten
 /// only when its part at least doubles.
-fn mergeable(parts: &[Part]) -> usize {
+fn mergeable(parts: &[Part], part_bytes: u64) -> usize {
     let (mut later, mut count) = (0, 0);
     for (position, part) in parts.iter().rev().enumerate() {
-        if later + part.bytes > PART_BYTES / 2 {
+        if later + part.bytes > part_bytes / 2 {
             break;
         }
         if position + 1 >= MERGE_PARTS && part.bytes <= later {

@@ -11,7 +11,7 @@ use super::download::is_damage;
 use super::index::{Index, Part, ShardLog};
 use super::journal::Tails;
 use super::location::{METADATA_TIMEOUT, is_backup_directory, obstacle_to_takeover, probe};
-use super::shard_copy::{Mode, Round, ShardCopy};
+use super::shard_copy::{Mode, PART_BYTES, Round, ShardCopy, TAIL_BYTES_MAX};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::Manifest;
 use crate::backup::origin::{Origin, restored_from};
@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::clock;
 use crate::codec::Encoding;
 use crate::features::{ENVELOPES, LEADER_QUERIES};
+use crate::runtime::memory::MemoryShare;
 use crate::types::ShardId;
 
 /// How often the index of an idle cluster is rewritten, so that it shows how recent it is.
@@ -240,6 +241,7 @@ impl<'a> Writer<'a> {
     fn plan(&self, shards: &[ShardId], sweep_bytes: u64) -> Round<'a> {
         let log = |shard: ShardId| self.index.shards.get(&shard.0);
         let sweeping = shards.iter().filter(|it| log(**it).is_none_or(|log| log.sweep.is_some()));
+        let concurrent = shards.len().min(CONCURRENT_SHARDS);
         Round {
             client: self.client,
             store: self.store,
@@ -249,6 +251,8 @@ impl<'a> Writer<'a> {
             base: self.number,
             epoch: self.client.with_quarantine(|quarantine, _| quarantine.epoch).unwrap_or(0),
             sweep_bytes: sweep_bytes / sweeping.count().max(1) as u64,
+            part_bytes: MemoryShare::BACKUP_OBJECTS.among(concurrent).cap(PART_BYTES),
+            tail_bytes_max: MemoryShare::BACKUP_JOURNAL.among(shards.len()).cap(TAIL_BYTES_MAX),
         }
     }
 
