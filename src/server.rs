@@ -4,6 +4,7 @@ mod backup;
 mod cgroup;
 mod credential_key;
 mod drain;
+pub(crate) mod ephemeral;
 mod event_streams;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;

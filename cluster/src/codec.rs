@@ -77,6 +77,7 @@
 //! | [`SAVED_TIME`] | `node::saved_time::SavedTime` | file `clock` of a data directory |
 //! | [`KNOWN_PEERS`] | `types::address::Addresses` | file `peers`; between nodes |
 //! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
+//! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
 //! | [`STATS_REPORT`], [`STATS_REQUEST`], [`STATS_HISTORY`] | `stats` | between processes |
 //! | [`FORM`] | `storage::identity::Formation` | between nodes |
@@ -236,6 +237,7 @@ pub(crate) const SAVED_TIME: u8 = 1;
 pub(crate) const KNOWN_PEERS: u8 = 1;
 pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
+pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;
 pub(crate) const TRAFFIC_OFFERS: u8 = 1;
 pub(crate) const STATS_REPORT: u8 = 1;

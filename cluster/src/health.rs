@@ -5,6 +5,7 @@
 //! an older release. The safe-to-stop check (`stop_check`) treats it as a failed node. `traffic`
 //! compares this process with the others, for load balancers.
 
+mod ephemeral;
 mod healing;
 mod monitor;
 mod pauses;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
+pub use self::ephemeral::EphemeralStorage;
 pub use self::healing::HealingStatus;
 use self::monitor::Monitor;
 use self::queue::QueueWatch;
@@ -79,8 +81,15 @@ impl Health {
     }
 
     /// Sends the local node's report in the caller's wire version.
-    pub(crate) fn serve(&self, version: u16, reply: Reply) {
-        reply.send(self.monitor.report(&self.router).encode(version).into());
+    pub(crate) fn serve(&self, version: u16, request: &[u8], reply: Reply) {
+        reply.send(self.monitor.report(&self.router).respond(version, request).into());
+    }
+
+    pub(crate) fn ephemeral_storage(&self, node: NodeId) -> Option<EphemeralStorage> {
+        if node == self.router.own() {
+            return self.monitor.report(&self.router).ephemeral_storage;
+        }
+        self.reports().get(&node)?.ephemeral_storage
     }
 
     /// Why this process is not ready. Causes come before their symptoms.

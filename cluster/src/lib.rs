@@ -62,7 +62,9 @@ pub use crate::compat::root::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::client::RecordClient;
+    pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
     pub use crate::client::scan::ScanPage;
+    pub use crate::health::EphemeralStorage;
     pub use crate::meta::databases::Acceptance;
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::COMPLETION_TIMEOUT;

@@ -399,7 +399,7 @@ impl NodeService {
     ) {
         let (router, control) = (client.router().clone(), client.control());
         match opcode {
-            Opcode::Health => client.health().serve(from.version, reply),
+            Opcode::Health => client.health().serve(from.version, &body, reply),
             Opcode::Traffic => client.health().traffic.serve(from.node, &body, reply),
             Opcode::ClusterTime => router.serve_time(reply),
             Opcode::AcceptClockStep => router.serve_accept_clock_step(reply),

@@ -27,13 +27,13 @@ use super::{
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
-use crate::server::ServerError;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
+use crate::server::{ServerError, ephemeral};
 use crate::service::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
 
@@ -208,10 +208,12 @@ async fn serve(
         last_policy: None,
         gateway_serves: gateway.is_some().then(Default::default),
     };
+    let data_dir = plan.config.data_dir.clone();
     let nodes = start_nodes(vec![plan], &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, finish_within.unwrap_or_default())?;
     let client = nodes[0].client().clone();
+    ephemeral::check(&data_dir, &client);
     let deployed = tokio::select! {
         () = signals.next() => None,
         result = deploy(&client, deployment, first_policy, &shared) => Some(result),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::ephemeral::EphemeralStorage;
 use super::pauses::{Pauses, TICK};
 use super::report::{ReplicaReport, Report};
 use super::tracker::{LAG_MAX, STALL_TIMEOUT, Stall, Tracker};
@@ -39,6 +40,7 @@ struct State {
     has_caught_up: bool,
     shutting_down: bool,
     pauses: Pauses,
+    ephemeral_storage: Option<EphemeralStorage>,
 }
 
 impl Monitor {
@@ -92,6 +94,10 @@ impl Monitor {
         {
             tracker.record_contact(now);
         }
+    }
+
+    pub(crate) fn set_ephemeral_storage(&self, storage: EphemeralStorage) {
+        self.state().ephemeral_storage = Some(storage);
     }
 
     pub(crate) fn announce_shutdown(&self) {
@@ -172,7 +178,8 @@ impl Monitor {
         };
         let is_slow = self.state().pauses.is_slow(clock::now());
         let connected = router.transport().connected();
-        Report { fault, connected, replicas: replicas.collect(), is_slow }
+        let ephemeral_storage = self.state().ephemeral_storage;
+        Report { fault, connected, replicas: replicas.collect(), is_slow, ephemeral_storage }
     }
 
     fn stall(&self, id: ShardId, contact_within: Duration) -> Option<Stall> {

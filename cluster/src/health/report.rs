@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::ephemeral::EphemeralStorage;
 use crate::codec::{self, CodecError};
 use crate::features::HEALING;
 use crate::transport::rpc::{NO_SHARD, Opcode};
@@ -13,6 +14,9 @@ use crate::types::{NodeId, ShardId};
 
 /// A report is built from memory, so this covers only the round trip.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// A request names the newest format that its sender reads. Earlier releases ignore that.
+const REQUEST: &[u8] = &[codec::HEALTH_WITH_STORAGE];
 
 /// A node's view of itself. Faults are phrases that follow the words "node N".
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +29,9 @@ pub(crate) struct Report {
     /// Whether its process keeps being paused. Encoded after the rest, from [`HEALING`] on.
     #[serde(skip)]
     pub(super) is_slow: bool,
+    /// Encoded before the rest, if there is any.
+    #[serde(skip)]
+    pub(super) ephemeral_storage: Option<EphemeralStorage>,
 }
 
 /// The state of one replica.
@@ -42,9 +49,10 @@ pub(super) struct ReplicaReport {
 impl Report {
     /// Requests a node's report. A failure becomes a report with a fault and no replicas.
     pub(super) async fn fetch(transport: &dyn Transport, node: NodeId) -> Self {
-        let request = Request { kind: Opcode::Health.into(), shard: NO_SHARD, body: Bytes::new() };
+        let body = Bytes::from_static(REQUEST);
+        let request = Request { kind: Opcode::Health.into(), shard: NO_SHARD, body };
         let fault = match transport.call(node, request, TIMEOUT).await {
-            Ok(body) => match Self::decode(&body) {
+            Ok(body) => match Self::from_response(&body) {
                 Ok(report) => return report,
                 Err(_) => "sent an unreadable health report",
             },
@@ -56,8 +64,27 @@ impl Report {
         Self { fault: Some(fault.to_owned()), ..Self::default() }
     }
 
+    /// Encodes the report in a format that the sender of `request` reads.
+    pub(super) fn respond(&self, version: u16, request: &[u8]) -> Vec<u8> {
+        let report = self.encode(version);
+        let reads_storage = request.first() >= Some(&codec::HEALTH_WITH_STORAGE);
+        match self.ephemeral_storage.filter(|_| reads_storage) {
+            Some(storage) => [vec![codec::HEALTH_WITH_STORAGE, storage as u8], report].concat(),
+            None => report,
+        }
+    }
+
+    fn from_response(bytes: &[u8]) -> Result<Self, CodecError> {
+        let [codec::HEALTH_WITH_STORAGE, number, report @ ..] = bytes else {
+            return Self::decode(bytes);
+        };
+        let ephemeral_storage =
+            EphemeralStorage::ALL.into_iter().find(|kind| *kind as u8 == *number);
+        Ok(Self { ephemeral_storage, ..Self::decode(report)? })
+    }
+
     /// Encodes the report for a wire version.
-    pub(super) fn encode(&self, version: u16) -> Vec<u8> {
+    fn encode(&self, version: u16) -> Vec<u8> {
         if version < HEALING {
             return codec::encode(codec::HEALTH, self);
         }
@@ -85,6 +112,16 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn storage_is_sent_only_to_a_process_that_requests_it() {
+        let ephemeral_storage = Some(EphemeralStorage::Tmpfs);
+        let report = Report { ephemeral_storage, ..Report::default() };
+        assert_eq!(report.respond(HEALING, &[]), Report::default().encode(HEALING));
+
+        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
+        assert_eq!(received.ephemeral_storage, ephemeral_storage);
+    }
 
     #[test]
     fn older_processes_receive_the_released_format() {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::features::{FeatureStatus, SUPPORTED};
+use cluster::internal::ephemeral_storage;
 use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, Client, ClusterTime, MemberStatus, NetworkStatus, NodeId, NodeStatus, ShardId,
@@ -77,6 +78,9 @@ pub(crate) struct NodeView<'a> {
     pub(crate) addr: String,
     pub(crate) connected: bool,
     pub(crate) fit: bool,
+    /// `container_layer` or `tmpfs`, if its data directory is on storage that does not last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ephemeral_storage: Option<String>,
     /// `joining`, `active` or `leaving`.
     pub(crate) standing: &'a str,
     /// How many shards it leads.
@@ -160,7 +164,13 @@ pub(in crate::api) async fn status(
     let zones = api.backend.zones();
     let network = api.backend.client().map(Client::network).unwrap_or_default();
     let (features, addresses) = (api.backend.features(), api.backend.addresses());
-    let view = view(&status, &time, &features, &addresses, &zones, &network);
+    let mut view = view(&status, &time, &features, &addresses, &zones, &network);
+    if let Some(client) = api.backend.client() {
+        for node in &mut view.nodes {
+            let storage = ephemeral_storage(client, NodeId(node.id));
+            node.ephemeral_storage = storage.map(|storage| storage.name().to_owned());
+        }
+    }
     let progress = Some(api.backend.naming_state().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
     let shard_sets = ShardSetView::all(&api.backend);
@@ -243,6 +253,7 @@ fn view<'a>(
         addr: addresses.get(&member.peer.id).unwrap_or(&member.peer.addr.into()).to_string(),
         connected: member.connected,
         fit: member.fit,
+        ephemeral_storage: None,
         standing: match member.standing {
             MemberState::Joining => "joining",
             MemberState::Active => "active",

@@ -235,6 +235,7 @@ type NodeStats = {
 type NodeView = {
   addr: string;
   connected: boolean;
+  ephemeral_storage?: string | null;
   fit: boolean;
   id: number;
   leads: number;

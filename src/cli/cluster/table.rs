@@ -1,6 +1,7 @@
 //! Text output of `oncegate cluster status`.
 
 use bytesize::ByteSize;
+use cluster::internal::EphemeralStorage;
 
 use crate::api::responses::{
     BackupView, ClusterView, FeatureVersionView, NodeView, QuarantineView, ShardView,
@@ -18,6 +19,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     lines += &super::network::lines(status);
     lines += &super::reshard::lines(&status.shard_sets);
     lines.extend(status.healing.as_ref().map(super::healing::notice));
+    lines.extend(status.nodes.iter().filter_map(storage_notice));
     lines.extend(status.hold.as_ref().map(|reason| format!("NEW KEYS ARE REFUSED: {reason}\n")));
     lines.extend(status.backup.as_ref().map(backup_notice));
     let trusted = if status.clock.trusted { "trusted" } else { "NOT trusted" };
@@ -28,6 +30,13 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
         .extend(status.quarantine.iter().filter(|it| it.ended_at.is_none()).map(quarantine_notice));
     lines.extend(status.feature_version.as_ref().map(feature_version));
     lines
+}
+
+fn storage_notice(node: &NodeView<'_>) -> Option<String> {
+    let name = node.ephemeral_storage.as_deref()?;
+    let kind = EphemeralStorage::ALL.into_iter().find(|kind| kind.name() == name);
+    let storage = kind.map_or("storage that does not last", EphemeralStorage::description);
+    Some(format!("NOT PERSISTENT: the data directory of node {} is on {storage}\n", node.id))
 }
 
 fn node_line(status: &ClusterView<'_>, node: &NodeView<'_>) -> String {

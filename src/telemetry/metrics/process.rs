@@ -9,6 +9,7 @@ pub(crate) const FORMER_NAMING_RECORDS: &str = "oncegate_former_naming_records";
 pub(crate) const WEBHOOKS: &str = "oncegate_webhook_deliveries_total";
 pub(crate) const CERTIFICATE_EXPIRY: &str = "oncegate_certificate_expiry_timestamp_seconds";
 pub(crate) const LOG_LINES_DROPPED: &str = "oncegate_log_lines_dropped_total";
+pub(crate) const EPHEMERAL_DATA_DIR: &str = "oncegate_data_dir_ephemeral";
 const BUILD_INFO: &str = "oncegate_build_info";
 
 /// Shared with the cluster crate, which describes it and counts its own limits.
@@ -35,6 +36,7 @@ pub(super) fn describe() {
     describe_gauge!(POLICY_DEGRADED, "1 while part of the active policy is unreadable");
     describe_gauge!(FORMER_NAMINGS, "Former namings that are still draining");
     describe_gauge!(FORMER_NAMING_RECORDS, "Records under former namings at the last count");
+    describe_gauge!(EPHEMERAL_DATA_DIR, "1 if the data directory is on this kind of storage");
     describe_counter!(WEBHOOKS, "Webhook delivery attempts, by result");
     describe_counter!(LOG_LINES_DROPPED, "Log lines that stderr did not take");
     counter!(LOG_LINES_DROPPED).increment(0);

@@ -77,6 +77,7 @@ export function clusterNotices(cluster) {
         ended > 0 && ` It has ended for ${plural(ended, "scope")}.`,
       ),
     backupNotice(cluster),
+    cluster.nodes.filter((node) => node.ephemeral_storage).map(storageNotice),
     networkNotices(cluster),
     short > 0 &&
       notice(
@@ -97,6 +98,16 @@ export function clusterNotices(cluster) {
         `Feature version ${version.supported} is waiting for ${version.waiting_for.join(", ")}.`,
       ),
   ];
+}
+
+/** @param {NodeView} node */
+function storageNotice(node) {
+  const storage = node.ephemeral_storage === "tmpfs" ? "tmpfs" : "its container's own layer";
+  return notice(
+    "warn",
+    h("strong", {}, `The data directory of node ${node.id} is on ${storage}. `),
+    "Keys that are lost with it can execute again. Put it on a persistent volume.",
+  );
 }
 
 /** @param {Cluster} cluster */
