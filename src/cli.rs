@@ -47,6 +47,7 @@ mod key_ids;
 mod listen;
 mod log_args;
 mod otel_env;
+mod ownership;
 mod policy;
 mod probe;
 mod progress;

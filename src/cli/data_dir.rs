@@ -41,6 +41,9 @@ impl DataDir {
         let root = std::path::absolute(root).map_err(failed(root))?;
         fs::create_dir_all(&root).map_err(failed(&root))?;
         let dir = Self { lock: File::open(&root).map_err(failed(&root))?, root };
+        // Records that this user cannot see must not pass for a new directory.
+        let identity = dir.path(NODE_DATA).join("node");
+        identity.try_exists().map_err(failed(&identity))?;
         dir.refuse_foreign()?;
         let (deadline, mut is_first) = (Instant::now() + LOCK_TIMEOUT, true);
         loop {
@@ -140,7 +143,7 @@ pub(super) fn api_address(root: &Path) -> Option<String> {
 }
 
 /// Whether `folder` has a node's identity file.
-fn has_node(folder: &Path) -> bool {
+pub(super) fn has_node(folder: &Path) -> bool {
     folder.join("node").is_file()
 }
 

@@ -21,8 +21,8 @@ use self::options::NodeArgs;
 use self::redeploy::Deployment;
 use super::listen::bind_table;
 use super::{
-    CliError, InitialPolicy, LogArgs, data_dir, folder, may_form_cluster, peer_tls, print_warnings,
-    read_policy, variable,
+    CliError, InitialPolicy, LogArgs, data_dir, folder, may_form_cluster, ownership, peer_tls,
+    print_warnings, read_policy, variable,
 };
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::shutdown;
@@ -119,14 +119,24 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         arm(point)?;
     }
     let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
-    let setup = match args.config.as_ref().filter(|config| !gives_way_to_variables(config)) {
-        Some(config) => Setup::from_files(config, args.policy.as_ref())?,
-        None => generated::prepare(&args.node.resolve()?, args.policy)?,
-    };
+
+    if let Some(config) = args.config.as_ref().filter(|config| !gives_way_to_variables(config)) {
+        let setup = Setup::from_files(config, args.policy.as_ref())?;
+        let data_dir = setup.process.node.as_ref().expect("a node was required").data_dir.clone();
+        return run_node(setup, args.idle_when_removed)
+            .map_err(|error| ownership::explain(error, &data_dir));
+    }
+    let node = args.node.resolve()?;
+    generated::prepare(&node, args.policy)
+        .and_then(|setup| run_node(setup, args.idle_when_removed))
+        .map_err(|error| ownership::explain(error, &node.data_dir))
+}
+
+fn run_node(setup: Setup, idles_when_removed: bool) -> Result<(), CliError> {
     let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
     let memory = MemoryPlan::apply(&process, &options);
     let node = process.node.expect("the peers' listener belongs to a node");
-    let idle = api.local_addr().ok().filter(|_| args.idle_when_removed);
+    let idle = api.local_addr().ok().filter(|_| idles_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
     let gateway = gateway.zip(process.gateway);
     let placements = first.iter().flat_map(|first| &first.placements);

@@ -147,7 +147,7 @@ pub(super) fn recover(args: &RecoverArgs) -> Result<(), CliError> {
     };
     let target = Target::of(&args.directory)?;
     let directory = target.require_files("the output of `recover`")?;
-    let opened = args.coverage.open_source(&target)?;
+    let opened = args.coverage.open_source(&target, Some(&config.data_dir))?;
     let source = opened.as_ref().map(|it| &it.backup);
     let mut backup = Backup::create(directory, &config.cluster, config.shards)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);

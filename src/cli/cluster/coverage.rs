@@ -1,6 +1,6 @@
 //! Missing shards in `recover` and `restore`: the flags, the report and the refusal.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use cluster::backup::{Backup, BackupError, Coverage, Fill};
@@ -30,7 +30,11 @@ pub(super) struct CoverageArgs {
 
 impl CoverageArgs {
     /// Opens and verifies the `--fill-from` backup, if one was given.
-    pub(super) fn open_source(&self, target: &Target) -> Result<Option<Opened>, CliError> {
+    pub(super) fn open_source(
+        &self,
+        target: &Target,
+        data_dir: Option<&Path>,
+    ) -> Result<Option<Opened>, CliError> {
         let Some(source) = &self.fill_from else { return Ok(None) };
         let target = target.require_files("the backup that --fill-from adds to")?;
         let source = Target::of(source).map_err(fill_failed)?;
@@ -41,7 +45,7 @@ impl CoverageArgs {
                 "--fill-from must name a directory other than the one that it fills".to_owned(),
             ));
         }
-        source.open().map(Some).map_err(fill_failed)
+        source.open(data_dir).map(Some).map_err(fill_failed)
     }
 
     /// Fills `backup` from `source`. With `dry_run`, only reports what the result would be.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use cluster::backup::{self, Backup};
 use tempfile::TempDir;
 
-use crate::cli::{CliError, progress};
+use crate::cli::data_dir::has_node;
+use crate::cli::{CliError, progress, variable};
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 
 /// A location, by the format of its backup.
@@ -46,7 +47,8 @@ impl Target {
     }
 
     /// Verifies the backup, after downloading it if necessary. Shards may be missing.
-    pub(super) fn open(&self) -> Result<Opened, CliError> {
+    /// `data_dir` is that of the node whose process file the command was given.
+    pub(super) fn open(&self, data_dir: Option<&Path>) -> Result<Opened, CliError> {
         let location = match self {
             Self::Objects(location) => location.clone(),
             Self::Files(path) => {
@@ -54,16 +56,33 @@ impl Target {
                 return Ok(Opened { backup, _download: None });
             }
         };
-        let private = Permissions::from_mode(0o700);
-        let dir = tempfile::Builder::new().prefix("oncegate-").permissions(private).tempdir();
-        let dir = dir.map_err(|error| {
-            CliError::Message(format!(
-                "{error}; set TMPDIR to a directory with room for the backup"
-            ))
-        })?;
+        let dir = download_folder(data_dir)?;
         let (store, runtime) =
             (Arc::new(ObjectStorage::new(location, Retries::Many)), super::backups::runtime()?);
         let download = || runtime.block_on(backup::download(store, dir.path()));
         Ok(Opened { backup: progress::spin("downloading", download)?, _download: Some(dir) })
     }
+}
+
+/// A private folder in the temporary directory. In a container with a read-only root, only the
+/// node's volume can take it.
+fn download_folder(data_dir: Option<&Path>) -> Result<TempDir, CliError> {
+    let create_in = |parent: &Path| {
+        let private = Permissions::from_mode(0o700);
+        tempfile::Builder::new().prefix("oncegate-").permissions(private).tempdir_in(parent)
+    };
+    let temporary = variable("TMPDIR").map_or_else(|| PathBuf::from("/tmp"), PathBuf::from);
+
+    create_in(&temporary).or_else(|error| {
+        // A node that has yet to start would refuse a directory that is not empty.
+        let fallback = data_dir.filter(|dir| has_node(dir)).and_then(|dir| create_in(dir).ok());
+        let problem = format!("cannot download to {}: {}", temporary.display(), error.kind());
+        let Some(folder) = fallback else {
+            return Err(CliError::Message(format!(
+                "{problem}; set TMPDIR to a writable directory with room for the backup"
+            )));
+        };
+        eprintln!("note: {problem}; using {}", folder.path().display());
+        Ok(folder)
+    })
 }

@@ -42,7 +42,7 @@ const FEW_RESTORES: u8 = 100;
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
     /// A directory, or an s3://, gs:// or az:// URL. A continuous backup, or one in a bucket, is
-    /// first downloaded to TMPDIR
+    /// first downloaded to TMPDIR, or to the node's data directory if that is not writable
     location: PathBuf,
     /// The process file of a node or gateway of the new cluster
     #[arg(long, value_name = "FILE")]
@@ -100,8 +100,9 @@ struct Report {
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let (process, options) = load(&args.config)?;
     let target = Target::of(&args.location)?;
-    let opened_source = args.coverage.open_source(&target)?;
-    let mut opened = target.open()?;
+    let data_dir = process.node.as_ref().map(|node| node.data_dir.as_path());
+    let opened_source = args.coverage.open_source(&target, data_dir)?;
+    let mut opened = target.open(data_dir)?;
     let (backup, source) = (&mut opened.backup, opened_source.as_ref().map(|it| &it.backup));
     let is_dry_run = args.check || args.show_policy;
     let mut coverage = args.coverage.fill(backup, source, is_dry_run)?;
