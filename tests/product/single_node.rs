@@ -1,7 +1,10 @@
 //! `oncegate serve` without a process file, as a hosting platform runs it.
 
+mod memory_limit;
+mod moves;
 mod redeploys;
 mod restarts;
+mod volumes;
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
@@ -62,8 +65,19 @@ impl Host {
     }
 
     fn spawn_at(&self, gateway: SocketAddr, options: &str) -> Instance {
-        let (log, mut command) =
-            (self.path(&fresh_key()), self.command(&format!("serve {options}")));
+        self.launch(self.command(&format!("serve {options}")), gateway)
+    }
+
+    /// Starts the node from a shell script, which gets the binary as `$0`.
+    fn spawn_by_script(&self, script: &str) -> Instance {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-ec", script, env!("CARGO_BIN_EXE_oncegate")]).current_dir(&self.folder);
+        command.env_clear().envs(self.environment.clone());
+        self.launch(command, Node::reserve().gateway)
+    }
+
+    fn launch(&self, mut command: Command, gateway: SocketAddr) -> Instance {
+        let log = self.path(&fresh_key());
         command.env("ONCEGATE_LISTEN", gateway.to_string()).stderr(File::create(&log).unwrap());
         Instance { process: command.spawn().unwrap(), gateway, log }
     }
@@ -205,6 +219,8 @@ fn lost_disk_is_restored_with_only_the_variables() {
             new.logs("oncegate cluster restore").await;
             assert_eq!((new.health("healthz").await, new.health("readyz").await), (200, 503));
             assert_eq!(order.try_post(new.gateway).await.unwrap().status, 503);
+            // Not even root can write there, as in a container with a read-only root.
+            host.set("TMPDIR", "/proc");
             host.cli("cluster restore backup --config volume/oncegate.toml").await;
             new.ready().await;
             assert!(order.deliver(new.gateway).await.is_replay());
