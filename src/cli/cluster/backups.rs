@@ -172,7 +172,9 @@ pub(super) async fn follow(mut updates: watch::Receiver<Progress>, show: impl Fn
 }
 
 pub(super) fn load(config: &Path) -> Result<(Process, ProcessOptions), CliError> {
-    let (process, options, warnings) = Process::load_with_options(config)?;
+    let (process, options, mut warnings) = Process::load_with_options(config)?;
+    // That warning concerns a first start, and would say of a member that it is still waiting.
+    warnings.retain(|warning| warning.rule != "not-a-peer");
     print_warnings(&warnings);
     Ok((process, options))
 }
