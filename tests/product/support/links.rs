@@ -31,6 +31,7 @@ impl Links {
                     .arg(format!("{there}={}", nodes[b]))
                     .arg(format!("{back}={}", nodes[a]))
                     .stdin(Stdio::null())
+                    .stderr(Stdio::piped())
                     .spawn();
                 processes.insert((a, b), process.unwrap());
             }
@@ -69,9 +70,14 @@ impl Links {
 
 impl Drop for Links {
     fn drop(&mut self) {
-        for process in self.processes.values_mut() {
+        while let Some((_, mut process)) = self.processes.pop_first() {
             drop(process.kill());
-            drop(process.wait());
+
+            // The harness captures this and shows it only if the test fails. With an inherited
+            // stderr, each proxy of an unoptimized build would print its warning on the terminal.
+            if let Ok(output) = process.wait_with_output() {
+                eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            }
         }
     }
 }
