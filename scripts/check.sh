@@ -64,7 +64,7 @@ static_checks() {
 # Running the README's own command keeps the README from promising another.
 readme_tests() {
     local command
-    read -ra command < <(grep -o 'cargo test [^`]*' README.md)
+    read -ra command < <(grep -o '^cargo test [^#]*' README.md)
     "${command[@]}" "$@"
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the examples of every page in docs/ against a built server. CONTRIBUTING.md explains how
+# Tests the examples of the README and docs/ against a built server. CONTRIBUTING.md explains how
 # to write one. Needs curl, jq, ip, Prometheus, and permission to create user namespaces.
 #
 # usage: scripts/ci/test-manual.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)

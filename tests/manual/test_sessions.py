@@ -1,13 +1,14 @@
 """Types the `console` blocks of each page into one shell, and compares the output."""
 
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from pages import blocks_in, blocks_of
+from pages import DOCS, blocks_in, blocks_of
 
 # Each page gets its own ports, and its servers end with its shell.
 SHELL = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]
@@ -91,3 +92,19 @@ def test_commands_print_what_the_page_shows(page: str, terminal: Terminal) -> No
             (terminal.directory / block.file_name).write_text(block.text)
         elif block.language == "console":
             terminal.follow(block.text)
+
+
+def test_readme_prints_what_it_shows(terminal: Terminal) -> None:
+    # Its reader is in a checkout, and has built and started `dev`.
+    for folder in ("examples", "scripts"):
+        (terminal.directory / folder).symlink_to(DOCS.parent / folder)
+    built = terminal.directory / "target/quick/oncegate"
+    built.parent.mkdir(parents=True)
+    built.symlink_to(shutil.which("oncegate") or pytest.fail("oncegate is not on the PATH"))
+    terminal.run("ip link set lo up")
+    terminal.follow(DEV_CLUSTER)
+
+    sessions = [block.text for block in blocks_of("../README.md") if block.language == "console"]
+    assert any("link.py cut" in session for session in sessions)
+    for session in sessions:
+        terminal.follow(session)
