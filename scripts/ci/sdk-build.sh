@@ -26,7 +26,7 @@ python_package() (
     "$tools/bin/ruff" format --check --quiet --config ruff.toml . ../examples
     is_selected python || return 0
     "$tools/bin/mypy" --strict python/src examples tests/driver.py
-    "$tools/bin/mypy" --strict ../examples/{payments,express} tests/databases.py
+    "$tools/bin/mypy" --strict ../examples/{payments,express,counter.py} tests/databases.py
 )
 
 typescript_package() (
