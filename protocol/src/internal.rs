@@ -6,6 +6,7 @@
 pub mod annex;
 pub mod background;
 pub mod command;
+pub mod compact;
 pub mod decide;
 pub mod envelope;
 mod evidence;
@@ -16,6 +17,7 @@ pub mod lineage;
 pub mod machine;
 pub mod naming;
 pub mod next;
+pub mod packed;
 pub mod reconcile;
 pub mod record;
 mod replay;
@@ -30,7 +32,8 @@ pub use record::{Record, RecordPolicy};
 pub use crate::fingerprint::request_digest::RequestDigest;
 pub use crate::legacy::convert::{NoLegacyForm, to_legacy};
 
-/// The holder of a claim without an attempt ID. Nobody can name it again, so it needs no digest.
-pub fn anonymous_holder(random: [u8; 16]) -> crate::HolderId {
-    crate::HolderId(random)
+/// The holder of a claim without an attempt ID. Nobody can name it again, so it needs no digest,
+/// and the claim's random token identifies it. A [compact] form stores those bytes once.
+pub fn anonymous_holder(token: crate::Token) -> crate::HolderId {
+    crate::HolderId(*token.as_bytes())
 }

@@ -100,7 +100,7 @@ impl fmt::Display for Fence {
 }
 
 /// Identifies a claimant by a digest of its credential and attempt ID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HolderId(pub(crate) [u8; 16]);
 
 impl HolderId {
@@ -115,6 +115,13 @@ impl HolderId {
         let mut half = [0; 16];
         half.copy_from_slice(&digest.finish().as_ref()[..16]);
         Self(half)
+    }
+}
+
+/// Shows only the first bytes, because an anonymous holder has those of its token.
+impl fmt::Debug for HolderId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HolderId").field(&&self.0[..4]).finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::features::RELEASE_0_7;
+use cluster::features::{RELEASE_0_7, RELEASE_0_8};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::Claim;
@@ -174,7 +174,9 @@ impl<'a> ClaimBuilder<'a> {
         };
         let upstream_key = upstream_key.filter(|key| !is_misleading(key));
         let protocol = self.route.settings.protocol;
-        NewDetails { origin, content, upstream_key, references, protocol, hides_key }.encode(name)
+        let is_compact = store.supports(RELEASE_0_8);
+        NewDetails { origin, content, upstream_key, references, protocol, hides_key, is_compact }
+            .encode(name)
     }
 
     /// Like [`Self::build`], in the separate key space of shadow mode. There, a request without a
@@ -220,10 +222,11 @@ impl<'a> ClaimBuilder<'a> {
         let lookup = route.settings.reconcile.as_ref().filter(|_| store.stores_lineage());
         // Until every replica knows the rule, the key waits for an operator.
         let expires_unknown = self.terms.expires_unknown && store.supports(RELEASE_0_7);
+        let token = Token::new(rand::random());
         let claim = Claim {
             holder: match self.attempt {
                 Some(attempt) => HolderId::of(&record.identity.qualified(), attempt.as_bytes()),
-                None => anonymous_holder(rand::random()),
+                None => anonymous_holder(token),
             },
             seen: store.seen(&name)?,
             print: request_digest,
@@ -235,7 +238,7 @@ impl<'a> ClaimBuilder<'a> {
             keeps_attempts: store.stores_lineage(),
             lookup_max_age: lookup.map(|it| it.max_age),
             naming: self.policy.naming_version(),
-            token: Token::new(rand::random()),
+            token,
             operation: record.operation.clone(),
             journal: None,
             name,

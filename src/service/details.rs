@@ -1,8 +1,9 @@
 //! Request details: what a record stores so that its request can be found at the upstream.
 //!
-//! Every claim carries them, so the encoding is compact: a format byte, then fields of a tag, a
+//! Every claim carries them, so the encoding is compact: a [head], then fields of a tag, a
 //! length and a value. Readers skip unknown tags. Values are truncated, never rejected.
 
+mod head;
 mod origin;
 mod terms;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use protocol::internal::lineage::Attempt;
 use protocol::internal::record::Generation;
 use protocol::{Fence, IdempotencyKey, RecordName};
 
+use self::head::Head;
 pub(crate) use self::origin::{Origin, TraceContext, name_gateway};
 pub(crate) use self::terms::{Kind, term};
 use super::claim_input::ClaimContent;
@@ -76,6 +78,8 @@ pub(crate) struct NewDetails<'a> {
     pub(crate) protocol: Protocol,
     /// Whether the record's name will hold only a digest of the key.
     pub(crate) hides_key: bool,
+    /// Whether every process reads a compact head.
+    pub(crate) is_compact: bool,
 }
 
 /// The details of a stored record. All are absent if it predates them or was erased.
@@ -84,7 +88,7 @@ pub(crate) struct Details<'a> {
     pub(crate) method: Option<&'a str>,
     pub(crate) path: Option<&'a str>,
     canonical_path: Option<&'a str>,
-    pub(crate) request_id: Option<&'a str>,
+    pub(crate) request_id: Option<String>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) gateway: Option<&'a str>,
     /// The client's key, even if the stored name holds its digest.
@@ -102,28 +106,19 @@ impl NewDetails<'_> {
     /// Encodes the details of the record `name`.
     pub(crate) fn encode(&self, name: &RecordName) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
-        out.push(FORMAT);
-        if let ClaimContent::Request(request) = self.content {
-            let path = request.target.split(['?', '#']).next().unwrap_or_default();
-            put_text(&mut out, METHOD, request.method.as_str(), ID_BYTES_MAX);
-            put_text(&mut out, PATH, path, VALUE_BYTES_MAX);
+        let head = self.head(name);
+        if self.is_compact {
+            head.put_compact(&mut out);
+        } else {
+            head.put_tagged(&mut out);
         }
-        put_text(&mut out, REQUEST_ID, &self.origin.request_id.0, ID_BYTES_MAX);
-        put_text(&mut out, GATEWAY, origin::process_name(), ID_BYTES_MAX);
+
         if let Some(trace) = &self.origin.trace {
             put(&mut out, TRACE, &[&trace.trace_id, &trace.span_id]);
         }
-        match self.upstream_key {
-            None => {}
-            Some(UpstreamKey::Derived) => put(&mut out, DERIVED_KEY, &[]),
-            Some(UpstreamKey::Scoped) => put(&mut out, SCOPED_KEY, &[]),
-            Some(UpstreamKey::Raw(key)) if name.parts().is_some_and(|(_, own)| *key == own) => {
-                put(&mut out, SAME_KEY, &[]);
-            }
-            Some(UpstreamKey::Raw(key)) => {
-                let key = String::from_utf8_lossy(key.as_bytes());
-                put_text(&mut out, OTHER_KEY, &key, VALUE_BYTES_MAX);
-            }
+        if let (Some(UpstreamKey::Raw(key)), None) = (self.upstream_key, head.key_tag) {
+            let key = String::from_utf8_lossy(key.as_bytes());
+            put_text(&mut out, OTHER_KEY, &key, VALUE_BYTES_MAX);
         }
         if !self.references.is_empty() {
             self.put_references(&mut out);
@@ -138,6 +133,25 @@ impl NewDetails<'_> {
             put_name(&mut out, name.as_bytes());
         }
         out
+    }
+
+    fn head(&self, name: &RecordName) -> Head<'_> {
+        let request = match self.content {
+            ClaimContent::Request(request) => {
+                let path = request.target.split(['?', '#']).next().unwrap_or_default();
+                Some((request.method.as_str(), path))
+            }
+            _ => None,
+        };
+        let key_tag = self.upstream_key.and_then(|key| match key {
+            UpstreamKey::Derived => Some(DERIVED_KEY),
+            UpstreamKey::Scoped => Some(SCOPED_KEY),
+            UpstreamKey::Raw(key) => {
+                name.parts().is_some_and(|(_, own)| *key == own).then_some(SAME_KEY)
+            }
+        });
+        let request_id = &self.origin.request_id.0;
+        Head { request, request_id, gateway: origin::process_name(), key_tag }
     }
 
     /// Omits references that are missing, ambiguous or not scalars.
@@ -197,9 +211,9 @@ impl<'a> Details<'a> {
     /// Decodes details. `generation` matters only to a derived key.
     pub(crate) fn decode(name: &RecordName, encoded: Option<&'a [u8]>, generation: Fence) -> Self {
         let (mut details, mut reference) = (Self::default(), None);
-        let (mut real_name, mut key_tag) = (None::<Vec<u8>>, None);
-        let encoded = encoded.and_then(|bytes| bytes.strip_prefix(&[FORMAT]));
-        let mut rest = encoded.unwrap_or_default();
+        let mut real_name = None::<Vec<u8>>;
+        let encoded = encoded.and_then(|bytes| head::read(bytes, &mut details));
+        let (mut key_tag, mut rest) = encoded.unwrap_or_default();
         while let [tag, length, after @ ..] = rest
             && let Some((value, after)) = after.split_at_checked(usize::from(*length))
         {
@@ -209,7 +223,7 @@ impl<'a> Details<'a> {
                 METHOD => details.method = text,
                 PATH => details.path = text,
                 CANONICAL_PATH => details.canonical_path = text,
-                REQUEST_ID => details.request_id = text,
+                REQUEST_ID => details.request_id = text.map(str::to_owned),
                 TRACE => details.trace = decode_trace(value),
                 GATEWAY => details.gateway = text,
                 SAME_KEY | DERIVED_KEY | SCOPED_KEY => key_tag = Some(*tag),

@@ -28,7 +28,7 @@ pub struct RequestDigest {
     pub(crate) notes: Option<Arc<Notes>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Notes {
     pub(crate) rules: Rules,
     pub(crate) outline: Outline,

@@ -88,7 +88,7 @@ fn view(name: &RecordName, attempt: &Attempt) -> AttemptView {
         cause: cause.map(|it| it.name().to_owned()),
         upstream_status: cause.and_then(Cause::status),
         upstream_key: details.upstream_key,
-        request_id: details.request_id.map(str::to_owned),
+        request_id: details.request_id.clone(),
         trace_id: details.trace.map(|it| it.trace_id_hex()),
         gateway: details.gateway.map(str::to_owned),
         step: attempt.step.clone(),

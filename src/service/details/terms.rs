@@ -25,7 +25,7 @@ impl Details<'_> {
         let single = [
             (Kind::Key, self.key.as_deref().map(Cow::from)),
             (upstream, self.upstream_key.as_deref().map(Cow::from)),
-            (Kind::RequestId, self.request_id.map(Cow::from)),
+            (Kind::RequestId, self.request_id.as_deref().map(Cow::from)),
             (Kind::TraceId, self.trace.map(|trace| trace.trace_id_hex().into())),
         ];
         let references = self.references.values().map(|value| (Kind::Reference, (*value).into()));

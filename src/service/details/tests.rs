@@ -19,7 +19,7 @@ fn headers(request_id: &str, traceparent: &str) -> HeaderMap {
 }
 
 /// Encodes a request that has `text` in every field.
-fn encode(method: &str, text: &str, references: usize) -> Vec<u8> {
+fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<u8> {
     let (headers, body) = (headers(text, TRACEPARENT), format!(r#"{{"a":"{text}"}}"#).into());
     let memory = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
     let origin = Origin::of(&headers);
@@ -44,13 +44,14 @@ fn encode(method: &str, text: &str, references: usize) -> Vec<u8> {
         references,
         protocol: Default::default(),
         hides_key: true,
+        is_compact,
     }
     .encode(&RecordName::from_bytes(text.into()))
 }
 
 #[test]
 fn the_encoding_is_stable() {
-    let encoded = encode("PUT", "x", 1);
+    let encoded = encode("PUT", "x", 1, false);
     assert!(encoded.starts_with(b"\x01\x01\x03PUT\x02\x02/x\x03\x01x\x05"), "{encoded:?}");
     assert!(
         encoded.ends_with(b"\x04\x18aaaaaaaaaaaaaaaabbbbbbbb\x08\x01x\x09\x01x\x0a\x01x\x0b\x01x")
@@ -58,9 +59,41 @@ fn the_encoding_is_stable() {
 }
 
 #[test]
+fn compact_head_has_a_fixed_format() {
+    let head = Head {
+        request: Some(("POST", "/x")),
+        request_id: "6162636465666768",
+        gateway: "g:1",
+        key_tag: Some(SCOPED_KEY),
+    };
+    let mut encoded = Vec::new();
+    head.put_compact(&mut encoded);
+    assert_eq!(encoded, b"\x57\x02/x\x03g:1abcdefgh");
+}
+
+#[test]
+fn compact_head_keeps_every_fact() {
+    let name = RecordName::from_bytes(Vec::new());
+    let facts =
+        |bytes: &[u8]| format!("{:?}", Details::decode(&name, Some(bytes), Fence::new(0, 1)));
+    let uuid = "0f8fad5b-d9cb-469f-a165-70867728950e";
+    let ids =
+        [uuid, &uuid.to_uppercase(), &uuid.replace('-', ""), "00000000000000ff", &"é".repeat(200)];
+
+    for method in ["POST", "PATCH", "PUT", "DELETE"] {
+        for id in ids {
+            let [tagged, compact] =
+                [false, true].map(|is_compact| encode(method, id, 1, is_compact));
+            assert_eq!(facts(&compact), facts(&tagged));
+            assert!(facts(&compact).contains(method) && compact.len() < tagged.len());
+        }
+    }
+}
+
+#[test]
 fn largest_details_fit_when_encrypted() {
     for text in ["x", "\u{e9}", "\u{1f600}"] {
-        let bytes = encode(&"M".repeat(500), &text.repeat(5000), REFERENCES_MAX).len();
+        let bytes = encode(&"M".repeat(500), &text.repeat(5000), REFERENCES_MAX, false).len();
         assert!(
             (3000..=BYTES_MAX - ID_BYTES_MAX).contains(&(bytes - origin::process_name().len()))
         );
@@ -89,6 +122,7 @@ fn reference_is_read_from_a_protobuf_message() {
         references: &[Reference { name: "proto:2".to_owned(), field }],
         protocol: Default::default(),
         hides_key: false,
+        is_compact: true,
     };
     assert!(details.encode(&name).ends_with(b"\x09\x07proto:2\x0a\x01o"));
 }

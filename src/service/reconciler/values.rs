@@ -70,7 +70,7 @@ impl Values {
             // No API has seen the key that is derived from a held generation.
             upstream_key: details.upstream_key.filter(|_| !(is_derived && generation.is_held())),
             tenant: Some(scope.tenant),
-            request_id: details.request_id.filter(|_| id_was_sent).map(str::to_owned),
+            request_id: details.request_id.clone().filter(|_| id_was_sent),
             // Positions refer to the route, which matches the normalized path.
             path: path.filter(|path| is_exact(path)).map(normalize_path),
             references: references.map(|(name, value)| (name.into(), value.into())).collect(),
