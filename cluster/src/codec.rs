@@ -8,6 +8,7 @@
 //! | constant | type | stored or sent |
 //! | --- | --- | --- |
 //! | [`ENVELOPE`] | any [`Enveloped`] type | replaces the formats in `legacy` from version 8 |
+//! | [`COMPACT`] | the types in `compact` | replaces some envelopes from version 12 |
 //! | [`IDENTITY`] | `storage::identity::Identity` | file `node` of a data directory |
 //! | [`RECORDS_HEAD`] | `storage::records::Head` | record store, one per shard |
 //! | [`TALLY`] | `storage::records::Tally` | record store, one per shard and group |
@@ -104,7 +105,7 @@ use bytes::{Buf, Bytes};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-pub(crate) use encoding::{Encoding, Enveloped};
+pub(crate) use encoding::{CompactForm, Encoding, Enveloped};
 pub(crate) use versions::version_for;
 
 /// The size limit of an encoded value. It fits a record with 16 revisions, each with headers and a
@@ -133,6 +134,8 @@ pub(crate) const WIRE_OLDEST: u16 = 4;
 
 /// The version byte of every [`Enveloped`] value. It differs from all legacy versions.
 pub(crate) const ENVELOPE: u8 = 64;
+/// Likewise for every [`CompactForm`].
+pub(crate) const COMPACT: u8 = 65;
 pub(crate) const IDENTITY: u8 = 1;
 pub(crate) const RECORDS_HEAD: u8 = 1;
 pub(crate) const TALLY: u8 = 1;

@@ -83,7 +83,8 @@ pub const RELEASE_0_6: u16 = 10;
 /// and the placement of leaders by round trips.
 pub const RELEASE_0_7: u16 = 11;
 
-/// Adds the sections, policy settings and peer messages of release 0.8.0.
+/// Adds the sections, policy settings and peer messages of release 0.8.0, compressed responses and
+/// compact records.
 pub const RELEASE_0_8: u16 = 12;
 
 /// The newest version that this release supports. It is also its wire version.

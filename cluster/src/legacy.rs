@@ -15,7 +15,8 @@ use protocol::internal::{Batch, Claim, Command, CommandOutput, Record, to_legacy
 use protocol::naming::Qualifier;
 use serde::Serialize;
 
-use crate::codec::{self, CodecError, Enveloped, decode, encode};
+use crate::codec::{self, CodecError, CompactForm, Enveloped, decode, encode};
+use crate::compact;
 use crate::compat::records::all;
 use crate::control::queries::Answer;
 use crate::error::SubmitError;
@@ -30,6 +31,8 @@ pub(crate) type QualifiedForward = (protocol::Command, Qualifier, u64);
 pub(crate) type AgedReplay = Option<(protocol::CommandOutput, u64)>;
 
 impl Enveloped for Record {
+    const COMPACT: Option<CompactForm<Self>> = Some(compact::RECORD);
+
     fn encode_legacy(&self) -> Option<Vec<u8>> {
         Some(encode::<protocol::Record>(codec::RECORD, &to_legacy(self)?))
     }
@@ -50,6 +53,8 @@ impl Enveloped for Claim {
 }
 
 impl Enveloped for LogEntry {
+    const COMPACT: Option<CompactForm<Self>> = Some(compact::LOG_ENTRY);
+
     fn encode_legacy(&self) -> Option<Vec<u8>> {
         let Batch { at, order, ref commands } = self.batch;
         let commands = commands.iter().map(Command::to_legacy).collect::<Option<_>>()?;
@@ -70,6 +75,8 @@ impl Enveloped for LogEntry {
 }
 
 impl Enveloped for Forward<'_> {
+    const COMPACT: Option<CompactForm<Self>> = Some(compact::forward());
+
     fn encode_legacy(&self) -> Option<Vec<u8>> {
         let command = self.command.to_legacy()?;
         Some(match self.qualifier {

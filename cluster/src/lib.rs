@@ -15,6 +15,7 @@ pub mod features;
 
 mod client;
 mod codec;
+mod compact;
 mod compat;
 mod control;
 mod flow;
@@ -23,6 +24,7 @@ mod legacy;
 mod links;
 pub mod meta;
 mod node;
+mod packing;
 mod raft;
 mod router;
 mod runtime;
@@ -66,6 +68,7 @@ pub mod internal {
     pub use crate::client::scan::ScanPage;
     pub use crate::health::EphemeralStorage;
     pub use crate::meta::databases::Acceptance;
+    pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::COMPLETION_TIMEOUT;
     pub use crate::runtime::memory::set_memory_limit;

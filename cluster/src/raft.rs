@@ -33,6 +33,7 @@ mod progress;
 mod quorum;
 mod reads;
 pub(crate) mod recent;
+mod record_index;
 mod record_store;
 mod runtime;
 mod search;

@@ -311,7 +311,7 @@ impl ShardFile {
         self.append(&(chunk.len() as u32).to_le_bytes())?;
         self.append(chunk)?;
         self.records += records.len() as u64;
-        self.has_envelopes |= records.iter().any(|(_, it)| Encoding::of(it) == Encoding::Envelope);
+        self.has_envelopes |= records.iter().any(|(_, it)| Encoding::of(it) != Encoding::Legacy);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use super::RecordClient;
 use crate::codec::Enveloped;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
+use crate::packing::unpacked_record;
 use crate::storage::records::Chunk;
 use crate::types::{NodeId, ShardId};
 
@@ -69,7 +70,7 @@ impl RecordClient<'_> {
         for (name, record) in chunk.entries {
             let name = RecordName::from_bytes(name.into());
             if name.tenant() == Some(tenant) {
-                let record = Record::decode(&record);
+                let record = Record::decode(&record).map(unpacked_record);
                 records.push((name, record.map_err(|_| SubmitError::Lost)?));
             }
         }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::codec;
 use crate::error::SubmitError;
 use crate::features::{
-    ActiveVersion, BASELINE, ENVELOPES, RECORD_ANNEX, RECORD_DETAILS, SUPPORTED,
+    ActiveVersion, BASELINE, ENVELOPES, RECORD_ANNEX, RECORD_DETAILS, RELEASE_0_8, SUPPORTED,
 };
 
 /// The oldest version that reads the envelopes in `value`.
@@ -20,6 +20,9 @@ fn envelope_version(value: &impl Serialize) -> u16 {
 /// The oldest version in which every replica can store `record`.
 pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
     let version = envelope_version(record);
+    if record.is_packed() {
+        return version.max(RELEASE_0_8);
+    }
     if version > ENVELOPES {
         return version;
     }

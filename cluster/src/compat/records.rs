@@ -2,11 +2,13 @@
 
 use std::time::Instant;
 
+use futures_util::TryFutureExt;
 use protocol::{Claim, Command, CommandOutput, Record, RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{Backup, BackupError};
 use crate::internal::{self, RecordClient};
+use crate::packing::{is_compared, submit_unless_repeated, unpacked_output, unpacked_record};
 use crate::{Client, ScanCursor, ShardId, SubmitError};
 
 /// The result of a read through the log.
@@ -89,6 +91,10 @@ fn named<A, B: From<A>>(records: Vec<(RecordName, A)>) -> Vec<(RecordName, B)> {
     records.into_iter().map(|(name, record)| (name, record.into())).collect()
 }
 
+fn released(output: protocol::internal::CommandOutput) -> CommandOutput {
+    unpacked_output(output).into()
+}
+
 impl Client {
     /// Submits `command` to its shard's leader and waits until it is durable on a majority.
     ///
@@ -103,7 +109,13 @@ impl Client {
         command: Command,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        Ok(RecordClient(self).submit(command.into(), deadline).await?.into())
+        let command = protocol::internal::Command::from(command);
+        let name = command.name().clone();
+        let original = is_compared(&command).then(|| command.clone());
+
+        let submit = || RecordClient(self).submit(command, deadline).map_ok(unpacked_output);
+        let read = || self.read_unpacked(&name, deadline);
+        Ok(submit_unless_repeated(original.as_ref(), submit, read).await?.into())
     }
 
     /// Like [`Client::submit`], but a nearer replica may replay a completed request from its
@@ -116,7 +128,7 @@ impl Client {
         claim: Claim,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        Ok(RecordClient(self).submit_or_repeat(claim.into(), deadline).await?.into())
+        RecordClient(self).submit_or_repeat(claim.into(), deadline).await.map(released)
     }
 
     /// Serves a claim from the local replica: a stored response or a fingerprint mismatch. Returns
@@ -124,12 +136,12 @@ impl Client {
     ///
     /// The result may miss a recent revision of the outcome.
     pub async fn replay_local(&self, claim: &Claim) -> Option<CommandOutput> {
-        RecordClient(self).replay_local(&claim.clone().into()).await.map(Into::into)
+        RecordClient(self).replay_local(&claim.clone().into()).await.map(released)
     }
 
     /// Like [`Client::replay_local`], but may block the calling thread on a disk read.
     pub fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
-        RecordClient(self).answer_applied(&claim.clone().into()).map(Into::into)
+        RecordClient(self).answer_applied(&claim.clone().into()).map(released)
     }
 
     /// Reads a record linearizably, through the log.
@@ -141,7 +153,17 @@ impl Client {
         name: &RecordName,
         deadline: Instant,
     ) -> Result<RecordLookup, SubmitError> {
-        Ok(RecordClient(self).read(name, deadline).await?.into())
+        Ok(self.read_unpacked(name, deadline).await?.into())
+    }
+
+    async fn read_unpacked(
+        &self,
+        name: &RecordName,
+        deadline: Instant,
+    ) -> Result<internal::RecordLookup, SubmitError> {
+        let mut found = RecordClient(self).read(name, deadline).await?;
+        found.record = found.record.map(unpacked_record);
+        Ok(found)
     }
 
     /// Lists up to `limit` (at most 100) indeterminate records after `after`, oldest first, across
@@ -214,7 +236,7 @@ impl Client {
 }
 
 impl Backup {
-    /// Calls `visit` with each record of a shard, in its stored form. Blocks.
+    /// Calls `visit` with each record of a shard, without decrypting it. Blocks.
     ///
     /// # Errors
     /// If the shard's file cannot be read.
@@ -223,6 +245,8 @@ impl Backup {
         shard: ShardId,
         mut visit: impl FnMut(&RecordName, &Record),
     ) -> Result<(), BackupError> {
-        self.visit_records(shard, |name, record| visit(name, &record.clone().into()))
+        self.visit_records(shard, |name, record| {
+            visit(name, &unpacked_record(record.clone()).into())
+        })
     }
 }

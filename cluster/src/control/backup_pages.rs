@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use protocol::internal::Record;
 use protocol::machine::ShardExtension;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::codec;
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_8;
 use crate::raft::{LogPosition, ShardState};
@@ -24,6 +25,9 @@ use crate::types::{NodeId, ShardId};
 
 /// The page size. A larger record gets its own page.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// A scan unpacks a whole page, which may then be this many times as large.
+const EXPANSION_MAX: usize = 8;
 
 /// The limit on open views per node. Each pins the disk space of overwritten records.
 const VIEWS_MAX: usize = 4;
@@ -61,6 +65,11 @@ pub(crate) struct Page {
 }
 
 pub(super) type PageResult = Result<Page, SubmitError>;
+
+fn size_in_page(stored: &[u8]) -> usize {
+    let unpacked = Record::decode(stored).map_or(0, |record| record.original_bytes());
+    stored.len().max(unpacked / EXPANSION_MAX)
+}
 
 fn encode_page(page: &PageResult) -> Vec<u8> {
     match page {
@@ -290,7 +299,9 @@ impl BackupPages {
             }
         };
         let PinnedView { state, view: records, .. } = held;
-        let chunk = task::blocking(move || records.chunk(behind.as_ref(), PAGE_BYTES)).await;
+        let chunk =
+            task::blocking(move || records.chunk_by(behind.as_ref(), PAGE_BYTES, size_in_page))
+                .await;
         let chunk = chunk.map_err(|_| SubmitError::Stopping)?.map_err(|error| {
             tracing::error!(shard = id.0, %error, "records cannot be read");
             SubmitError::Stopping

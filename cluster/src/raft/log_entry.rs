@@ -25,7 +25,7 @@ pub(super) fn era(bytes: &[u8]) -> Option<u64> {
 
 fn format(bytes: &[u8]) -> u8 {
     codec::version_of(bytes)
-        .filter(|it| matches!(*it, codec::EXTENDED_BATCH | codec::ENVELOPE))
+        .filter(|it| matches!(*it, codec::EXTENDED_BATCH | codec::ENVELOPE | codec::COMPACT))
         .unwrap_or(codec::BATCH)
 }
 
@@ -44,9 +44,11 @@ mod tests {
         let clock = Directive::Clock(ClockReading::new(7, false, at, None));
         for (directives, format) in [(vec![], codec::BATCH), (vec![clock], codec::EXTENDED_BATCH)] {
             let entry = LogEntry::new(batch.clone(), directives);
-            for (encoding, format) in
-                [(Encoding::Legacy, format), (Encoding::Envelope, codec::ENVELOPE)]
-            {
+            for (encoding, format) in [
+                (Encoding::Legacy, format),
+                (Encoding::Envelope, codec::ENVELOPE),
+                (Encoding::Compact, codec::COMPACT),
+            ] {
                 let bytes = Bytes::from(entry.encode(encoding));
                 assert_eq!((bytes[0], timestamp(&bytes).unwrap()), (format, at));
                 assert_eq!(LogEntry::decode(&bytes).unwrap(), entry);

@@ -8,6 +8,7 @@ use protocol::{RecordName, ShardPosition, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
+use super::record_index::name_of;
 use super::record_store::{self, ApplyError};
 use super::snapshot::CHUNK_BYTES;
 use super::{IndeterminateRecord, LeaderRead, RecordLookup, Replica, Stopped};
@@ -94,7 +95,7 @@ impl Replica {
         let records = self.records.clone();
         let due = task::blocking(move || Ok(records.due(until_ms, limit)?));
         let due = self.checked(due.await.map_err(|_| Stopped)?)?;
-        Ok(due.into_iter().map(|(_, name)| RecordName::from_bytes(name)).collect())
+        Ok(due.into_iter().map(|(_, label)| name_of(label)).collect())
     }
 
     /// Examines up to `limit` entries of `index` after `after`. Returns the records that a clock
@@ -110,7 +111,7 @@ impl Replica {
             let entries = records.entries_after(index, Some((after.0, &after.1)), limit)?;
             let last = entries.last().filter(|_| entries.len() == limit).cloned();
             let mut names = Vec::new();
-            for name in entries.into_iter().map(|(_, name)| RecordName::from_bytes(name)) {
+            for name in entries.into_iter().map(|(_, label)| name_of(label)) {
                 let record = record_store::read(&records, &name)?;
                 if record.and_then(|it| extension.clock.correct(&it, mark.time)).is_some() {
                     names.push(name);

@@ -10,11 +10,11 @@ use protocol::internal::machine::LogEntry;
 use protocol::internal::{Command, Record, RecordStore};
 
 use super::indeterminate::Transitions;
+use super::record_index::IndexEntry;
 use crate::codec::{self, CodecError, Encoding, Enveloped};
 use crate::meta::AuditId;
 use crate::storage::records::{
-    Derived, Index, Probe, Records, RecordsError, ShardRecords, Share, Slice, Tally, WriteBatch,
-    joined,
+    Derived, Probe, Records, RecordsError, ShardRecords, Share, Slice, Tally, WriteBatch, joined,
 };
 
 /// Why records could not be read or written. It stops the replica.
@@ -162,12 +162,12 @@ impl RecordStore for PendingRecords {
         after: Option<&Record>,
     ) -> Result<(), ApplyError> {
         self.transitions.observe(name, before, after);
-        let entries = |record| Option::into_iter(record).flat_map(index_entries);
-        for (index, value) in entries(before).filter(|old| entries(after).all(|it| it != *old)) {
-            self.batch.remove_index(index, value, name.as_bytes());
+        let entries = |record| Option::into_iter(record).flat_map(IndexEntry::all_of);
+        for old in entries(before).filter(|old| entries(after).all(|new| new != *old)) {
+            self.batch.remove_index(old.index, old.value, &old.label(name));
         }
-        for (index, value) in entries(after).filter(|new| entries(before).all(|it| it != *new)) {
-            self.batch.put_index(index, value, name.as_bytes());
+        for new in entries(after).filter(|new| entries(before).all(|old| old != *new)) {
+            self.batch.put_index(new.index, new.value, &new.label(name));
         }
         let share = |record: Option<&Record>| record.map(|record| share(name, record));
         self.batch.move_share(share(before), share(after));
@@ -197,6 +197,9 @@ pub(super) fn decode(stored: Option<&[u8]>) -> Result<Option<Record>, ApplyError
 /// stored tallies.
 const RECORD_BYTES: usize = 256;
 
+/// Likewise on disk, for a record with a packed response. Quotas do not use it.
+const PACKED_RECORD_BYTES: usize = 128;
+
 /// The prefix of live record groups, followed by the tenant.
 const LIVE: &[u8] = &[1];
 /// The group of tombstones.
@@ -206,28 +209,21 @@ const CHUNKS: &[u8] = &[3];
 /// A group whose tally is never read.
 const UNUSED: &[u8] = &[4];
 
-/// A record's index entries. Times are in milliseconds of shard time.
-fn index_entries(record: &Record) -> impl Iterator<Item = (Index, u64)> {
-    let times =
-        [(Index::Due, record.due_at()), (Index::Indeterminate, record.indeterminate_since())];
-    let times = times.into_iter().filter_map(|(index, time)| Some((index, time?.as_millis())));
-    let scheduled = record.awaits_attempt().then_some(protocol::internal::stored::SCHEDULED);
-    let retried = record.is_being_retried().then_some(protocol::internal::next::RETRIED);
-    let terms = record.search_terms().iter().copied().chain(scheduled).chain(retried);
-    times.chain(terms.map(|term| (Index::Term, term)))
-}
-
 /// Rebuilds a record's index entries and tally share when installing a snapshot.
 pub(super) fn derived(name: &[u8], bytes: &[u8]) -> Result<Derived, CodecError> {
     let unindexed = |share| Ok(Derived { entries: Vec::new(), share });
     match codec::version_of(bytes) {
         Some(codec::POLICY_CHUNK) => return unindexed(chunk_share()),
-        Some(codec::AUDIT_ENTRY) => return unindexed(Share { group: UNUSED.into(), bytes: 0 }),
+        Some(codec::AUDIT_ENTRY) => {
+            return unindexed(Share { group: UNUSED.into(), bytes: 0, saved: 0 });
+        }
         _ => {}
     }
     let record: Record = Record::decode(bytes)?;
-    let entries = index_entries(&record).collect();
-    Ok(Derived { entries, share: share(&RecordName::from_bytes(name.to_vec()), &record) })
+    let name = RecordName::from_bytes(name.to_vec());
+    let entries = IndexEntry::all_of(&record);
+    let entries = entries.map(|entry| (entry.index, entry.value, Slice::new(&entry.label(&name))));
+    Ok(Derived { entries: entries.collect(), share: share(&name, &record) })
 }
 
 /// A record's share of its group's tally. Live records are grouped by tenant. Tombstones form one
@@ -237,12 +233,15 @@ fn share(name: &RecordName, record: &Record) -> Share {
         Some(_) => live(name.tenant().unwrap_or_default()),
         None => TOMBSTONES.into(),
     };
-    let bytes = RECORD_BYTES + name.as_bytes().len() + record.content_bytes();
-    Share { group, bytes: bytes as u64 }
+    let original = RECORD_BYTES + record.original_bytes();
+    let stored =
+        if record.is_packed() { PACKED_RECORD_BYTES + record.content_bytes() } else { original };
+    let bytes = name.as_bytes().len() + original;
+    Share { group, bytes: bytes as u64, saved: original.saturating_sub(stored) as u64 }
 }
 
 fn chunk_share() -> Share {
-    Share { group: CHUNKS.into(), bytes: RECORD_BYTES as u64 }
+    Share { group: CHUNKS.into(), bytes: RECORD_BYTES as u64, saved: 0 }
 }
 
 /// The group of a tenant's live records.
@@ -264,3 +263,6 @@ pub(super) fn tenant_tally_in(records: &ShardRecords, tenant: &str) -> Tally {
 pub(crate) fn tallies(records: &Records) -> (Tally, Tally) {
     (records.tally_over(|group| group.starts_with(LIVE)), records.tally(TOMBSTONES))
 }
+
+#[cfg(test)]
+mod tests;

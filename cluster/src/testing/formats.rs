@@ -1,6 +1,7 @@
 //! Every format that is decoded from untrusted input, exposed for tests and fuzzing.
 
 use bytes::Bytes;
+use protocol::internal::compact::{CompactCommand, CompactRecord};
 use protocol::{Batch, Record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -92,12 +93,14 @@ pub fn formats() -> Vec<Format> {
     all
 }
 
-/// A later release adds tags to these, so `legacy::tests` pins their values instead of seeds.
-fn envelopes() -> [Format; 6] {
+/// A later release adds tags to these, so tests pin their values instead of seeds.
+fn envelopes() -> [Format; 8] {
     [
         Format::of::<protocol::internal::Record, { codec::ENVELOPE }>("record envelope"),
         Format::of::<protocol::internal::Command, { codec::ENVELOPE }>("command envelope"),
         Format::of::<protocol::internal::Outcome, { codec::ENVELOPE }>("outcome envelope"),
+        Format::of::<CompactRecord, { codec::COMPACT }>("compact record"),
+        Format::of::<CompactCommand<'_>, { codec::COMPACT }>("compact command"),
         Format::of::<crate::meta::Summary, { codec::ENVELOPE }>("summary envelope"),
         Format::of::<crate::meta::Proposal, { codec::ENVELOPE }>("proposal envelope"),
         Format::of::<backup::Manifest, { codec::ENVELOPE }>("manifest envelope"),

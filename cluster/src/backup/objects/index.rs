@@ -244,7 +244,7 @@ impl Index {
 
     /// The legacy encoding leaves out the progress of the cleanup, which a reader can do without.
     fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        if encoding == Encoding::Envelope || !self.journal.objects.is_empty() {
+        if encoding != Encoding::Legacy || !self.journal.objects.is_empty() {
             return seal(INDEX_MAGIC, codec::ENVELOPE, self);
         }
         let fixed = (self.metadata, self.at, self.restored, &self.shards);

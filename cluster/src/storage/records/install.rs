@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lsm_tree::Slice;
 
 use super::backlog::BacklogCounter;
 use super::keys::{self, Index, NAME_BYTES_MAX};
@@ -29,8 +30,8 @@ pub(crate) struct Installer {
 /// Index entries and usage derived from a record.
 #[derive(Debug)]
 pub(crate) struct Derived {
-    /// The record's index entries.
-    pub(crate) entries: Vec<(Index, u64)>,
+    /// The record's index entries, each with the name as it holds it.
+    pub(crate) entries: Vec<(Index, u64, Slice)>,
     /// The record's contribution to its group's usage.
     pub(crate) share: Share,
 }
@@ -71,8 +72,8 @@ impl Installer {
             let derived =
                 derive(name, record).map_err(|error| RecordsError::Chunk(error.to_string()))?;
             shares.push(derived.share);
-            for (index, time_ms) in derived.entries {
-                let key = keys::index(index, time_ms, name);
+            for (index, time_ms, label) in derived.entries {
+                let key = keys::index(index, time_ms, &label);
                 changes.insert(key, []);
             }
             changes.insert(keys::record(name), &record[..]);

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `h` | the owner's metadata, including the log position |
 //! | `r`, name | a record, as its owner encodes it |
-//! | `d`, time in ms (8), name | empty: the index of due records |
+//! | `d`, time in ms (8), name | empty: the index of due records, whose owner may shorten names |
 //! | `u`, time in ms (8), name | empty: the index of indeterminate records |
 //! | `s`, search term (8), name | empty: the search index |
 //! | `t`, group | a [`Tally`](super::Tally) |

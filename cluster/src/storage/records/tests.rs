@@ -324,14 +324,14 @@ impl Model {
 /// Groups usage by the last digit of the name.
 fn share(name: &str, record: &[u8]) -> Share {
     let group = name.as_bytes()[name.len() - 1..].to_vec();
-    Share { group: group.into(), bytes: record.len() as u64 }
+    Share { group: group.into(), bytes: record.len() as u64, saved: 0 }
 }
 
 /// Asserts that the usage counters match the models.
 fn check_tallies(models: &[Model], records: &Records) {
     let mut expected: BTreeMap<Slice, Tally> = BTreeMap::new();
     for (name, record) in models.iter().flat_map(|model| &model.records) {
-        let Share { group, bytes } = share(name, record);
+        let Share { group, bytes, .. } = share(name, record);
         let tally = expected.entry(group).or_default();
         *tally = Tally { records: tally.records + 1, bytes: tally.bytes + bytes };
     }

@@ -16,6 +16,9 @@ use super::keys::{self, Kind};
 use super::store::Tree;
 use crate::codec;
 
+/// The group that sums up [`Share::saved`]. An owner names no group like this.
+const SAVED: &[u8] = b"\0saved";
+
 /// The usage of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
@@ -32,6 +35,8 @@ pub(crate) struct Share {
     pub(crate) group: Slice,
     /// The record's size, which the owner must compute deterministically.
     pub(crate) bytes: u64,
+    /// How many of those bytes take no space. Otherwise compression would hide garbage.
+    pub(crate) saved: u64,
 }
 
 /// Usage deltas by group.
@@ -64,6 +69,11 @@ impl Tally {
         }
     }
 
+    /// What this tally of `group` adds to the stored size.
+    fn space(self, group: &[u8]) -> i64 {
+        if group == SAVED { -self.bytes.cast_signed() } else { self.bytes.cast_signed() }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         codec::encode(codec::TALLY, self)
     }
@@ -87,7 +97,14 @@ impl Shifts {
         self.shift(share, -1);
     }
 
-    fn shift(&mut self, Share { group, bytes }: Share, sign: i64) {
+    fn shift(&mut self, Share { group, bytes, saved }: Share, sign: i64) {
+        self.shift_group(group, bytes, sign);
+        if saved > 0 {
+            self.shift_group(SAVED.into(), saved, sign);
+        }
+    }
+
+    fn shift_group(&mut self, group: Slice, bytes: u64, sign: i64) {
         let shift = self.0.entry(group).or_default();
         shift.records += sign;
         shift.bytes += sign * bytes.cast_signed();
@@ -106,7 +123,7 @@ impl Tallies {
         Self { groups: Mutex::default(), total_bytes: AtomicU64::new(0), sums }
     }
 
-    /// The size of all records in this shard.
+    /// The stored size of all records in this shard.
     pub(super) fn total_bytes(&self) -> u64 {
         self.total_bytes.load(Ordering::Relaxed)
     }
@@ -120,16 +137,20 @@ impl Tallies {
     /// empty.
     pub(super) fn shift(&self, by: Shifts) -> Vec<(Slice, Option<Tally>)> {
         let mut groups = lock(&self.groups);
+        let mut total = self.total_bytes();
         let changed = by.0.into_iter().filter(|(_, by)| (by.records, by.bytes) != (0, 0));
         let changed = changed.map(|(group, by)| {
             let before = groups.get(&group).copied().unwrap_or_default();
             let after = before.shifted(by);
             self.sums.shift(&group, Shift::between(before, after));
-            self.total_bytes.fetch_add(after.bytes.wrapping_sub(before.bytes), Ordering::Relaxed);
+            total = total.wrapping_add_signed(after.space(&group) - before.space(&group));
             set(&mut groups, &group, after);
             (group, (after.records > 0).then_some(after))
         });
-        changed.collect()
+
+        let changed = changed.collect();
+        self.total_bytes.store(total, Ordering::Relaxed);
+        changed
     }
 
     /// Replaces all counters.
@@ -141,7 +162,8 @@ impl Tallies {
         for (group, tally) in &groups {
             self.sums.shift(group, Shift::between(Tally::default(), *tally));
         }
-        self.total_bytes.store(groups.values().map(|tally| tally.bytes).sum(), Ordering::Relaxed);
+        let total: i64 = groups.iter().map(|(group, tally)| tally.space(group)).sum();
+        self.total_bytes.store(total.cast_unsigned(), Ordering::Relaxed);
         *own = groups;
     }
 }

@@ -118,6 +118,16 @@ impl RecordsView {
         from: Option<&Cursor>,
         bytes_max: usize,
     ) -> Result<Chunk, RecordsError> {
+        self.chunk_by(from, bytes_max, <[u8]>::len)
+    }
+
+    /// Like [`RecordsView::chunk`], with each record counted as `size_of` says.
+    pub(crate) fn chunk_by(
+        &self,
+        from: Option<&Cursor>,
+        bytes_max: usize,
+        size_of: fn(&[u8]) -> usize,
+    ) -> Result<Chunk, RecordsError> {
         let mut scan = self.scan.lock().expect("no holder panics");
         if scan.expected.take_if(|expected| expected.as_ref() == from).is_none() {
             return Err(RecordsError::Chunk("requested out of order".to_owned()));
@@ -125,7 +135,7 @@ impl RecordsView {
         let (mut entries, mut bytes) = (Vec::<(Bytes, Bytes)>::new(), 0);
         loop {
             if let Some(Ok((key, record))) = scan.records.peek() {
-                bytes += keys::name(key).len() + record.len();
+                bytes += keys::name(key).len() + size_of(record);
             }
             if let Some((last, _)) = entries.last().filter(|_| bytes > bytes_max)
                 && scan.records.peek().is_some()

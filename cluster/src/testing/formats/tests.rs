@@ -18,7 +18,9 @@ const SEEDS: u16 = 3000;
 fn a_layout_that_changes_gets_a_new_version() {
     let found: Vec<String> = formats()
         .iter()
-        .filter(|format| format.version != Some(crate::codec::ENVELOPE))
+        .filter(|format| {
+            !matches!(format.version, Some(crate::codec::ENVELOPE | crate::codec::COMPACT))
+        })
         .map(|format| {
             let mut digest = Sha256::new();
             let mut values = 0;

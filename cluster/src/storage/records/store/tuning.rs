@@ -4,7 +4,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use lsm_tree::compaction::Leveled;
-use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy};
+use lsm_tree::config::{
+    BlockSizePolicy, BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
+};
 use lsm_tree::{Config, KvSeparationOptions};
 use rand::RngExt;
 
@@ -27,8 +29,12 @@ const GARBAGE_PERCENT: RangeInclusive<u64> = 40..=50;
 /// the writes that arrive during a full compaction.
 pub(super) const L0_RUNS_MAX: usize = 48;
 
-/// Values of at least this size go to blob files, so that compaction moves only their keys.
-const BLOB_BYTES_MIN: u32 = 512;
+/// Values of at least this size go to blob files, so that compaction moves only their keys. A blob
+/// takes about 100 bytes more, which would be over a tenth of a smaller value.
+const BLOB_BYTES_MIN: u32 = 1024;
+
+/// A block's header and index entry take about 140 bytes, and a lookup reads the whole block.
+const BLOCK_BYTES: u32 = 8 << 10;
 
 /// A blob file is rewritten once this share of it is garbage.
 const BLOB_GARBAGE_MAX: f32 = 0.25;
@@ -110,6 +116,7 @@ pub(super) fn configure(config: Config) -> Config {
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(14.0));
     config
         .with_kv_separation(Some(blobs))
+        .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
         .filter_policy(FilterPolicy::all(filter))
         .filter_block_partitioning_policy(PinningPolicy::all(false))
         .filter_block_pinning_policy(PinningPolicy::all(true))

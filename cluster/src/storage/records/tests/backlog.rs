@@ -36,9 +36,9 @@ fn snapshot_replaces_the_backlog() {
     batch.commit().unwrap();
 
     let entries = ["a", "b"].map(|name| (Bytes::from(name), Bytes::from("record"))).into();
-    let derive = |_: &[u8], _: &[u8]| {
-        let share = Share { group: "group".into(), bytes: 1 };
-        Ok(Derived { entries: vec![(Index::Indeterminate, 7000)], share })
+    let derive = |name: &[u8], _: &[u8]| {
+        let share = Share { group: "group".into(), bytes: 1, saved: 0 };
+        Ok(Derived { entries: vec![(Index::Indeterminate, 7000, name.into())], share })
     };
     let mut installer = shard.begin_install().unwrap();
     installer.add(&Chunk { entries, next: None }, derive).unwrap();

@@ -11,7 +11,7 @@ pub(super) fn write(shard: &ShardRecords, number: u64, bytes: usize) {
         batch.put(format!("own-{number}").as_bytes(), vec![0xAB; bytes]);
         batch.put(b"counter", number.to_be_bytes().to_vec());
         batch.put_index(Index::Due, number, b"x");
-        batch.move_share(None, Some(Share { group: "own".into(), bytes: 3 }));
+        batch.move_share(None, Some(Share { group: "own".into(), bytes: 3, saved: 0 }));
         batch.set_meta(number.to_be_bytes().to_vec());
     });
     shard.flush().unwrap();

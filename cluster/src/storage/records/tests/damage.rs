@@ -19,7 +19,7 @@ fn populated() -> (TempDir, PathBuf) {
     let dir = folder.path().join("records");
     let records = Records::open(&dir).unwrap();
     for number in 1..=BATCHES {
-        write(&records.shard(SHARD), number, [20, 520][number as usize % 2]);
+        write(&records.shard(SHARD), number, [20, 1030][number as usize % 2]);
         if number == BATCHES / 2 {
             records.shard(SHARD).sync().unwrap();
             compact(&records).unwrap();

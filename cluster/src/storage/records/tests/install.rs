@@ -20,12 +20,13 @@ fn indexed(record: &[u8]) -> Result<Vec<(Index, u64)>, CodecError> {
 
 /// Derives index entries and usage, splitting the records between two groups.
 fn derived(name: &[u8], record: &[u8]) -> Result<Derived, CodecError> {
-    Ok(Derived { entries: indexed(record)?, share: share(name, record) })
+    let entries = indexed(record)?.into_iter().map(|(index, time)| (index, time, name.into()));
+    Ok(Derived { entries: entries.collect(), share: share(name, record) })
 }
 
 fn share(name: &[u8], record: &[u8]) -> Share {
     let group = name.last().map_or(0, |last| last % 2);
-    Share { group: vec![group].into(), bytes: record.len() as u64 }
+    Share { group: vec![group].into(), bytes: record.len() as u64, saved: 0 }
 }
 
 /// Writes `count` records, each due at its number times `factor`.

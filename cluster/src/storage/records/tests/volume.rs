@@ -41,7 +41,7 @@ fn record(number: u64) -> Vec<u8> {
 }
 
 fn usage(number: u64) -> Option<Share> {
-    Some(Share { group: "all".into(), bytes: record(number).len() as u64 + 100 })
+    Some(Share { group: "all".into(), bytes: record(number).len() as u64 + 100, saved: 0 })
 }
 
 fn insert(shard: &ShardRecords, numbers: impl Iterator<Item = u64>) {
