@@ -19,6 +19,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use rand::distr::{Alphanumeric, SampleString};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -132,14 +133,16 @@ fn append(file: &mut File, execution: &Execution) -> io::Result<()> {
 #[derive(Clone)]
 pub struct Upstream {
     ledger: Ledger,
-    /// Padding bytes per response, to make the Raft log grow.
-    padding: usize,
+    /// The padding of each response, which makes the Raft log grow.
+    padding: Arc<str>,
 }
 
 impl Upstream {
-    /// Creates an upstream that adds `padding` bytes to each response.
+    /// Creates an upstream that adds `padding` bytes to each compressed response.
     pub fn new(ledger: Ledger, padding: usize) -> Self {
-        Self { ledger, padding }
+        // A random letter or digit compresses to six bits.
+        let padding = Alphanumeric.sample_string(&mut rand::rng(), padding * 8 / 6);
+        Self { ledger, padding: padding.into() }
     }
 
     /// Serves on a free port of `ip` until the runtime shuts down.
@@ -222,7 +225,7 @@ impl Upstream {
             }
             _ => StatusCode::CREATED,
         };
-        let body = json!({ "nonce": done.nonce, "filling": "x".repeat(self.padding) });
+        let body = json!({ "nonce": done.nonce, "filling": *self.padding });
         let response = Response::builder()
             .status(status)
             .header("location", format!("/{}/{}", done.name.operation, done.nonce))

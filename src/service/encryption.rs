@@ -1,6 +1,8 @@
 //! Encryption at rest. Commands are encrypted before they enter the cluster and results are
 //! decrypted as they leave it, so logs, stores, snapshots and backups hold only ciphertext.
 //!
+//! Responses are also packed here, with or without keys, because ciphertext does not compress.
+//!
 //! Shards decide claims without any key. A missing key can prevent a replay, but cannot make a used
 //! key look new: the one key that affects record names is pinned by the policy.
 
@@ -14,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::SubmitError;
+use cluster::features::RELEASE_0_8;
 use protocol::internal::command::Verdict;
 use protocol::internal::steps::Steering;
 use protocol::internal::stored::Sealed;
@@ -23,7 +26,7 @@ use protocol::{Fence, RecordName};
 
 use self::envelope::{
     DecryptError, decrypt_details, decrypt_response, decrypt_value, encrypt_details,
-    encrypt_response, encrypt_value,
+    encrypt_response, encrypt_value, packed_response,
 };
 pub(crate) use self::envelope::{put_field, take_field};
 pub(crate) use self::key_check::KeyCheck;
@@ -186,8 +189,8 @@ impl Encryption {
         Ok(name.clone())
     }
 
-    /// Converts a command to its stored form and returns its stored name.
-    fn encrypt(&self, command: &mut Command) -> Result<RecordName, SubmitError> {
+    /// Converts a command to its stored form at a feature version, and returns its stored name.
+    fn encrypt(&self, command: &mut Command, version: u16) -> Result<RecordName, SubmitError> {
         let (name, response) = match command {
             Command::Claim(claim) => return self.encrypt_claim(claim),
             Command::Import(import) => (&mut import.name, Some(&mut import.response)),
@@ -227,8 +230,16 @@ impl Encryption {
         if self.hides_keys() {
             *name = self.stored_name(name)?;
         }
-        if let Some((response, keys)) = response.zip(self.encrypting()) {
-            encrypt_response(keys.primary(), name, response);
+        let Some(response) = response else { return Ok(name.clone()) };
+
+        let keys = self.encrypting();
+        let key = keys.as_deref().map(Keyring::primary);
+        if version >= RELEASE_0_8
+            && let Some(packed) = packed_response(key, name, response)
+        {
+            *response = packed;
+        } else if let Some(key) = key {
+            encrypt_response(key, name, response);
         }
         Ok(name.clone())
     }

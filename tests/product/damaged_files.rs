@@ -167,7 +167,7 @@ fn missing_shard_directory_is_rebuilt_from_the_log_or_refused() {
 
         // Enough data for a checkpoint, after which the log is purged.
         it.upstream.on("/large", |_, _| {
-            let body = crate::support::upstream::whole(vec![b'x'; 60_000]);
+            let body = crate::support::upstream::whole(crate::support::random_text(60_000));
             http::Response::builder().status(201).body(body).unwrap()
         });
         until("a checkpoint writes a table", async || {

@@ -1,5 +1,7 @@
 //! Encryption at rest, key rotation, key digests and erasure.
 
+mod compression;
+
 use std::fs;
 use std::process::Command;
 
@@ -11,7 +13,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, Order, claims, send};
 use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, random_text, run, until};
 
 /// The ID of the key whose bytes are all `ab`.
 pub(crate) const KEY_ID: &str = "2f8faa878e9b5f3d";
@@ -74,6 +76,13 @@ pub(crate) fn on_disk(cluster: &Cluster, text: &str) -> bool {
     Command::new("grep").args(["-rqF", text]).arg(cluster.folder.path()).status().unwrap().success()
 }
 
+/// Whether a file has an envelope of the key [`KEY_ID`].
+pub(crate) fn has_ciphertext(cluster: &Cluster) -> bool {
+    let mut grep = Command::new("grep");
+    grep.env("LC_ALL", "C").args(["-rqP", r"\x80\x2f\x8f\xaa\x87\x8e\x9b\x5f\x3d"]);
+    grep.arg(cluster.folder.path()).status().unwrap().success()
+}
+
 async fn claim(cluster: &Cluster, key: &str) -> HttpResponse {
     let body = json!({ "operation": "job", "key": key, "attempt": fresh_key(), "payload": 1 });
     claims(cluster.api(0), "a", "/v1/claims", &body).await.unwrap()
@@ -124,7 +133,7 @@ fn no_response_detail_or_key_reaches_a_disk_and_a_restore_replays() {
         assert_eq!(json_of(&cluster, &get).await["references"]["/order"], "private-order");
         cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
         assert!(!on_disk(&cluster, "private-") && !on_disk(&cluster, first.text().trim()));
-        assert!(on_disk(&cluster, ":encrypted"), "the search covers the records");
+        assert!(has_ciphertext(&cluster), "the search covers the records");
 
         let restored = start(1, &upstream, "").await;
         let backup = cluster.folder.path().join("backup");
@@ -253,7 +262,7 @@ fn erasing_removes_one_tenants_responses_and_keeps_its_keys_used() {
         let keys: Vec<_> = (0..17).map(|_| fresh_key()).collect();
         for key in &keys {
             assert_eq!(
-                complete(&cluster, &completion(&cluster, key, &"x".repeat(540_000)).await).await,
+                complete(&cluster, &completion(&cluster, key, &random_text(800_000)).await).await,
                 200
             );
         }

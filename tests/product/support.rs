@@ -55,3 +55,8 @@ pub(crate) fn repetitions(usual: usize, exhaustive: usize) -> usize {
 pub(crate) fn fresh_key() -> String {
     format!("key-{:032x}", rand::random::<u128>())
 }
+
+/// Letters and digits, which compression shortens by only a quarter.
+pub(crate) fn random_text(bytes: usize) -> String {
+    rand::distr::SampleString::sample_string(&rand::distr::Alphanumeric, &mut rand::rng(), bytes)
+}

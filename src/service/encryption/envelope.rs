@@ -7,10 +7,13 @@
 //!
 //! An encrypted response has its envelope as the only header, and no body. A release that does not
 //! know the format therefore answers `response-not-replayable` instead of serving ciphertext.
+//! From feature version 12, a whole response is [packed], and the envelope holds that content.
 
 use aes_gcm_siv::Nonce;
 use aes_gcm_siv::aead::{Aead, Payload};
+use cluster::internal::{pack, unpack};
 use protocol::RecordName;
+use protocol::internal::packed::{self, Packed};
 use protocol::internal::{Record, RequestDigest};
 use protocol::record::State;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
@@ -34,12 +37,35 @@ const CONSTANT: u16 = 1;
 /// Likewise for a stored request, so that nothing which reads other values can decrypt one.
 pub(super) const REQUEST: u16 = 2;
 
+/// Added to the status of a packed response, so that neither format can pass for the other.
+const PACKED: u16 = 0x8000;
+
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(super) enum DecryptError {
     #[error("key {0} is missing; add it to the file in [encryption] key_file")]
     MissingKey(KeyId),
     #[error("the ciphertext was modified or belongs to another record")]
     Corrupt,
+    #[error("the compressed response is damaged")]
+    Malformed,
+}
+
+/// The packed form of `response`, if it has one, encrypted if there is a key.
+pub(super) fn packed_response(
+    key: Option<&Key>,
+    name: &RecordName,
+    response: &StoredResponse,
+) -> Option<StoredResponse> {
+    let mut content = pack(response)?;
+    if let Some(key) = key {
+        content = seal(key, name, response.status | PACKED, &content);
+    }
+    Some(packed::response(response, content))
+}
+
+/// The envelope of a packed response that is encrypted.
+fn packed_envelope(response: &StoredResponse) -> Option<&[u8]> {
+    Some(Packed::of(response)?.content).filter(|content| content.starts_with(&[FORMAT]))
 }
 
 pub(super) fn encrypt_response(key: &Key, name: &RecordName, response: &mut StoredResponse) {
@@ -59,12 +85,20 @@ pub(super) fn encrypt_response(key: &Key, name: &RecordName, response: &mut Stor
     }
 }
 
-/// Leaves a plaintext response unchanged.
+/// Restores a response from any stored form.
 pub(super) fn decrypt_response(
     keys: Option<&Keyring>,
     name: &RecordName,
     response: &mut StoredResponse,
 ) -> Result<(), DecryptError> {
+    if let Some(packed) = Packed::of(response) {
+        let decrypt = |envelope| open(keys, name, response.status | PACKED, envelope);
+        let plain = packed_envelope(response).map(decrypt).transpose()?;
+        let packed = Packed { content: plain.as_deref().unwrap_or(packed.content), ..packed };
+        *response = unpack(response.status, packed).ok_or(DecryptError::Malformed)?;
+        return Ok(());
+    }
+
     let Some(envelope) = response.headers.first().filter(|it| it.name == HEADER) else {
         return Ok(());
     };
@@ -139,6 +173,8 @@ pub(super) fn verify_record(
         for response in revisions.iter().map(|it| &it.response) {
             let header = response.headers.first().filter(|it| it.name == HEADER);
             envelopes.extend(header.map(|it| (response.status, &it.value[..])));
+            envelopes
+                .extend(packed_envelope(response).map(|sealed| (response.status | PACKED, sealed)));
         }
     }
     let verify = |(status, envelope)| {
@@ -278,6 +314,24 @@ mod tests {
             flipped.headers[0].value[at] ^= 1;
             cut.headers[0].value.truncate(at);
             assert!(read("ab", "one", flipped).is_err() && read("ab", "one", cut).is_err());
+        }
+    }
+
+    #[test]
+    fn packed_response_is_compressed_first_and_rejects_every_change() {
+        let original = response(StoredBody::Whole(b"paid".repeat(500)));
+        let stored = packed_response(Some(keys("ab").primary()), &name("one"), &original).unwrap();
+        let read = |record, mut response| {
+            decrypt_response(Some(&keys("ab")), &name(record), &mut response).map(|()| response)
+        };
+        assert!(stored.bytes() < 100);
+        assert_eq!(read("one", stored.clone()), Ok(original));
+        assert_eq!(read("two", stored.clone()), Err(DecryptError::Corrupt));
+
+        for position in 0..stored.headers[0].value.len() {
+            let mut changed = stored.clone();
+            changed.headers[0].value[position] ^= 0x80;
+            assert!(read("one", changed).is_err(), "{position}");
         }
     }
 }

@@ -45,7 +45,7 @@ impl KeyCheck {
         self.corrupt += u64::from(results.contains(&Err(DecryptError::Corrupt)));
         let ids = results.into_iter().filter_map(|result| match result {
             Ok(id) | Err(DecryptError::MissingKey(id)) => Some(id),
-            Err(DecryptError::Corrupt) => None,
+            Err(DecryptError::Corrupt | DecryptError::Malformed) => None,
         });
         for id in ids.collect::<BTreeSet<_>>() {
             *self.needed.entry(id).or_default() += 1;

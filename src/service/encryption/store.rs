@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use cluster::internal::RecordClient;
-use cluster::internal::RecordLookup;
+use cluster::internal::{RecordClient, RecordLookup, is_compared, submit_unless_repeated};
 use cluster::{Client, SubmitError};
-use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
-use protocol::record::State;
+use futures_util::FutureExt;
+use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::{RecordName, ShardPosition};
 
 use super::Encryption;
@@ -39,7 +38,8 @@ impl Encryption {
             Some(_) => Some(self.holder_of(client, renewal.name(), deadline).await?),
             None => None,
         };
-        let name = holder.as_ref().unwrap_or(self).encrypt(&mut renewal)?;
+        let name =
+            holder.as_ref().unwrap_or(self).encrypt(&mut renewal, client.feature_version())?;
         self.decrypt(&name, RecordClient(client).renew(renewal, deadline).await?)
     }
 
@@ -49,22 +49,15 @@ impl Encryption {
         mut command: Command,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        let is_compared = matches!(command, Command::Complete { .. } | Command::Import(_));
-        let plain = (is_compared && self.keys.is_some()).then(|| command.clone());
-        let name = self.encrypt(&mut command)?;
-        let mut output =
-            self.decrypt(&name, RecordClient(client).submit(command, deadline).await?)?;
-        let Some(plain) = plain else { return Ok(output) };
-        // A shard compares ciphertext, so it does not recognise a retry that spans a key rotation.
-        let record = match &output.outcome {
-            Outcome::Stale { record } => record.as_deref().cloned(),
-            Outcome::Conflict => Box::pin(self.read(client, &name, deadline)).await?.record,
-            _ => None,
+        let original = is_compared(&command).then(|| command.clone());
+        let name = &self.encrypt(&mut command, client.feature_version())?;
+
+        let submit = || {
+            let output = RecordClient(client).submit(command, deadline);
+            output.map(|output| self.decrypt(name, output?))
         };
-        if let Some(outcome) = record.and_then(|record| already_applied(&plain, &record)) {
-            output.outcome = outcome;
-        }
-        Ok(output)
+        let read = || self.read(client, name, deadline);
+        submit_unless_repeated(original.as_ref(), submit, read).await
     }
 
     pub(in crate::service) async fn submit_or_repeat(
@@ -169,24 +162,5 @@ impl Encryption {
         name: &RecordName,
     ) -> Result<ShardPosition, SubmitError> {
         if self.hides_keys() { client.seen(&self.stored_name(name)?) } else { client.seen(name) }
-    }
-}
-
-/// The outcome of `command` if the decrypted `record` shows that an earlier copy took effect.
-fn already_applied(command: &Command, record: &Record) -> Option<Outcome> {
-    let Record::Live(generation) = record else { return None };
-    let State::Done { revisions, .. } = &generation.state else { return None };
-    let stored = &revisions.first()?.response;
-    match command {
-        Command::Complete { grant, response, .. } => {
-            let is_holder = generation.fence == grant.fence && generation.token == grant.token;
-            (is_holder && stored.is_same_answer(response)).then_some(Outcome::Completed)
-        }
-        Command::Import(import) => {
-            let is_same_request = generation.print.fingerprint == import.print.fingerprint
-                && generation.operation == import.operation;
-            (is_same_request && *stored == import.response).then_some(Outcome::Kept)
-        }
-        _ => None,
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::json;
 
 use super::*;
-use crate::encryption::{ENCRYPTION, KEY_ID, on_disk, write_keys};
+use crate::encryption::{ENCRYPTION, KEY_ID, has_ciphertext, on_disk, write_keys};
 use crate::standalone_gateways::Gateway;
 use crate::support::http::HttpResponse;
 use crate::support::policy::digest;
@@ -157,7 +157,7 @@ fn request_is_nowhere_in_clear_and_waits_after_a_restore() {
         {
             assert!(!on_disk(&cluster, secret), "{secret}");
         }
-        assert!(on_disk(&cluster, ":encrypted"), "the search covers the records");
+        assert!(has_ciphertext(&cluster), "the search covers the records");
     });
 }
 
