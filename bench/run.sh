@@ -2,7 +2,7 @@
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
 # usage: bench/run.sh CASE [OPTION...]           (bench/rig/README.md lists the cases; each has its own --help)
-#        bench/run.sh [OPTION...] [SUITE...]     (default: peers disk shards nodes cores proxy overload counters)
+#        bench/run.sh [OPTION...] [SUITE...]     (default: peers responses disk shards nodes cores proxy overload counters)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
 #   --warm-up S       unmeasured time before each case [0.5]
@@ -11,6 +11,7 @@
 #   --baseline FILE   another oncegate binary, added to every suite but shards, nodes and cores
 #   --batch-size N    claims per batch, at most 256 [32]
 #   --replay-keys N   completed keys for the replay workload; cold has four times as many [10000]
+#   --responses FILE  a JSON array or object of responses, which the responses suite imitates [generated ones]
 #   --port N          first of 22 free loopback ports [17400]
 #   --out DIR         output directory; existing results are extended [.oncegate/bench/TIME]
 # Environment: ONCEGATE_BIN (skips the build), NATS_SERVER, POSTGRES_BIN (a directory),
@@ -32,18 +33,18 @@ fail() {
 }
 
 runs=3 seconds=3 warm_up=0.5 batch_size=32 replay_keys=10000 port=17400
-servers='' cases='' baseline='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
+servers='' cases='' baseline='' responses='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
 integer='[1-9][0-9]*'
 one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected|overload):$integer"
 while (($#)); do
     case $1 in
-    peers | disk | shards | nodes | cores | proxy | overload | counters) suites+=("$1") && shift && continue ;;
+    peers | responses | disk | shards | nodes | cores | proxy | overload | counters) suites+=("$1") && shift && continue ;;
     -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
     --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
     --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
     --cases) pattern="$one_case(,$one_case)*" ;;
     --servers) pattern='[a-z][-a-z0-9+=,]*' ;;
-    --baseline | --out) pattern='.+' ;;
+    --baseline | --responses | --out) pattern='.+' ;;
     *) fail "unknown argument '$1'; see --help" ;;
     esac
     [[ ${2:-} =~ ^$pattern$ ]] || fail "invalid value '${2:-}' for $1; see --help"
@@ -56,7 +57,7 @@ done
 ((port <= 65514)) || fail "--port must be at most 65514"
 if ((${#suites[@]} == 0)); then
     suites=(peers)
-    [[ -n $servers$cases ]] || suites+=(disk shards nodes cores proxy overload counters)
+    [[ -n $servers$cases ]] || suites+=(responses disk shards nodes cores proxy overload counters)
 fi
 
 # shellcheck source=bench/servers/process.sh
@@ -70,6 +71,7 @@ suite_servers() { # SUITE
     [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
     case $1 in
     peers) echo oncegate ${baseline:+baseline} etcd nats redis postgres postgres-quorum ;;
+    responses) echo oncegate ${baseline:+baseline} nats postgres-quorum ;;
     disk) echo oncegate ${baseline:+baseline} postgres ;;
     shards) echo oncegate+shards={1,3,16,64} ;;
     nodes) echo oncegate+nodes={1,3,5,9} ;;
@@ -90,6 +92,7 @@ default_cases() { # SUITE SERVER
     peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
     peers/postgres-*) echo "${single%,replay*}" ;;
     peers/*) echo "$single" ;;
+    responses/*) echo cycle:64,replay:64 ;;
     disk/*) echo cold:64 ;;
     *) echo claim:64 ;;
     esac
@@ -117,11 +120,13 @@ measure() { # SUITE SERVER
     oncegate* | baseline*) start_oncegate "$2" "$profiles" ;;
     *) "start_${2//-/_}" ;;
     esac
+    local realistic=()
+    [[ $1 != responses ]] || realistic=("--responses=$out/responses.jsonl" ${records:+"--records=$records"})
     local IFS=,
     "${pin_load[@]}" "$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}" \
         --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" "${metrics[@]/#/--metrics=}" \
         --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys" \
-        ${profiles:+"--profiles=$profiles"} >>"$out/results.jsonl"
+        "${realistic[@]}" ${profiles:+"--profiles=$profiles"} >>"$out/results.jsonl"
     stop_server
 }
 
@@ -139,6 +144,9 @@ fi
 peerbench=$(build "$here" peerbench) floor=$(build "$here" floor)
 
 mkdir -p "$out"
+if [[ ${suites[*]} == *responses* ]]; then
+    python3 -B "$here/cases/footprint/responses.py" ${responses:+"$responses"} >"$out/responses.jsonl"
+fi
 cat >>"$out/environment.txt" <<END
 $(date -u +%F): ${suites[*]}; $runs runs of $seconds s after $warm_up s of warm-up
 $(nproc) cores, $(lscpu | sed -n 's/^Model name: *//p'), $(uname -sr), data on $(df --output=fstype "${TMPDIR:-/tmp}" | tail -n 1)

@@ -21,7 +21,7 @@ class Runs:
     rows: list[Row] = field(default_factory=list)
 
     def values(self, name: str) -> list[float]:
-        return [row[name] for row in self.rows if row[name] is not None]
+        return [row[name] for row in self.rows if row.get(name) is not None]
 
     def median(self, name: str) -> float:
         return median(self.values(name))

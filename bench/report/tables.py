@@ -47,7 +47,8 @@ def by_workload(suite: Results) -> list[tuple[Case, Runs]]:
 def performance(suite: Results) -> str:
     first = next(iter(suite))
     # Other products show oncegate's multiple. Variants are shown relative to the first one.
-    variants = first.suite not in ("peers", "disk", "proxy")
+    variants = first.suite not in ("peers", "responses", "disk", "proxy")
+    has_sizes = any(runs.values("disk_bytes_per_op") for runs in suite.values())
     rows = []
     for case, runs in by_workload(suite):
         row = labels(case, runs)
@@ -56,9 +57,14 @@ def performance(suite: Results) -> str:
         reference = suite.get(case._replace(server=first.server), runs)
         pair = (runs, reference) if variants else (reference, runs)
         row.append("" if reference is runs else ratio(*pair, "ops_per_s"))
+        if has_sizes:
+            sizes = runs.values("disk_bytes_per_op")
+            row.append(number(median(sizes)) if sizes else "")
         rows.append([*row, str(runs.total("errors")), str(len(runs.rows))])
     relative = f"This ÷ {first.server}" if variants else f"{first.server} ÷ this"
     header = ["Workload", "Server", "Clients", "Ops/s", "p50 ms", "p99 ms", relative]
+    if has_sizes:
+        header.append("Bytes on disk/key")
     return table([*header, "Errors", "Runs"], rows, 2)
 
 

@@ -23,6 +23,10 @@ def against(peer: str, workload: str, clients: int = 64) -> tuple[Case, Case]:
     return Case("peers", "oncegate", workload, clients), Case("peers", peer, workload, clients)
 
 
+def with_responses(peer: str) -> tuple[Case, Case]:
+    return Case("responses", "oncegate", "cycle", 64), Case("responses", peer, "cycle", 64)
+
+
 TARGETS = [
     Target("Claim ÷ etcd", *against("etcd", "claim"), 3.5),
     Target("Claim ÷ NATS", *against("nats", "claim"), 1.3),
@@ -33,6 +37,8 @@ TARGETS = [
     Target("Claim and complete ÷ PostgreSQL quorum", *against("postgres-quorum", "cycle"), 1),
     Target("Its p50 ÷ PostgreSQL quorum", *against("postgres-quorum", "cycle"), 1, "p50_ms"),
     Target("Its p99 ÷ PostgreSQL quorum", *against("postgres-quorum", "cycle"), 1, "p99_ms"),
+    Target("Realistic responses ÷ NATS", *with_responses("nats"), 1.3),
+    Target("Realistic responses ÷ PostgreSQL quorum", *with_responses("postgres-quorum"), 1.3),
     Target("Claim p50 ÷ etcd, 1 client", *against("etcd", "claim", 1), 0.6, "p50_ms"),
     Target("Claim p99 ÷ NATS", *against("nats", "claim"), 1, "p99_ms"),
     Target("Replay ÷ PostgreSQL", *against("postgres", "replay"), 1.5),

@@ -120,6 +120,7 @@ start_oncegate() { # SERVER PROFILES: with a directory for profiles, the nodes r
     for ((node = 2; node <= nodes; node++)); do wait_until "node $node" api "$node" /readyz; done
     wait_until "stable shard placement" cluster_is_stable
     api 1 /v1/admin/cluster | jq -r '"  leaders \([.nodes[].leads]), replicas \([.nodes[].replicas])"' >&2
+    records=$work/node1/records
     driver=oncegate metrics=("${endpoints[@]}")
     [[ -z $gateway ]] || driver=http endpoints=("$proxy_address")
 }

@@ -39,6 +39,7 @@ start_etcd() {
 start_nats() {
     local node
     driver=nats
+    records=$work/nats1/jetstream/\$G
     for node in 1 2 3; do
         cat >"$work/nats$node.conf" <<END
 server_name: n$node
@@ -83,6 +84,7 @@ start_postgres() {
     "${as_postgres[@]}" "$postgres_bin/initdb" -D "$work/postgres1" -U postgres -A trust >"$work/initdb.log" 2>&1
     launch_postgres 1
     wait_until PostgreSQL sql "SELECT 1"
+    records=$work/postgres1/base
     driver=postgres endpoints=("$(address 1)")
 }
 

@@ -1,8 +1,8 @@
 # Starts and stops server processes. Sourced by run.sh.
 #
 # A start_NAME function runs between begin_server and stop_server. It keeps its files in $work and
-# sets driver, endpoints, node_pids and optionally metrics and pin_load. Node N listens on $port + N
-# for clients and on $port + 10 + N for its peers.
+# sets driver, endpoints, node_pids and optionally metrics, pin_load and records (one node's directory).
+# Node N listens on $port + N for clients and on $port + 10 + N for its peers.
 
 work='' started=()
 
@@ -17,7 +17,7 @@ begin_server() {
     [[ -z $(ss -Hltn "sport >= :$port and sport <= :$((port + 21))") ]] ||
         fail "a port from $port to $((port + 21)) is in use; choose another range with --port"
     work=$(mktemp -d -t peerbench-XXXXXX)
-    driver='' endpoints=() node_pids=() metrics=() pin_load=()
+    driver='' records='' endpoints=() node_pids=() metrics=() pin_load=()
 }
 
 launch() { # NAME STOP_SIGNAL COMMAND...

@@ -8,6 +8,8 @@ pub struct Key {
     pub tenant: String,
     pub operation: &'static str,
     pub id: String,
+    /// Consecutive within a sequence, from a random start.
+    pub number: u64,
 }
 
 impl Key {
@@ -35,6 +37,7 @@ impl NewKeys {
             tenant: format!("tenant-{}", self.count % TENANTS),
             operation: "charge",
             id: format!("{:012x}-{}", self.prefix, self.count),
+            number: self.prefix + self.count,
         }
     }
 }

@@ -9,6 +9,7 @@ mod metrics;
 mod options;
 mod overload;
 mod procfs;
+mod responses;
 mod server;
 mod stores;
 mod throughput;

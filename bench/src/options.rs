@@ -40,6 +40,12 @@ pub struct Options {
     /// Completed keys to preload for replays
     #[arg(long)]
     pub replay_keys: NonZeroUsize,
+    /// A file with one response on each line; the default is one of 512 bytes
+    #[arg(long)]
+    pub responses: Option<PathBuf>,
+    /// The directory of one node's records, whose growth is measured
+    #[arg(long)]
+    pub records: Option<PathBuf>,
     /// Where Callgrind writes the nodes' profiles; selects counts instead of times
     #[arg(long)]
     pub profiles: Option<PathBuf>,

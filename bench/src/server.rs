@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use crate::keys::Catalog;
 use crate::load::{Client, with_timeout};
 use crate::options::{Case, Driver, Options};
+use crate::responses::Responses;
 use crate::stores::{Store, etcd, nats, oncegate, postgres, redis};
 use crate::workloads::Workload;
 use crate::workloads::claims::{Operation, StoreClient, preload, preload_cold};
@@ -21,16 +22,25 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const COLD_FACTOR: usize = 4;
 
 pub enum Server {
-    Store { store: Box<dyn Store>, catalog: Arc<Catalog>, batch_size: usize },
-    Proxy { endpoint: String },
+    Store {
+        store: Box<dyn Store>,
+        catalog: Arc<Catalog>,
+        responses: Arc<Responses>,
+        batch_size: usize,
+    },
+    Proxy {
+        endpoint: String,
+    },
 }
 
 impl Server {
     /// Waits until the server is ready.
     pub async fn connect(options: &Options) -> Result<Self> {
+        let responses = options.responses.as_deref().map(Responses::read).transpose()?;
+        let responses = Arc::new(responses.unwrap_or_default());
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            match with_timeout(Self::try_connect(options)).await {
+            match with_timeout(Self::try_connect(options, Arc::clone(&responses))).await {
                 Ok(server) => return Ok(server),
                 Err(error) if Instant::now() > deadline => return Err(error.context("not ready")),
                 Err(_) => tokio::time::sleep(READY_INTERVAL).await,
@@ -40,16 +50,16 @@ impl Server {
 
     /// Stores the records that `workload` replays.
     pub async fn preload(&mut self, workload: Workload, keys: usize) -> Result<()> {
-        let Self::Store { store, catalog, .. } = self else { return Ok(()) };
+        let Self::Store { store, catalog, responses, .. } = self else { return Ok(()) };
         *catalog = Arc::new(match workload {
-            Workload::Replay => preload(store.as_ref(), keys).await?,
-            Workload::Cold => preload_cold(store.as_ref(), COLD_FACTOR * keys).await?,
+            Workload::Replay => preload(store.as_ref(), keys, responses).await?,
+            Workload::Cold => preload_cold(store.as_ref(), COLD_FACTOR * keys, responses).await?,
             _ => return Ok(()),
         });
         Ok(())
     }
 
-    async fn try_connect(options: &Options) -> Result<Self> {
+    async fn try_connect(options: &Options, responses: Arc<Responses>) -> Result<Self> {
         let endpoints = &options.endpoints;
         let store: Box<dyn Store> = match options.driver {
             Driver::Oncegate => Box::new(oncegate::Oncegate { endpoints: endpoints.clone() }),
@@ -63,7 +73,12 @@ impl Server {
             }
         };
         store.prepare().await?;
-        Ok(Self::Store { store, catalog: Arc::default(), batch_size: options.batch_size.get() })
+        Ok(Self::Store {
+            store,
+            catalog: Arc::default(),
+            responses,
+            batch_size: options.batch_size.get(),
+        })
     }
 
     /// Connects the clients of a case, and returns the race that contending clients share.
@@ -89,12 +104,14 @@ impl Server {
                 }
                 _ => bail!("a proxy supports only the passthrough, protected and overload cases"),
             })),
-            Self::Store { store, catalog, batch_size } => {
+            Self::Store { store, catalog, responses, batch_size } => {
                 let session = store.session(index).await?;
                 let operation = match workload {
                     Workload::Claim => Operation::Claim,
-                    Workload::Cycle => Operation::Cycle,
-                    Workload::Replay | Workload::Cold => Operation::Replay(Arc::clone(catalog)),
+                    Workload::Cycle => Operation::Cycle(Arc::clone(responses)),
+                    Workload::Replay | Workload::Cold => {
+                        Operation::Replay(Arc::clone(catalog), Arc::clone(responses))
+                    }
                     Workload::Batch => Operation::Batch(*batch_size),
                     Workload::Contend => return Ok(race.client(session)),
                     Workload::Passthrough | Workload::Protected | Workload::Overload => {

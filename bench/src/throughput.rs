@@ -1,5 +1,7 @@
 //! Measures throughput, latency and cost in a closed loop.
 
+use std::path::Path;
+
 use anyhow::Result;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -31,6 +33,7 @@ pub struct Row {
     fsyncs_per_op: Option<f64>,
     entries_per_op: Option<f64>,
     disk_reads_per_op: Option<f64>,
+    disk_bytes_per_op: Option<f64>,
 }
 
 impl Row {
@@ -47,6 +50,8 @@ pub async fn measure(options: &Options, server: &Server, case: Case) -> Result<R
     let trees = procfs::trees(&options.pids);
     // A scrape under load would add latency, so the log counters also span the warm-up.
     let log_before = with_timeout(metrics::scrape(&options.metrics)).await?;
+    let records = options.records.as_deref().filter(|_| case.workload == Workload::Cycle);
+    let disk_before = records.and_then(bytes_in);
     let start = Instant::now() + options.warm_up;
     let end = start + options.seconds;
     let (outcome, before, after) = tokio::try_join!(
@@ -80,5 +85,15 @@ pub async fn measure(options: &Options, server: &Server, case: Case) -> Result<R
         fsyncs_per_op: per_op(log_before.fsyncs, log_after.fsyncs),
         entries_per_op: per_op(log_before.entries, log_after.entries),
         disk_reads_per_op: per_op(log_before.disk_reads, log_after.disk_reads),
+        disk_bytes_per_op: per_op(disk_before, records.and_then(bytes_in)),
     })
+}
+
+/// The size of a file or directory; `None` if it is gone, as files are after a compaction.
+fn bytes_in(path: &Path) -> Option<f64> {
+    let metadata = path.metadata().ok()?;
+    if !metadata.is_dir() {
+        return Some(metadata.len() as f64);
+    }
+    Some(path.read_dir().ok()?.flatten().filter_map(|entry| bytes_in(&entry.path())).sum())
 }

@@ -15,6 +15,7 @@ declare -A shortest=(
     [cost]="--payments 5 --kills 1 --no-targets"
     [fairness]="--seconds 1 --connections 10"
     [flow]="--seconds 20 clean"
+    [footprint]="--keys 100"
     [goodput]="--stores oncegate --seconds 20 --offered 100 --plot $work/goodput.svg"
     [homes]="--seconds 1 --megabytes 1"
     [incidents]="--events killed-replica --servers uvicorn node --rate 2"

@@ -8,19 +8,19 @@ use tokio::task::JoinSet;
 
 use crate::keys::{Catalog, Key, NewKeys};
 use crate::load::{Client, with_timeout};
+use crate::responses::Responses;
 use crate::stores::{Session, Store, Token};
 
-const RESPONSE: [u8; 512] = [b's'; 512];
 const PRELOAD_CLIENTS: usize = 64;
 
 /// 96 MiB in all: more than the 4 MiB after which each of 16 shards writes its records to disk.
-static FILLER: [u8; 32 << 10] = [b'f'; 32 << 10];
+const FILLER_BYTES: usize = 32 << 10;
 const FILLER_KEYS: usize = 3072;
 
 pub enum Operation {
     Claim,
-    Cycle,
-    Replay(Arc<Catalog>),
+    Cycle(Arc<Responses>),
+    Replay(Arc<Catalog>, Arc<Responses>),
     Batch(usize),
 }
 
@@ -44,11 +44,14 @@ impl Client for StoreClient {
             Operation::Claim => {
                 claim(session, &self.keys.next()).await?;
             }
-            Operation::Cycle => cycle(session, &self.keys.next(), &RESPONSE).await?,
-            Operation::Replay(catalog) => {
+            Operation::Cycle(responses) => cycle(session, &self.keys.next(), responses).await?,
+            Operation::Replay(catalog, responses) => {
                 let key = catalog.pick().context("no keys were preloaded")?;
                 let response = session.replay(key).await?.context("a completed key is missing")?;
-                ensure!(response == RESPONSE, "the replay differs from the stored response");
+                ensure!(
+                    response == responses.of(key),
+                    "the replay differs from the stored response"
+                );
             }
             Operation::Batch(size) => {
                 let keys: Vec<_> = (0..*size).map(|_| self.keys.next()).collect();
@@ -64,28 +67,37 @@ async fn claim(session: &mut dyn Session, key: &Key) -> Result<Token> {
     session.claim(key).await?.context("a new key was not granted")
 }
 
-async fn cycle(session: &mut dyn Session, key: &Key, response: &[u8]) -> Result<()> {
+async fn cycle(session: &mut dyn Session, key: &Key, responses: &Responses) -> Result<()> {
     let token = claim(session, key).await?;
-    ensure!(session.complete(key, token, response).await?, "the claim was lost");
+    ensure!(session.complete(key, token, responses.of(key)).await?, "the claim was lost");
     Ok(())
 }
 
 /// Claims and completes `size` keys for the replay workload.
-pub async fn preload(store: &dyn Store, size: usize) -> Result<Catalog> {
-    fill(store, size, &RESPONSE, Catalog::zipf()).await
+pub async fn preload(
+    store: &dyn Store,
+    size: usize,
+    responses: &Arc<Responses>,
+) -> Result<Catalog> {
+    fill(store, size, responses, Catalog::zipf()).await
 }
 
 /// Like [`preload`], then pushes those records out of the store's write buffers.
-pub async fn preload_cold(store: &dyn Store, size: usize) -> Result<Catalog> {
-    let catalog = fill(store, size, &RESPONSE, Catalog::default()).await?;
-    fill(store, FILLER_KEYS, &FILLER, Catalog::default()).await?;
+pub async fn preload_cold(
+    store: &dyn Store,
+    size: usize,
+    responses: &Arc<Responses>,
+) -> Result<Catalog> {
+    let catalog = fill(store, size, responses, Catalog::default()).await?;
+    fill(store, FILLER_KEYS, &Arc::new(Responses::random(FILLER_BYTES)), Catalog::default())
+        .await?;
     Ok(catalog)
 }
 
 async fn fill(
     store: &dyn Store,
     size: usize,
-    response: &'static [u8],
+    responses: &Arc<Responses>,
     mut catalog: Catalog,
 ) -> Result<Catalog> {
     let mut tasks = JoinSet::new();
@@ -94,10 +106,11 @@ async fn fill(
         let mut session = with_timeout(store.session(client)).await?;
         let keys: Vec<_> =
             (client..size).step_by(PRELOAD_CLIENTS).map(|_| new_keys.next()).collect();
+        let responses = Arc::clone(responses);
         tasks.spawn(async move {
             let (mut completed, mut failures) = (Vec::new(), 0);
             for key in &keys {
-                let result = with_timeout(cycle(session.as_mut(), key, response)).await;
+                let result = with_timeout(cycle(session.as_mut(), key, &responses)).await;
                 completed.push(result.is_ok());
                 failures += usize::from(result.is_err());
                 // Skip occasional failures: they are not part of a measurement.

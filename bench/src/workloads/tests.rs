@@ -66,9 +66,9 @@ async fn wrong_results_are_errors() {
     catalog.push(NewKeys::new().next());
     for (session, operation, expected) in [
         (Fake::Lose, Operation::Claim, "not granted"),
-        (Fake::Win, Operation::Cycle, "lost"),
+        (Fake::Win, Operation::Cycle(Arc::default()), "lost"),
         (Fake::Win, Operation::Batch(4), "3 of 4"),
-        (Fake::Win, Operation::Replay(Arc::new(catalog)), "differs"),
+        (Fake::Win, Operation::Replay(Arc::new(catalog), Arc::default()), "differs"),
     ] {
         let error = StoreClient::new(Box::new(session), operation).execute().await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");

@@ -1,0 +1,1 @@
+"""What a key costs on disks, on links and in the backup."""
