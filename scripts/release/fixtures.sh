@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes the compatibility fixture of a release: a policy, a data directory and a backup produced by that release's binary, and the
-# responses it gave. tests/product/released.rs opens them. Never regenerate the fixture of an earlier release.
+# responses it gave. tests/product/recovery/released.rs opens them. Never regenerate the fixture of an earlier release.
 #
 # usage: scripts/release/fixtures.sh [--encrypted | --continuous] BINARY ARCHIVE
 #   --encrypted    use encryption and key digests, and leave out the bulk data, which would not compress

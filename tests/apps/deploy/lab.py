@@ -1,7 +1,7 @@
 """Hosts made of Linux namespaces, on a bridge with no route out.
 
 A scenario runs as the first process of private namespaces, in an empty directory, with the oncegate
-binary as its argument. tests/product/deployment.rs starts it.
+binary as its argument. tests/product/operations/deployment.rs starts it.
 """
 
 import collections

@@ -1,0 +1,12 @@
+//! Callers, admins and the protection of their data.
+
+pub(crate) mod audit;
+pub(crate) mod authentication;
+pub(crate) mod encryption;
+pub(crate) mod lookup_secrets;
+pub(crate) mod passthrough_auth;
+pub(crate) mod rotation;
+pub(crate) mod second_approval;
+pub(crate) mod sso;
+pub(crate) mod tenant_admins;
+pub(crate) mod tls;

@@ -1,0 +1,51 @@
+//! The policies of `docs/add-keys.md`, before an API whose credentials are more than a user's ID.
+
+mod api;
+mod findings;
+mod recipes;
+mod signs;
+
+use http::Method;
+
+use self::api::Api;
+use crate::support::cluster::{Cluster, Setup};
+use crate::support::http::{HttpResponse, send};
+use crate::support::policy::admin;
+
+type Header<'a> = (&'a str, &'a str);
+
+const LIVE: Header<'_> = ("authorization", "Bearer live");
+const TEST: Header<'_> = ("authorization", "Bearer test");
+const REFRESHED: Header<'_> = ("authorization", "Bearer refreshed");
+
+/// Names callers by their ID alone, which does not fit this API.
+const BY_ID: &str = "[auth.forward]\nurl = '/v1/me'\ncaller = 'json:/id'\ntenant = 'app'\n\
+    from = ['header:Authorization', 'cookie:sessionid']\ncache = '0s'\ntimeout = '30s'\n\
+    [defaults]\nscope = 'account'\non_unknown = 'expire'\n";
+
+/// The page's first TOML block that contains `text`.
+fn taught(text: &str) -> &'static str {
+    let starts = include_str!("../../../docs/add-keys.md").split("```toml\n").skip(1);
+    let mut blocks = starts.map(|rest| rest.split_once("```").unwrap().0);
+    blocks.find(|block| block.contains(text)).unwrap()
+}
+
+/// The page's policy, which ends in `[defaults]`, followed by `more`.
+fn first_policy(more: &str) -> String {
+    [taught("# policy.toml"), more.trim_start_matches("[defaults]")].concat()
+}
+
+fn with_admin(policy: &str) -> String {
+    admin("ops", "operator") + policy
+}
+
+async fn start(policy: &str) -> (Api, Cluster) {
+    let api = Api::start().await;
+    let cluster = Setup::single(with_admin(policy), api.address).start().await;
+    (api, cluster)
+}
+
+async fn post(cluster: &Cluster, target: &str, key: &str, headers: &[Header<'_>]) -> HttpResponse {
+    let headers = [headers, &[("idempotency-key", key)]].concat();
+    send(cluster.gateway(0), Method::POST, target, &headers, "{}").await.unwrap()
+}

@@ -1,0 +1,17 @@
+//! Requests and responses on their way through the gateway.
+
+pub(crate) mod bodies;
+pub(crate) mod expect;
+pub(crate) mod latency;
+pub(crate) mod limits;
+pub(crate) mod response_timing;
+pub(crate) mod responses;
+pub(crate) mod routes;
+pub(crate) mod services;
+pub(crate) mod shadow;
+pub(crate) mod stored_errors;
+pub(crate) mod streams;
+pub(crate) mod transparency;
+pub(crate) mod upstream_cors;
+pub(crate) mod upstreams;
+pub(crate) mod websockets;

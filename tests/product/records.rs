@@ -1,0 +1,17 @@
+//! Keys, their records and how operators resolve them.
+
+pub(crate) mod claims_api;
+pub(crate) mod entry_points;
+pub(crate) mod fingerprint_rules;
+pub(crate) mod incident;
+pub(crate) mod keys;
+pub(crate) mod natural_keys;
+pub(crate) mod order_search;
+pub(crate) mod quota;
+pub(crate) mod reconciler;
+pub(crate) mod reconciler_identity;
+pub(crate) mod record_details;
+pub(crate) mod resolution;
+pub(crate) mod resume;
+pub(crate) mod retention;
+pub(crate) mod search;

@@ -1,0 +1,10 @@
+//! Members, shards, leaders and clocks.
+
+pub(crate) mod clocks;
+pub(crate) mod healing;
+pub(crate) mod homes;
+pub(crate) mod leadership;
+pub(crate) mod membership;
+pub(crate) mod resharding;
+pub(crate) mod standalone_gateways;
+pub(crate) mod zones;

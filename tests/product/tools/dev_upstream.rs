@@ -1,0 +1,117 @@
+//! `oncegate dev --upstream` with cookies that change between retries.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use crate::access::passthrough_auth::post;
+use crate::support::http::Order;
+use crate::support::run;
+use crate::support::upstream::Upstream;
+
+const ALICE: (&str, &str) = ("authorization", "Bearer alice");
+const OLD_COOKIE: (&str, &str) = ("cookie", "session=1");
+const NEW_COOKIE: (&str, &str) = ("cookie", "session=2; theme=dark");
+
+/// A running process, killed on drop.
+struct Dev {
+    process: Child,
+    gateway: SocketAddr,
+}
+
+impl Dev {
+    fn start(folder: &Path, upstream: &Upstream, more: &[&str]) -> Self {
+        let mut process = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+            .args(["dev", "--nodes=1", "--listen=127.0.0.1:0", "--api=127.0.0.1:0"])
+            .arg(format!("--upstream=http://{}", upstream.address))
+            .args(more)
+            .current_dir(folder)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let line = lines.find(|line| line.starts_with("  gateway")).unwrap();
+        let address = line.split_whitespace().nth(1).unwrap().trim_start_matches("http://");
+        Self { process, gateway: address.parse().unwrap() }
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+#[test]
+fn changed_cookie_never_executes_again() {
+    run(async {
+        let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
+        let dev = Dev::start(folder.path(), &upstream, &[]);
+        assert_eq!(post(dev.gateway, "/token", &[ALICE]).await.status, 201);
+        for cookie in [OLD_COOKIE, NEW_COOKIE] {
+            assert!(post(dev.gateway, "/token", &[ALICE, cookie]).await.is_replay());
+        }
+
+        assert_eq!(post(dev.gateway, "/session", &[OLD_COOKIE]).await.status, 201);
+        let retry = post(dev.gateway, "/session", &[NEW_COOKIE]).await;
+        assert_eq!((&*retry.code(), &retry.json()["executed"]), ("key-reused", &"unknown".into()));
+        assert!(post(dev.gateway, "/session", &[OLD_COOKIE]).await.is_replay());
+        assert_eq!(upstream.executions("k"), 2);
+
+        let other =
+            post(dev.gateway, "/token", &[("authorization", "Bearer bob"), OLD_COOKIE]).await;
+        assert_eq!((other.status.as_u16(), other.is_replay()), (201, false));
+    });
+}
+
+#[test]
+fn keys_of_stable_cookies_replay_after_an_upgrade() {
+    run(async {
+        let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
+        // The built-in policy of release 0.2.0.
+        let released = include_str!("../../../src/cli/dev/dev.toml").to_owned()
+            + &include_str!("../../../src/cli/dev/passthrough.toml").replace("mixed", "stable");
+        fs::write(folder.path().join("released.toml"), released).unwrap();
+        let starts: [&[&str]; 3] = [&["--policy=released.toml"], &[], &[]];
+        for arguments in starts {
+            let dev = Dev::start(folder.path(), &upstream, arguments);
+            for headers in [&[ALICE][..], &[ALICE, OLD_COOKIE], &[OLD_COOKIE]] {
+                let path = format!("/{}/{}", headers.len(), headers[0].0);
+                let response = post(dev.gateway, &path, headers).await;
+                let expected = (201, arguments.is_empty());
+                assert_eq!((response.status.as_u16(), response.is_replay()), expected, "{path}");
+            }
+        }
+        assert_eq!(upstream.executions("k"), 3);
+    });
+}
+
+#[test]
+fn set_changes_the_gateway_and_refuses_what_it_cannot_change() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let folder = tempfile::tempdir().unwrap();
+        for (setting, error) in [
+            ("gateway.answer_from=proxy", "answers_from"),
+            ("gateway.listen=127.0.0.1:0", "cannot change"),
+            ("node.id=2", "cannot change"),
+            ("proxy", "NAME=VALUE"),
+        ] {
+            let output = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+                .args(["dev", "--listen=127.0.0.1:0", "--api=127.0.0.1:0", "--set", setting])
+                .current_dir(&folder)
+                .output()
+                .unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
+        }
+
+        let dev = Dev::start(folder.path(), &upstream, &["--set=gateway.max_request_body=1KiB"]);
+        assert_eq!(post(dev.gateway, "/small", &[ALICE]).await.status, 201);
+        let large = Order::new("large").body(&"1".repeat(2000));
+        assert_eq!(large.post(dev.gateway).await.code(), "body-too-large");
+    });
+}
