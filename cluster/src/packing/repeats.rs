@@ -30,13 +30,10 @@ where
     Read: Future<Output = Result<RecordLookup, SubmitError>>,
 {
     // The shard would append a revision that it does not recognise, so that check comes first.
-    if let Some(revision @ Command::Revise { .. }) = original {
-        match Box::pin(read()).await {
-            Ok(found) if let Some(output) = repeated(revision, &found) => return Ok(output),
-            // A response whose key is missing can still be revised.
-            Ok(_) | Err(SubmitError::ConfigMismatch) => {}
-            Err(error) => return Err(error),
-        }
+    if let Some(revision @ Command::Revise { .. }) = original
+        && let Some(output) = repeated(revision, &Box::pin(read()).await?)
+    {
+        return Ok(output);
     }
 
     let output = submit().await?;

@@ -211,6 +211,12 @@ fn keys_rotate_without_a_restart_and_retries_span_the_rotation() {
         reload_keys(&cluster, &["cd"]).await;
         assert!(claim(&cluster, "new").await.text().contains("new result"));
         assert_eq!(claim(&cluster, "old").await.code(), "config-mismatch");
+
+        // Without the key, nothing shows whether this repeats the latest revision.
+        let response = json!({ "status": 200, "json": "old result" });
+        let revision = json!({ "operation": "job", "key": "old", "response": response });
+        let revised = claims(cluster.api(0), "a", "/v1/claims/revise", &revision).await.unwrap();
+        assert_eq!(revised.code(), "config-mismatch");
     });
 }
 
