@@ -301,6 +301,18 @@ def test_headers_lose_their_listed_names(journal: Journal, name: str, headers: o
     assert "hidden" not in stored and base64.b64encode(b"hidden").decode() not in stored
 
 
+@pytest.mark.parametrize("password", ["4711", 4711, b"4711", "long\\4711"])
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_the_default_message_does_not_quote_a_listed_field(
+    journal: Journal, password: object, is_nested: bool
+) -> None:
+    error = LookupError("no", {"password": password} if is_nested else password)
+    error.password = None if is_nested else password
+    copies(journal, raising(error))
+    assert "4711" not in journal.inspect(HEADER).steps["step"].error
+    assert "4711" not in str(replayed_by_a_worker(error))
+
+
 def test_the_error_of_an_http_client_always_loses_its_credentials(journal: Journal) -> None:
     error = requests.HTTPError()
     error.refresh_token = "hidden"

@@ -60,7 +60,7 @@ def responses(error: BaseException, is_required: bool) -> list[JsonObject]:
     redaction = Redaction(error, _or_none, is_required)
     attributes = redaction.attributes(vars(error))
     args = redaction.arguments()
-    message = redaction.text(message)
+    message = redaction.message(message, args)
     if isinstance(error, FinalError):
         details = {"data": _or_none(error.data)}
         details["attributes"] = {k: v for k, v in attributes.items() if not hasattr(FinalError, k)}

@@ -127,11 +127,21 @@ class Redaction:
         kept = [None if id(value) in dropped else value for value in self._error.args]
         return [self.text(copy) for copy in self._search([self._to_json(value) for value in kept])]
 
+    def message(self, message: str, arguments: list[Any]) -> str:
+        """Python's own message quotes every argument, however short it is."""
+        with suppress(Exception):  # An argument may be unprintable.
+            is_default = message == BaseException.__str__(self._error)
+            if is_default and arguments != [self._to_json(value) for value in self._error.args]:
+                message = "[redacted]" if arguments == [None] else str(Exception(*arguments))
+        return str(self.text(message))
+
     def text(self, value: Any) -> Any:
         """An error's message often quotes its attributes."""
         for secret in self._dropped if isinstance(value, str) else ():
             if isinstance(secret, str) and len(secret) >= _MIN_SECRET:
                 value = value.replace(secret, "[redacted]")
+            if isinstance(secret, str | bytes) and secret:
+                value = value.replace(repr(secret), "'[redacted]'")
         return value
 
     def _is_private(self, name: str) -> bool:
@@ -171,7 +181,7 @@ class Redaction:
             _logged.add((kind, name))
             log.warning(
                 "the stored copy of a %s lacks its field %r, which may be a credential; "
-                "if you need it, raise oncegate.FinalError with it in data",
+                "if you need it, raise oncegate.FinalError with it in data, which is stored whole",
                 kind.__name__,
                 name,
             )

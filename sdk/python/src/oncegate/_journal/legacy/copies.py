@@ -144,7 +144,7 @@ def _describe(
     attributes = redaction.attributes(given)
     state = redaction.attributes(_native_state(error))
     args = redaction.arguments()
-    message = redaction.text(message)
+    message = redaction.message(message, args)
     if libraries & {"aiohttp", "httpx", "requests"}:  # They quote a URL with its credentials.
         args = [message := _URL.sub(r"\1\2", message)]
     stored: JsonObject = {
