@@ -19,7 +19,8 @@ use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{Connection, Prefixed, Reply, SendError, Upstream};
-use crate::net::body::budget::Reservation;
+use crate::net::body::budget::{BodyMemory, Reservation};
+use crate::net::body::intake::{Turn, UNPACED_BYTES};
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::grpc;
@@ -32,6 +33,9 @@ pub(super) const UNSTORED_BYTES_MAX: u64 = 1 << 20;
 /// Minimum wait for a body whose head arrives just before the deadline. A small body follows its
 /// head immediately.
 const BUFFER_WAIT_MIN: Duration = Duration::from_millis(250);
+
+/// A response stops waiting for its turn while there is still this long to read it.
+const TURN_MARGIN: Duration = Duration::from_secs(2);
 
 /// A protected request to send upstream, without the per-attempt headers.
 #[derive(Clone, Debug)]
@@ -280,6 +284,7 @@ async fn receive(
         let ends = ends.max(now + BUFFER_WAIT_MIN);
         BodyDeadline {
             waiting,
+            memory: &store_policy.memory,
             until: if stream.is_some() { ends } else { ends.min(now + store_policy.buffer_wait) },
             ends,
             is_over: false,
@@ -336,6 +341,7 @@ enum BufferOutcome {
 /// The deadline for buffering a storable body. After it, only the head is stored.
 struct BodyDeadline<'a> {
     waiting: &'a ClientPresence,
+    memory: &'a BodyMemory,
     until: Instant,
     /// The extended deadline if the client has gone and streaming has no benefit. It must precede
     /// the execution timeout, or the outcome would become unknown.
@@ -343,7 +349,15 @@ struct BodyDeadline<'a> {
     is_over: bool,
 }
 
-impl BodyDeadline<'_> {
+impl<'a> BodyDeadline<'a> {
+    /// Waits until there is memory to store `bytes`. That time does not count against the API.
+    async fn take_turn(&mut self, bytes: u64) -> Option<Turn<'a>> {
+        let began = Instant::now();
+        let turn = timeout_at(self.ends.checked_sub(TURN_MARGIN)?, self.memory.turn(bytes)).await;
+        self.until = self.ends.min(self.until + began.elapsed());
+        turn.ok().flatten()
+    }
+
     /// Called on expiry. Returns whether the deadline is extended, which happens at most once.
     fn goes_on(&mut self) -> bool {
         let goes_on = self.until < self.ends && self.waiting.is_over();
@@ -376,9 +390,12 @@ async fn buffer(
     stream: Option<&StreamWriter>,
 ) -> Result<BufferOutcome, axum::Error> {
     let mut bytes = BytesMut::new();
-    if http_body::Body::size_hint(body).lower() > limit {
+    let size = http_body::Body::size_hint(body);
+    if size.lower() > limit {
         return Ok(BufferOutcome::More(bytes.freeze(), true));
     }
+
+    let mut turn = None::<Turn<'_>>;
     loop {
         let frame = match &mut body_deadline {
             None => body.frame().await,
@@ -392,6 +409,9 @@ async fn buffer(
             },
         };
         let Some(frame) = frame else {
+            if let Some(turn) = turn {
+                turn.finish(bytes.len() as u64);
+            }
             return Ok(BufferOutcome::Whole(beyond.reservation.hold(bytes.freeze())));
         };
         let before = bytes.len() as u64;
@@ -404,6 +424,12 @@ async fn buffer(
         let length = bytes.len() as u64;
         if length > limit || !beyond.has_capacity(before, length) {
             return Ok(BufferOutcome::More(bytes.freeze(), true));
+        }
+
+        if (before..length).contains(&UNPACED_BYTES)
+            && let Some(body_deadline) = &mut body_deadline
+        {
+            turn = Box::pin(body_deadline.take_turn(size.exact().unwrap_or(limit))).await;
         }
     }
 }

@@ -4,4 +4,5 @@ pub mod budget;
 pub(crate) mod buffer;
 pub(crate) mod decompress;
 pub(crate) mod headroom;
+pub(crate) mod intake;
 pub(crate) mod peek;

@@ -54,9 +54,8 @@ impl MemoryPlan {
             );
         }
 
-        let bodies = BodyMemory::new(bodies);
         Self {
-            bodies: if demands.bodies.is_some() { bodies } else { bodies.within(limit) },
+            bodies: BodyMemory::new(bodies).within(limit, demands.bodies.is_none()),
             connections: usize::try_from(limit.as_u64() / BYTES_PER_CONNECTION)
                 .unwrap_or(usize::MAX),
         }

@@ -17,6 +17,7 @@ use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::headroom::{Headroom, Load};
+use super::intake::Turn;
 use crate::net::fair_share::{FairShares, Share};
 use crate::problem::Problem;
 
@@ -32,7 +33,7 @@ pub struct BodyMemory {
     shares: FairShares,
     /// The tenant that this handle's reservations are charged to.
     tenant: Option<Arc<str>>,
-    /// `None` unless the budget follows a memory limit.
+    /// `None` without a memory limit.
     headroom: Option<Arc<Headroom>>,
 }
 
@@ -69,9 +70,10 @@ impl BodyMemory {
         }
     }
 
-    /// The same budget, in a process that must stay within `limit` as a whole.
-    pub(crate) fn within(self, limit: ByteSize) -> Self {
-        Self { headroom: Some(Arc::new(Headroom::new(limit.as_u64()))), ..self }
+    /// The same budget, in a process that must stay within `limit` as a whole. Unless it
+    /// `may_refuse` requests for that, it only paces their responses.
+    pub(crate) fn within(self, limit: ByteSize, may_refuse: bool) -> Self {
+        Self { headroom: Some(Arc::new(Headroom::new(limit.as_u64(), may_refuse))), ..self }
     }
 
     /// Checks that the process can afford a request beside its running `executions`. That request
@@ -96,6 +98,11 @@ impl BodyMemory {
         Err(Problem::unavailable(
             "the gateway is near its memory limit; nothing was executed, retry later",
         ))
+    }
+
+    /// Under a memory limit, waits until a response of up to `bytes` may be read.
+    pub(crate) async fn turn(&self, bytes: u64) -> Option<Turn<'_>> {
+        Some(self.headroom.as_ref()?.turn(bytes).await)
     }
 
     /// Notes the size of a buffered response, from which those of running requests are estimated.

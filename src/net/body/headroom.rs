@@ -10,6 +10,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use super::intake::{Intake, Turn};
+
 /// The part of the executable that is in use. A process that has to evict it stalls.
 pub(crate) const CODE_BYTES: u64 = 32 << 20;
 
@@ -27,6 +29,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct Headroom {
     limit: u64,
+    /// Whether it may refuse requests. A budget that the user has set decides that alone.
+    may_refuse: bool,
+    intake: Intake,
     response_bytes: AtomicU64,
     resident_bytes: AtomicU64,
     sampled_at: Mutex<Instant>,
@@ -42,9 +47,11 @@ pub(super) struct Load {
 }
 
 impl Headroom {
-    pub(super) fn new(limit: u64) -> Self {
+    pub(super) fn new(limit: u64, may_refuse: bool) -> Self {
         Self {
             limit,
+            may_refuse,
+            intake: Intake::new(),
             response_bytes: AtomicU64::new(0),
             resident_bytes: AtomicU64::new(0),
             sampled_at: Mutex::new(Instant::now()),
@@ -59,7 +66,18 @@ impl Headroom {
     pub(super) fn admits(&self, load: Load) -> bool {
         // Some requests always run. Memory that they do not hold may never be returned, and
         // refusing them all would then last for ever.
-        load.reserved < self.limit / 32 || self.fits(load, self.resident())
+        !self.may_refuse || load.reserved < self.limit / 32 || self.fits(load, self.resident())
+    }
+
+    /// Waits until a response of up to `bytes` may be read.
+    pub(super) async fn turn(&self, bytes: u64) -> Turn<'_> {
+        // A response stays in memory for about a second, and other gateways add theirs.
+        let bytes_per_second = || match self.resident() * 100 / self.limit {
+            ..30 => self.limit / 8,
+            30..50 => self.limit / 24,
+            _ => self.limit / 64,
+        };
+        self.intake.turn(bytes, bytes_per_second).await
     }
 
     fn fits(&self, load: Load, resident: u64) -> bool {
@@ -99,7 +117,7 @@ mod tests {
 
     #[test]
     fn running_requests_count_by_the_size_of_recent_responses() {
-        let headroom = Headroom::new(256 << 20);
+        let headroom = Headroom::new(256 << 20, true);
         assert!(headroom.fits(BUSY, 100 << 20));
 
         (0..100).for_each(|_| headroom.note_response(50_000));
@@ -109,7 +127,7 @@ mod tests {
 
     #[test]
     fn light_tenant_is_refused_last() {
-        let headroom = Headroom::new(256 << 20);
+        let headroom = Headroom::new(256 << 20, true);
         let light = Load { reserved_by_tenant: 0, ..BUSY };
 
         assert!(!headroom.fits(BUSY, 178 << 20));
@@ -119,7 +137,7 @@ mod tests {
 
     #[test]
     fn full_process_still_runs_a_few_requests() {
-        let headroom = Headroom::new(CODE_BYTES);
+        let headroom = Headroom::new(CODE_BYTES, true);
         headroom.note_response(50_000);
 
         assert!(!headroom.admits(BUSY));

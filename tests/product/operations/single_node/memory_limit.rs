@@ -8,9 +8,10 @@ use std::{env, fs};
 
 use futures_util::future::join_all;
 
-use super::Host;
+use super::{Host, SECRET};
 use crate::support::http::Order;
-use crate::support::upstream::Upstream;
+use crate::support::policy::policy;
+use crate::support::upstream::{Upstream, whole};
 use crate::support::{fresh_key, run, until};
 
 const SKIP: &str = "memory-limit: the machine has no memory cgroup that the test may divide";
@@ -36,6 +37,11 @@ impl Cgroup {
             Some(group)
         })
     }
+
+    /// A script that starts a node in this group.
+    fn serve(&self) -> String {
+        format!(r#"echo $$ >'{}/cgroup.procs'; exec "$0" serve"#, self.0.display())
+    }
 }
 
 impl Drop for Cgroup {
@@ -59,8 +65,7 @@ fn node_behind_a_stuck_api_refuses_what_would_exceed_its_limit() {
     run(async {
         let upstream = Upstream::start().await;
         let host = Host::new(&upstream);
-        let script = format!(r#"echo $$ >'{}/cgroup.procs'; exec "$0" serve"#, cgroup.0.display());
-        let node = host.spawn_by_script(&script);
+        let node = host.spawn_by_script(&cgroup.serve());
         node.ready().await;
 
         // Together, these bodies exceed the limit, but fit the budget of a process without one.
@@ -87,5 +92,38 @@ fn node_behind_a_stuck_api_refuses_what_would_exceed_its_limit() {
         }
         assert!((1..keys.len()).contains(&upstream.ledger().len()));
         assert_eq!(Order::new("later").body(&body).deliver(node.gateway).await.status, 201);
+    });
+}
+
+#[test]
+#[ignore = "needs root and a memory cgroup"]
+fn node_stores_large_responses_that_all_arrive_at_once() {
+    let Some(cgroup) = Cgroup::with_limit("160M") else { return skip() };
+    run(async {
+        let upstream = Upstream::start().await;
+        let body = bytes::Bytes::from_iter((0..1_040_000).map(|_| rand::random()));
+        upstream.on("/orders", move |_, _| http::Response::new(whole(body.clone())));
+
+        let mut host = Host::new(&upstream);
+        let rules = policy(&["a"], "[defaults]\nmax_snapshot = \"1MiB\"\n");
+        fs::write(host.path("policy.toml"), rules).unwrap();
+        host.set("ONCEGATE_SECRET", SECRET);
+        host.set("ONCEGATE_POLICY", "policy.toml");
+        let node = host.spawn_by_script(&cgroup.serve());
+        node.ready().await;
+
+        let orders =
+            Vec::from_iter((0..54).map(|_| Order::new(&fresh_key()).path("/orders?gated")));
+        let api = async {
+            until("every request runs", || async { upstream.ledger().len() == orders.len() }).await;
+            upstream.release();
+        };
+        let clients = join_all(orders.iter().map(|order| order.try_post(node.gateway)));
+        let (responses, ()) = tokio::join!(clients, api);
+
+        for (order, response) in orders.iter().zip(responses) {
+            assert_eq!(response.expect("the node survives").status, 200);
+            assert!(order.deliver(node.gateway).await.is_replay());
+        }
     });
 }
