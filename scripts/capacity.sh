@@ -4,7 +4,7 @@
 # usage: scripts/capacity.sh [--keys N] [--rate N] [--response BYTES] [--processors N] [--disk GB] [--spare SHARE]
 #   --keys N            keys that are kept at the same time           [1000000000]
 #   --rate N            protected requests a second, at the peak      [100000]
-#   --response BYTES    what of an answer is stored, on average       [500]
+#   --response BYTES    of an average response, after compression     [500]
 #   --processors N      cores of a node                               [1]
 #   --disk GB           of a node, for its data_dir                   [1000]
 #   --spare SHARE       of cores, disks and links that stays free     [0.5]
@@ -33,7 +33,7 @@ function claim(n) { return (n <= 5 ? 111 + (n - 3) * (179 - 111) / 2 : n <= 9 ? 
 function cost(n, s) { return claim(n) * (1 + (185 / 111 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
 BEGIN {
     replicas = 3
-    record = 560       # bytes on disk for a key, without its response
+    record = 360       # bytes on disk for a key, without its response
     request = 2        # the cost of a claim and its completion, in claims
     shard = 18000      # commands a second that one shard was seen to take
     merging = 2        # disk per byte of live data, with its garbage
