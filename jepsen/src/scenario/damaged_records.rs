@@ -39,12 +39,14 @@ pub(super) async fn run(driver: &mut Driver) -> Result<(), String> {
         driver.write_through(&[first, second]).await?;
         let log_start = driver.cluster.log(victim).len();
         driver.start(victim).await?;
+        driver.post(&[victim], &keys, Behavior::After(0)).await;
+        driver.wait_ready().await?;
+
+        // A node writes its log in the background, so it can listen before this line is there.
         if !driver.cluster.log(victim)[log_start..].contains("the records are damaged") {
             let what = format!("{damage:?} of {} was not reported", path.display());
             driver.record(EventKind::Undetected(what));
         }
-        driver.post(&[victim], &keys, Behavior::After(0)).await;
-        driver.wait_ready().await?;
     }
     driver.kill(first);
     driver.write_through(&[second, victim]).await?;
