@@ -245,7 +245,8 @@ fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool 
 
 /// The tenant of rotating credentials, and that of anonymous callers if verified ones share it.
 fn open_tenants(policy: &Policy, operation: &OperationSettings) -> BTreeSet<String> {
-    let (auth, callers) = (&policy.auth_options, &operation.callers);
+    let auth = &policy.auth_options;
+    let callers = &operation.callers;
     let rotating = auth.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating);
     let rotating = rotating.filter(|_| !callers.ignores_credentials).map(|it| &*it.tenant);
     let has_verified = |name: &&str| {
