@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::identity::{KeyKind, LookupRule};
+use super::identity::{KeyKind, LookupRule, strangers_share_keys};
 use super::{Placeholder, Reconcile};
 use crate::config::syntax::section::Section;
 use crate::config::{KeyScope, OperationSettings, Policy};
@@ -26,6 +26,15 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
             let message = format!("{subject} decides nothing: {flaw}");
             root.findings.error(&at, "ambiguous-lookup", message);
             continue;
+        }
+        // Only a live record keeps such callers apart, and the API may remember a key for longer.
+        if operation.is_key_scoped && strangers_share_keys(policy, operation) {
+            let message = format!(
+                "{subject} finds another caller's request if a client reuses that caller's expired \
+                 key, because rotating credentials and guests have no keys of their own; use \
+                 forward = {{ key = \"derived\" }} unless keys are random and secret"
+            );
+            root.findings.warn(&at, "expired-key-lookup", message);
         }
         if rule.is_unique(KeyKind::of(operation)) {
             continue;

@@ -45,7 +45,10 @@ pub(crate) enum Flaw {
     Constant,
     #[error("it omits {0}, which is part of \"natural_key\"; use {{upstream_key}}")]
     PartialKey(String),
-    #[error("two callers of a tenant can send the same key and values; {DERIVE}")]
+    #[error(
+        "two callers of a tenant can send the same key and values; {DERIVE}, or with \"derived\" \
+         if callers are guests or have rotating credentials"
+    )]
     Callers,
     #[error(
         "two sub-accounts can send the same key and values; use every part of \"scope_by\", as a \
@@ -241,6 +244,15 @@ fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool 
             || auth.passthrough.is_some()
             || (auth.names_callers() && !callers.shares_keys)
             || (callers.tenant.is_some() && has_identified()))
+}
+
+/// Whether callers who must not get each other's responses can send the API the same scoped key.
+pub(super) fn strangers_share_keys(policy: &Policy, operation: &OperationSettings) -> bool {
+    let has_rotating = !operation.callers.ignores_credentials
+        && policy.auth_options.rotation().is_some_and(|rotation| rotation != Rotation::Stable);
+    let has_guests =
+        operation.isolate != Isolate::Credential && !open_tenants(policy, operation).is_empty();
+    has_rotating || has_guests
 }
 
 /// The tenant of rotating credentials, and that of anonymous callers if verified ones share it.

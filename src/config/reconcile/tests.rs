@@ -159,6 +159,26 @@ fn lookups_that_depend_on_the_application_warn() {
 }
 
 #[test]
+fn scoped_lookup_warns_if_strangers_share_keys() {
+    for (callers, settings, is_shared) in [
+        (PASSTHROUGH, "", true),
+        (PASSTHROUGH, "isolate = 'credential'", true),
+        (&PASSTHROUGH.replace("rotating", "mixed"), "", true),
+        (WORKER, "tenant = 'a'", true),
+        (&PASSTHROUGH.replace("rotating", "stable"), "", false),
+        (WORKER, "tenant = 'a'\nisolate = 'credential'", false),
+        (WORKER, "", false),
+        (FORWARD, "", false),
+    ] {
+        let settings = format!("forward.key = 'scoped'\n{settings}");
+        let text = callers.to_owned() + &operation(&settings, "{upstream_key}");
+        let found = findings(&text);
+        assert_eq!(found.contains("warning[expired-key-lookup]"), is_shared, "{text}{found}");
+        assert_eq!(findings(&text.replace("scoped", "derived")), "", "{text}");
+    }
+}
+
+#[test]
 fn money_needs_more_than_an_error_status_to_release() {
     for (more, is_rejected) in [
         ("", true),
