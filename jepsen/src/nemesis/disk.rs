@@ -83,8 +83,11 @@ pub(super) async fn inject(
         Fault::PowerOne => cut(context, &[victim]).await,
         Fault::PowerAll => {
             // A fast disk syncs a write that was acknowledged too early before the cut can lose it.
-            let slow = format!("slow {}", STALL.as_millis());
-            (1..=NODES).try_for_each(|node| arm(&context.cluster, node, &slow))?;
+            // If only one disk is slow, its leaders lose entries that their followers have synced.
+            let stalled = if context.random.random_bool(0.5) { 1..=NODES } else { victim..=victim };
+            for node in stalled {
+                arm(&context.cluster, node, &format!("slow {}", STALL.as_millis()))?;
+            }
             tokio::time::sleep(context.random.random_range(Duration::ZERO..STALL)).await;
             cut(context, &[1, 2, 3]).await
         }
