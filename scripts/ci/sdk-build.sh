@@ -81,7 +81,7 @@ go_package() (
     [[ $(go list -C ../../go -m all | wc -l) == 1 ]] # The core has no dependencies.
     # This also rejects a symbol of the standard library that is newer than a module's Go version.
     go vet ./... ../../go ../../go/{internal/,once}*/
-    python3 ../go_skips.py go test -v -vet=off ../../go ../../go/internal/*/
+    python3 ../foreign_skips.py go test -v -vet=off ../../go ../../go/internal/*/
     go build -o "$work/go-driver"
     go build -o "$work/go-shop" ./shop
     go test -vet=off -c -o "$work/go-driver.test"

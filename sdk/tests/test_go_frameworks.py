@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 from itertools import islice
 from pathlib import Path
 
-import go_skips
+import foreign_skips
 import httpx
 import pytest
 from databases import Relay, Servers, connect, query
@@ -33,7 +33,7 @@ STRIPE = runpy.run_path(str(HERE / "../../examples/payments/provider.py"))
 def test_frameworks(databases: Servers, cluster: Cluster) -> None:
     env = {"DATABASE_URL": create_database(databases, "go"), "ONCEGATE_URL": cluster.endpoints[0]}
     command = [f"{DRIVER}.test", "-test.v", "-test.run=Frameworks"]
-    go_skips.run(command, env=os.environ | env, timeout=TIMEOUT)
+    foreign_skips.run(command, env=os.environ | env, timeout=TIMEOUT)
 
 
 def test_a_skip_fails_unless_it_is_listed(
@@ -46,10 +46,10 @@ def test_a_skip_fails_unless_it_is_listed(
 
     allowed.write_text("hosts_test.go: another reason")
     with pytest.raises(AssertionError, match="does not allow the skip"):
-        go_skips.run(command, timeout=TIMEOUT)
+        foreign_skips.run(command, timeout=TIMEOUT)
 
     allowed.write_text("hosts_test.go: the probes replace the host*")
-    go_skips.run(command, timeout=TIMEOUT)
+    foreign_skips.run(command, timeout=TIMEOUT)
 
 
 def test_readme_functions_are_those_of_the_tests() -> None:

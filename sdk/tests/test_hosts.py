@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-import go_skips
+import foreign_skips
 import pytest
 from databases import Servers, query
 from harness import APP, TIMEOUT
@@ -259,7 +259,7 @@ def assert_answers(command: list[str], table: list[Row], databases: Servers, cwd
     ]
 
     env = os.environ | {"HOST_PROBES": json.dumps(probes)}
-    go_skips.run(command, cwd=cwd, env=env, timeout=TIMEOUT)
+    foreign_skips.run(command, cwd=cwd, env=env, timeout=TIMEOUT)
     found = json.loads((cwd / "answers.json").read_text())
     assert dict(zip(table, found, strict=True)) == {row: row.expected() for row in table}
 

@@ -4,7 +4,7 @@ import os
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-import go_skips
+import foreign_skips
 import pytest
 from databases import Servers
 from harness import TIMEOUT
@@ -28,6 +28,8 @@ JUNIT = [
     "execute",
     "--select-class=DatabaseTest",
     "--fail-if-no-tests",
+    "--details-theme=ascii",
+    "--disable-ansi-colors",
     "--config=junit.jupiter.execution.parallel.enabled=true",
     "--config=junit.jupiter.execution.parallel.mode.default=concurrent",
 ]
@@ -44,7 +46,7 @@ SUITES = {
 def test_database_suite(databases: Servers, language: str, kind: str) -> None:
     env = os.environ | {"DATABASE_URL": create_database(databases, f"{language}--{kind}")}
     env["ONCEGATE_VERIFY"] = "1"
-    go_skips.run(SUITES[language], env=env, timeout=TIMEOUT)
+    foreign_skips.run(SUITES[language], env=env, timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize("language", SUITES)

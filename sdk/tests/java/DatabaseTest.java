@@ -93,7 +93,7 @@ final class DatabaseTest {
 
   @Test
   void noWorkBeginsAfterTheMarker() throws Exception {
-    assumeFalse(IS_MYSQL);
+    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
     Journal journal = new Database().journal();
     Attempt attempt = journal.beginHeader(header + "; report");
     String waiting = "SELECT FROM pg_locks WHERE pg_backend_pid() = ANY(pg_blocking_pids(pid))";
@@ -221,7 +221,7 @@ final class DatabaseTest {
 
   @Test
   void aSilentRollbackAroundAStepBlocks() {
-    assumeFalse(IS_MYSQL);
+    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
     Attempt attempt = new Database().journal().beginHeader(header);
     db.transactionTemplate.execute(status -> {
       attempt.transaction("save", int.class, this::save);
@@ -232,7 +232,7 @@ final class DatabaseTest {
 
   @Test
   void aRollbackWithoutWritesKeepsTheStep() {
-    assumeFalse(IS_MYSQL);
+    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
     Journal journal = new Database().journal();
     db.transactionTemplate.execute(status -> {
       status.setRollbackOnly();

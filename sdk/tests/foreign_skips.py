@@ -1,6 +1,6 @@
-"""Runs Go tests, and fails on a skip that ALLOWED_SKIPS does not name.
+"""Runs Go or JUnit tests, and fails on a skip that ALLOWED_SKIPS does not name.
 
-usage: go_skips.py COMMAND...     (a test binary or `go test`, with its verbose flag)
+usage: foreign_skips.py COMMAND...     (Go with its verbose flag, or JUnit with its ASCII theme)
 """
 
 import os
@@ -14,7 +14,7 @@ from typing import Any
 
 
 def skips(output: str) -> Iterator[str]:
-    """Yield "FILE: REASON" for each skip, which is the last line that its test has logged."""
+    """Yield "NAME: REASON" for each skip. In Go, that is the last line that its test has logged."""
     logged: dict[str, str] = {}
     test = ""
     for line in output.splitlines():
@@ -24,6 +24,8 @@ def skips(output: str) -> Iterator[str]:
             logged[test] = f"{entry[1]}: {entry[2]}"
         elif skipped := re.search(r"--- SKIP: (\S+)", line):
             yield logged.pop(skipped[1], f"{skipped[1]}: no reason")
+        elif aborted := re.search(r"-- .* \[[AS]\] (?:Assumption failed: )?(.*)", line):
+            yield f"JUnit: {aborted[1]}"
 
 
 def check(output: str) -> None:
