@@ -57,7 +57,6 @@ fi
 bugs() {
     cat <<'END'
 AppendNotSynced w2,w1 power-all
-LeaderRestored w4,w2 power-all
 StaleRead w3,w1 isolate,pause-one
 FenceIgnored w3 nothing,pause-leader
 IndeterminateRunsAgain w3,w2 nothing,kill-one

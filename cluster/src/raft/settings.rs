@@ -5,8 +5,6 @@ use std::sync::Arc;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::StartError;
-#[cfg(feature = "testing")]
-use crate::runtime::failpoint;
 
 /// The heartbeat interval. A leader's lease is the longest election timeout, and must cover this
 /// and a round trip.
@@ -21,15 +19,6 @@ const APPEND_ENTRIES_MAX: u64 = 256;
 /// Bounds of openraft's own queues. The actor proposes few entries at a time and a peer's appends
 /// are windowed, so these are never near full; they only keep a fault from growing without end.
 const QUEUE_MAX: u64 = 1024;
-
-/// Whether a restarted leader resumes its term.
-fn restores_leader() -> bool {
-    #[cfg(feature = "testing")]
-    if failpoint::is_planted(failpoint::Bug::LeaderRestored) {
-        return true;
-    }
-    false
-}
 
 /// Whether to resend entries that a follower acknowledged and lost; otherwise it would never catch
 /// up. Simulated disks honour fsync, so there such a loss is a bug and panics, unless the run
@@ -62,9 +51,8 @@ pub(super) fn config(elects: bool) -> Result<Arc<Config>, StartError> {
         state_machine_channel_size: Some(QUEUE_MAX),
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(SILENCE_MS),
-        // A leader sends entries before persisting them. Resuming its term after a crash could
-        // produce different entries with the same ids.
-        enable_leader_restore: Some(restores_leader()),
+        // A restarted leader would otherwise campaign at once, although it may have a successor.
+        enable_leader_restore: Some(false),
         allow_log_reversion: Some(forgives_followers()),
         ..Config::default()
     };

@@ -18,8 +18,6 @@ pub enum Bug {
     VoteNotSynced,
     /// An append is acknowledged before it is durable.
     AppendNotSynced,
-    /// A restarted leader resumes its term despite having lost entries.
-    LeaderRestored,
     /// A linearizable read is served from any replica's local state.
     StaleRead,
     /// A completion is accepted regardless of its fence.
@@ -140,10 +138,9 @@ pub enum Bug {
 
 impl Bug {
     /// Every bug that random faults reveal. The others need a script.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 41] = [
         Self::VoteNotSynced,
         Self::AppendNotSynced,
-        Self::LeaderRestored,
         Self::StaleRead,
         Self::FenceIgnored,
         Self::IndeterminateRunsAgain,
