@@ -103,19 +103,16 @@ if [[ $amount == --bugs ]]; then
     exit
 fi
 
-if [[ $amount != --members ]]; then
-    # Each of these holds its fault for 30 s, so CI runs only broken-link.
-    without=()
-    [[ $amount != --ci || ${EXHAUSTIVE-} == 1 ]] || without=(--without 'flapping-links,slow-links,narrow-link,lossy-links,full-links')
-    harness scenario --seed "${first:-1}" --dir "$dir" "${without[@]}"
-fi
-[[ $amount != --scenarios ]] || exit 0
+# These scenarios count the clients that are served in time, so they get the machine alone.
+held=(broken-link flapping-links slow-links narrow-link lossy-links full-links)
 
-passed=yes
-case $amount in
---ci)
-    seeds=37,41 seconds=12
-    [[ ${EXHAUSTIVE-} != 1 ]] || seeds=37,41,46 seconds=20
+ci_scenarios() {
+    harness scenario --seed "${first:-1}" --dir "$dir/scenarios" "${held[@]/#/--without=}"
+}
+
+ci_swarm() {
+    local dir=$dir/swarm seeds=37,41 callers
+    [[ ${EXHAUSTIVE-} != 1 ]] || seeds=37,41,46
     swarm --seeds $seeds --without disk --shrink 0
     swarm --seeds 1 --shrink 0 --features api-key,middleware,worker,journal,path,crash,fail,required,path-check,shortcut,stored \
         --steps send:1,old-code:2,mixed-fleet:3,failover:4,retry:5
@@ -123,12 +120,35 @@ case $amount in
         swarm --seeds 2 --shrink 0 --features "passthrough,path,host,crash,reject,shared-keys,$callers" \
             --steps send:1,kill:2,api-down:3,retry:4
     done
-    # One more first, in which nodes come and go. What comes of it counts at the end, with the others.
-    jepsen --dir "$dir" --runs 1 --seconds 20 --workloads w5 --faults mix || passed=
-    arguments=(--runs 5 --seconds "$seconds" --workloads w2,w3,w4,w1)
-    arguments+=(--faults packets-isolate,clock-jumps,power-all,disk-full,mix)
-    first=${first:-2}
-    ;;
+}
+
+ci_matrix() {
+    local seconds=12
+    [[ ${EXHAUSTIVE-} != 1 ]] || seconds=20
+    jepsen --dir "$dir" --runs 1 --seconds 20 --workloads w5 --faults mix
+    first=${first:-2} jepsen --dir "$dir" --runs 5 --seconds "$seconds" --workloads w2,w3,w4,w1 \
+        --faults packets-isolate,clock-jumps,power-all,disk-full,mix
+}
+
+if [[ $amount == --ci ]]; then
+    # The scenarios mostly wait for elections and leases, so the other runs use that time.
+    ci_scenarios &
+    scenarios=$!
+    trap wait EXIT
+    ci_swarm
+    ci_matrix
+    wait "$scenarios"
+
+    [[ ${EXHAUSTIVE-} == 1 ]] || held=(broken-link)
+    harness scenario --seed "${first:-1}" --dir "$dir" "${held[@]}"
+    exit
+fi
+
+[[ $amount == --members ]] || harness scenario --seed "${first:-1}" --dir "$dir"
+[[ $amount != --scenarios ]] || exit 0
+
+passed=yes
+case $amount in
 --nightly) arguments=(--runs 116 --seconds 20) minutes=${minutes:-55} first=${first:-$((10#$(date +%j) * 1000))} ;;
 --members) arguments=(--runs 44 --seconds 60 --workloads w5) ;;
 --release) arguments=(--runs 1200 --seconds 60) ;;
