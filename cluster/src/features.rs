@@ -87,8 +87,11 @@ pub const RELEASE_0_7: u16 = 11;
 /// compact records.
 pub const RELEASE_0_8: u16 = 12;
 
+/// Adds the sections, policy settings and peer messages of release 0.9.0.
+pub const RELEASE_0_9: u16 = 13;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_8;
+pub const SUPPORTED: u16 = RELEASE_0_9;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
