@@ -8,7 +8,7 @@
 # Environment: PARTS selects what runs [clients manual]. The examples are among the client tests.
 #              LANGUAGES, EXHAUSTIVE and ONCEGATE_TOOLS are as for scripts/sdk.sh.
 set -euo pipefail
-release=df98c4b2
+release=5df78445
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 tree=$work/tree
 
 # The release's programs, the pages whose code they run, and the scripts that build and run them.
-released=(docs examples tests/manual scripts/{sdk,sdk-build,test-manual,test-tools,java-libraries}.sh
+released=(docs examples tests/manual scripts/sdk.sh scripts/ci/{sdk-build,test-manual,test-tools,java-libraries}.sh
     sdk/{tests,rust/examples,typescript/{examples,test},{go,java,python,rust,typescript}/README.md})
 
 if ! git -C "$root" cat-file -e "$release" 2>/dev/null; then
@@ -42,7 +42,7 @@ reports=()
 for part in ${PARTS:-clients manual}; do
     case $part in
     clients) script=sdk.sh ;;
-    manual) script=test-manual.sh ;;
+    manual) script=ci/test-manual.sh ;;
     *) echo "PARTS may list only clients and manual" >&2 && exit 2 ;;
     esac
     reports+=("$work/$part.xml")
