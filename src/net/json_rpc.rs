@@ -161,16 +161,24 @@ impl<'a> Reply<'a> {
 
     fn of(document: &'a RawValue) -> Option<Self> {
         let (mut has_version, mut result, mut error) = (false, None, None);
+        let mut has_id = false;
+        let mut has_foreign_member = false;
         for (name, value) in members(document) {
             match &*name {
+                "id" => has_id = true,
                 "jsonrpc" => has_version = true,
                 "result" => result = Some(value),
                 "error" => error = Some(value),
-                _ => {}
+                // JSON-RPC 1.1.
+                "version" => {}
+                _ => has_foreign_member = true,
             }
         }
-        // JSON-RPC 1.0 has no version, but always has both members.
-        let is_reply = has_version || (result.is_some() && error.is_some());
+
+        // JSON-RPC 1.0 has no version. It asks for both members, but many servers send only one.
+        // With other members, that is a plain document, as an operator or a lookup may store.
+        let is_bare_envelope = has_id && !has_foreign_member;
+        let is_reply = has_version || (result.is_some() && error.is_some()) || is_bare_envelope;
         let error = error.filter(|it| !is_null(it)).map(|it| Err(ErrorObject(it)));
         is_reply.then_some(Self { document, outcome: error.or(result.map(Ok))? })
     }

@@ -216,6 +216,19 @@ mod tests {
     }
 
     #[test]
+    fn reply_without_a_version_needs_only_its_id_and_outcome() {
+        for (body, expected) in [
+            (r#"{"id":1,"result":[7]}"#, Store),
+            (r#"{"id":"a","result":null}"#, Store),
+            (r#"{"id":1,"error":["UserError",[]]}"#, Store),
+            (r#"{"id":1}"#, Unknown),
+            (r#"{"result":"queued"}"#, Unknown),
+        ] {
+            assert_eq!(effect(&rules_of(Other, ""), (200, "", body)), expected, "{body}");
+        }
+    }
+
+    #[test]
     fn headers_of_the_server_or_of_another_oncegate_decide() {
         for (header, code, expected) in [
             ("idempotency-outcome: retryable", -32602, Release),
