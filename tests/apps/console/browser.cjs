@@ -64,11 +64,18 @@ exports.search = async (page, text) => {
   await page.keyboard.press("Enter");
 };
 
-/** Waits for `text`, then checks that the page is accessible and shows its data as text. */
+/** Waits for `text`, then checks that the page is accessible, fits and shows its data as text. */
 exports.check = async (page, text) => {
   await exports.see(page, text);
   assert.equal(await page.locator("img[src=x]").count(), 0);
   assert.doesNotMatch(await page.innerText("body"), /[\u009b\u202e]/);
+  // Tables are meant to scroll only in a narrow window.
+  if (page.viewportSize().width >= 1280) {
+    const clipped = await page
+      .locator(".scroll")
+      .evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).length);
+    assert.equal(clipped, 0, "a table is wider than its card");
+  }
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   const { violations } = await page.evaluate(() =>
     window.axe.run({ preload: false, resultTypes: ["violations"] }),
