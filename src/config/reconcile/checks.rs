@@ -32,7 +32,8 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
             let message = format!(
                 "{subject} finds another caller's request if a client reuses that caller's expired \
                  key, because rotating credentials and guests have no keys of their own; use \
-                 forward = {{ key = \"derived\" }} unless keys are random and secret"
+                 forward = {{ key = \"derived\" }} unless keys are random and secret; that \
+                 change is safe under traffic (docs/guides/reconciler.md)"
             );
             root.findings.warn(&at, "expired-key-lookup", message);
         }
