@@ -157,6 +157,7 @@ fn admin_routes() -> Router<Arc<Api>> {
         .route("/v1/admin/cluster/move-shard", post(admin::move_shard))
         .route("/v1/admin/policy", get(admin::show_policy).post(admin::apply_policy))
         .route("/v1/admin/policy/history", get(admin::policy_history))
+        .route("/v1/admin/policy/advice", get(admin::advice))
         .route("/v1/admin/policy/abandon", post(admin::abandon_naming))
         .route("/v1/admin/operations", get(admin::operations))
         .route("/v1/admin/stats", get(admin::stats))

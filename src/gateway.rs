@@ -20,7 +20,6 @@ mod headers;
 mod live_stream;
 mod loops;
 pub mod metrics;
-mod misfits;
 mod open_requests;
 mod passthrough;
 mod pipeline;
@@ -50,6 +49,7 @@ use axum::extract::{Extension, Request, State};
 use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, any_service};
 use http::HeaderMap;
+use http::request::Parts;
 use tokio::sync::Semaphore;
 
 use auth_upstream::ApiReplicas;
@@ -65,6 +65,7 @@ use crate::config::{GatewaySettings, Policy, RouteMatch};
 use crate::net::body::budget::BodyMemory;
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
+use crate::service::advice::Advisor;
 use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
 use crate::service::next::Forecast;
@@ -158,6 +159,10 @@ impl<B> Gateway<B> {
 
     fn upstream(&self, matched: &RouteMatch<'_>) -> &Upstream {
         self.shared.resources.upstreams.get(matched.service)
+    }
+
+    fn advisor(&self, matched: &RouteMatch<'_>, head: &Parts) -> Advisor {
+        Advisor::new(&self.shared.policy, matched, head)
     }
 
     fn over(

@@ -24,6 +24,7 @@ use crate::telemetry::metrics::api::{PROBLEM_CAUSES, PROBLEMS};
 mod body;
 mod browser;
 mod code;
+pub(crate) mod instance;
 mod page;
 mod style;
 #[cfg(test)]
@@ -59,6 +60,8 @@ pub struct Problem {
     executed: Executed,
     detail: String,
     members: Vec<(&'static str, Value)>,
+    /// The log ID of the record that it concerns.
+    log_id: Option<u64>,
     /// Boxed to keep `Result<_, Problem>` small.
     headers: Box<HeaderMap>,
 }
@@ -78,6 +81,7 @@ impl Problem {
             executed: code.executed(),
             detail: detail.into(),
             members: Vec::new(),
+            log_id: None,
             headers: Box::new(headers),
         }
     }
@@ -317,6 +321,12 @@ impl Problem {
         self.member("cause", cause)
     }
 
+    /// Makes its `instance` lead to the record with this log ID.
+    #[must_use]
+    pub(crate) fn about(self, log_id: &str) -> Self {
+        Self { log_id: u64::from_str_radix(log_id, 16).ok(), ..self }
+    }
+
     pub(crate) fn cause(&self) -> Option<&str> {
         self.members.iter().find(|(name, _)| *name == "cause")?.1.as_str()
     }
@@ -342,7 +352,13 @@ impl Problem {
         if let Some(cause) = self.cause() {
             cause_counter(self.code, cause).increment(1);
         }
-        let instance = format!("urn:uuid:{}", crate::telemetry::request_id::random_uuid());
+        let instance = instance::new(self.log_id);
+        if let (Code::OutcomeUnknown | Code::OutcomeUnknownReset, Some(id)) =
+            (self.code, self.log_id)
+        {
+            let log_id = format!("{id:016x}");
+            tracing::info!(log_id, %instance, "a client was told that its outcome is unknown");
+        }
         tracing::debug!(code = self.code.name(), %instance, "sending error response");
         instance
     }

@@ -1,6 +1,7 @@
 //! Logic shared by the gateway and the claims API: building and submitting claims, replays, rate
 //! limits and policy reloads.
 
+pub(crate) mod advice;
 pub(crate) mod audit;
 pub mod backend;
 pub(crate) mod blocked_key;

@@ -154,7 +154,7 @@ def console(api):
     api.post("admin/records/resolve", 202, **decision, fence=record["fence"], verdict="released")
     api.get("admin/record", record=record["record"])
     api.post("admin/records/reject", **decision)
-    for path in ("whoami", "operations", "cluster/replicas", "audit"):
+    for path in ("whoami", "operations", "cluster/replicas", "audit", "policy/advice"):
         api.get(f"admin/{path}")
     wait_for(lambda: api.get("admin/stats")["samples"])
 

@@ -34,6 +34,7 @@ use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
 
 mod accept_database;
+mod advice;
 mod approval;
 mod audit;
 pub(super) mod audit_trail;
@@ -73,6 +74,7 @@ mod timeline;
 mod whoami;
 
 pub(super) use accept_database::accept_database;
+pub(super) use advice::advice;
 pub(super) use approval::reject;
 pub(super) use audit::list_audit;
 pub(super) use clock::accept_clock;
@@ -121,6 +123,7 @@ pub(crate) mod requests {
 /// The CLI also calls earlier releases, so a new field is an `Option` or has `#[serde(default)]`.
 pub(crate) mod responses {
     pub(crate) use super::accept_database::AcceptDatabaseResponse;
+    pub(crate) use super::advice::{AdviceList, AdviceView};
     pub(crate) use super::audit::AuditEntry;
     pub(crate) use super::backup::BackupView;
     pub(crate) use super::clock::{AcceptClockResponse, ClockStepView};

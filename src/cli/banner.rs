@@ -12,6 +12,10 @@ const MIXED_CREDENTIALS: &str = "\n\
     retry with a refreshed token executes again, and customers with cookies share their keys.\n\
     To choose a policy that fits your callers, see docs/add-keys.md.\n";
 
+const ADVICE: &str = "\n\
+    Send your clients' requests and retries to the gateway. Where the policy does not fit them,\n\
+    the lines to add appear here, and `oncegate policy advice` lists them.\n";
+
 /// The values shown in the banner.
 pub(super) struct Banner<'a> {
     pub(super) gateway: SocketAddr,
@@ -60,6 +64,9 @@ fn text(banner: &Banner<'_>, key: &str) -> String {
     }
     if !banner.own_policy && !banner.sample {
         text += MIXED_CREDENTIALS;
+    }
+    if !banner.sample {
+        text += ADVICE;
     }
     let path = if banner.sample { "/orders" } else { "/your/path" };
     let api_key = if banner.own_policy { "YOUR-API-KEY" } else { "dev" };

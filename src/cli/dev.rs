@@ -40,6 +40,7 @@ use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
+use crate::service::advice::ledger;
 use crate::service::backend::{Store, latest_metadata};
 use crate::service::policy::{self, ApplyError, PolicyUpdate};
 use crate::telemetry::{self, LogFormat};
@@ -57,7 +58,7 @@ const PASSTHROUGH: &str = include_str!("dev/passthrough.toml");
 const REGION: &str = "local";
 
 /// The largest request body of a protected request, the default of every gateway.
-const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(1);
+pub(super) const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(1);
 
 /// The startup timeout, which allows for elections and for replaying a long log.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -112,6 +113,9 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     let first = InitialPolicy::of(&policy, text);
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
+    if args.log.allows_text_warnings() {
+        ledger::print_with(super::policy::advice::announce);
+    }
     http_runtime(options().resources.http_threads(ports.nodes.len()))?
         .block_on(serve(args, first, ports, &policy))
 }

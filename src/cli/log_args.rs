@@ -28,6 +28,11 @@ pub(super) struct LogArgs {
 }
 
 impl LogArgs {
+    /// Whether the options leave `dev` its warnings in text.
+    pub(super) fn allows_text_warnings(&self) -> bool {
+        self.log != Some(LogFormat::Json) && self.log_level != Some(Level::ERROR)
+    }
+
     /// Sets up logs, with the command's defaults, and traces. Keep the result until exit.
     pub(super) fn install(
         &self,

@@ -1,5 +1,6 @@
 //! `oncegate policy`: generates, explains, validates, applies and shows policies.
 
+pub(super) mod advice;
 pub(super) mod explain;
 mod from_openapi;
 mod history;
@@ -46,6 +47,9 @@ enum PolicyCommand {
     #[command(after_help = "Example:\n  \
         oncegate policy explain policy.toml POST /orders -H 'Idempotency-Key: 1'")]
     Explain(explain::ExplainArgs),
+    /// Show where the active policy does not fit the traffic, and the lines that cure it
+    #[command(after_help = "Example:\n  oncegate policy advice --token-file .oncegate/admin.token")]
+    Advice(advice::AdviceArgs),
     /// Validate a policy and, unless --offline, show what it would change
     #[command(after_help = "Examples:\n  \
         oncegate policy check policy.toml --offline\n  \
@@ -119,6 +123,7 @@ pub(super) fn run(args: &PolicyArgs) -> Result<(), CliError> {
     match &args.command {
         PolicyCommand::FromOpenapi(args) => from_openapi::run(args),
         PolicyCommand::Explain(args) => explain::run(args),
+        PolicyCommand::Advice(args) => advice::list(args),
         PolicyCommand::Check(args) => check(args),
         PolicyCommand::Apply(args) => apply(args),
         PolicyCommand::Show(args) => history::show(args),

@@ -10,7 +10,7 @@
 //! `scenarios`, `crashes`, `callers`, `proxy`, `lookups` and `prefix` choose what to test. `rig`
 //! and `faults` play one request and leave a `trace`, which `verdict` and `refusals` judge, and
 //! `causes` explains. `clean` measures the request without a fault, for comparison. `admission`
-//! compares the gateway with the API alone, and `cures` writes the settings that a finding needs.
+//! compares the gateway with the API alone, and `fit` reports the gateway's advice on the policy.
 
 mod admission;
 mod advice;
@@ -22,10 +22,9 @@ mod causes;
 mod clean;
 mod counts;
 mod crashes;
-mod cures;
 mod faults;
+mod fit;
 mod gaps;
-mod headers;
 mod listener;
 mod lookups;
 mod pattern;
@@ -40,6 +39,7 @@ mod rig;
 mod scenarios;
 mod server;
 mod shell;
+mod stream;
 mod template;
 mod trace;
 mod variant;

@@ -40,7 +40,7 @@ pub(crate) const KEY_MAX: u64 = 1024;
 const DOWNSTREAM_KEY_MAX: u64 = 255;
 
 /// Maximum execution time. Longer work belongs in a queue.
-const EXECUTION_MAX: Millis = Millis::from_secs(86_400);
+pub(crate) const EXECUTION_MAX: Millis = Millis::from_secs(86_400);
 
 /// Maximum retention: ten years, to cover bookkeeping requirements.
 const RETENTION_MAX: Millis = Millis::from_secs(10 * 366 * 86_400);
@@ -49,7 +49,7 @@ const RETENTION_MAX: Millis = Millis::from_secs(10 * 366 * 86_400);
 const DOWNSTREAM_RETENTION: Millis = Millis::from_secs(86_400);
 
 /// Maximum stored body size. The body must fit in one log entry.
-const SNAPSHOT_MAX: ByteSize = ByteSize::mib(1);
+pub(crate) const SNAPSHOT_MAX: ByteSize = ByteSize::mib(1);
 
 /// Maximum attempts in a retry budget.
 const ATTEMPTS_MAX: u64 = 1000;
@@ -368,7 +368,7 @@ fn budget(section: &Section<'_>) -> Option<Budget> {
 
 fn key_headers(section: &Section<'_>, preset: Preset) -> Option<Vec<HeaderName>> {
     let default = || vec![HeaderName::from_static(preset.header)];
-    let Some(texts) = section.texts("headers") else {
+    let Some(texts) = section.exact_names("headers") else {
         return (!section.has("headers")).then(default);
     };
     let mut names = Vec::with_capacity(texts.len());

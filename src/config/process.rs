@@ -45,7 +45,7 @@ const SHARDS_DEFAULT: u64 = 16;
 pub(crate) const API_PORT: u16 = 7201;
 
 /// Upper bound on `max_request_body`. Bodies are fully buffered.
-const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(64);
+pub(crate) const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(64);
 
 /// Default drain timeout. It covers the default `max_execution`.
 pub(crate) const FINISH_WITHIN: Millis = Millis::from_secs(60);

@@ -37,7 +37,10 @@ pub enum RouteError {
     #[error("must be a method, a space and a path, such as \"POST /v1/orders\"")]
     Form,
     /// The method's requests are never protected.
-    #[error("must use POST or PATCH; other methods are already idempotent")]
+    #[error(
+        "must use POST or PATCH, because the key of any other method is ignored; if such a request \
+         is not safe to repeat, send it as a POST, or claim its key in the handler"
+    )]
     Method,
     /// A segment has a brace but does not start with `{name}`.
     #[error("has a misplaced brace; \"{{name}}\" must start a path segment")]

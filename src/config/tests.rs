@@ -19,6 +19,7 @@ mod sharing;
 mod spellings;
 mod timing;
 mod upstreams;
+mod warnings;
 
 const DIGEST: &str = "ef260e9aa3c673af240d17a2660480361a8e081d1ffeca2a5ed0e3219fc18567";
 

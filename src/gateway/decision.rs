@@ -15,12 +15,14 @@ use http::request::Parts;
 
 use self::body::FieldKey;
 pub(super) use self::body::{BodyFacts, Buffered};
+use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
-use super::{misfits, prefix};
 use crate::config::{JournalDeclaration, OperationSettings, Policy, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
+use crate::service::advice::headers::misspelled_key;
+use crate::service::advice::{Advisor, Symptom};
 use crate::service::field_key::UnreadKey;
 use crate::service::naming::key::header_key;
 use crate::service::traffic::OperationTraffic;
@@ -219,13 +221,30 @@ impl Pass {
         headers: &HeaderMap,
         operation: &OperationSettings,
         traffic: &OperationTraffic,
+        advisor: impl FnOnce() -> Advisor,
     ) {
         traffic.count_passed(self.has_ignored_header, self.has_unreadable_key);
 
-        let is_misspelled =
-            self.reason == Reason::Keyless && misfits::report_misspelled_key(headers, operation);
-        if is_misspelled && !self.ignores_key() {
+        let Some(symptom) = self.symptom(headers, operation) else { return };
+        if matches!(symptom, Symptom::MisspelledKey { .. }) && !self.ignores_key() {
             traffic.misspelled_keys.increment(1);
+        }
+        advisor().note(symptom, 0);
+    }
+
+    /// What shows that the client expects protection, unless the policy withholds it on purpose.
+    pub(super) fn symptom(
+        self,
+        headers: &HeaderMap,
+        operation: &OperationSettings,
+    ) -> Option<Symptom> {
+        match self.reason {
+            Reason::Method if self.has_ignored_header => Some(Symptom::IgnoredKey),
+            Reason::Keyless => {
+                let header = misspelled_key(headers, operation)?.to_string();
+                Some(Symptom::MisspelledKey { header })
+            }
+            _ => None,
         }
     }
 }

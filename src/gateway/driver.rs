@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use self::submission::{SUBMIT_WAIT, failure};
+pub(super) use self::watch::Watch;
 use super::body_digest;
 use super::exchange::{
     self, ClientPresence, ExchangeEvent, UpstreamBody, UpstreamRequest, UpstreamResponse,
@@ -71,6 +72,8 @@ pub(crate) struct Job {
     pub(crate) timing: ResponseTiming,
     /// The operation's name, if it resumes.
     pub(crate) resumes: Option<String>,
+    /// Notices where the policy does not fit.
+    pub(crate) watch: Watch,
     /// The request.
     pub(crate) outgoing: UpstreamRequest,
     /// What to store from the response.
@@ -164,6 +167,7 @@ impl Driver {
                     continue;
                 };
                 if self.execute(action).is_break() {
+                    self.job.watch.on_close();
                     return self.keep_retry_after();
                 }
             }
@@ -211,6 +215,7 @@ impl Driver {
             }
             Action::Send => self.send(),
             Action::CloseUpstream => {
+                self.job.watch.on_close();
                 (self.exchange, self.frozen, self.upstream_reply) = (Exchange::Idle, None, None);
             }
             Action::Answer(_) if self.stream().is_some() => {}
@@ -245,6 +250,7 @@ impl Driver {
             self.frozen = Some(Box::pin(self.job.upstream.frozen(&connection)));
             self.attach_journal();
         }
+        self.job.watch.on_send(&self.job.input);
         let job = &self.job;
         self.exchange = Exchange::Step(Box::pin(exchange::send(
             &job.outgoing,
@@ -302,6 +308,14 @@ impl Driver {
 
     fn respond(&mut self, reply: ClientResponse) {
         let Some(client) = self.client.take() else { return };
+        if matches!(
+            reply,
+            ClientResponse::OutcomeUnknown(_)
+                | ClientResponse::OutcomePending
+                | ClientResponse::Indeterminate
+        ) {
+            self.job.terms.log_id = Some(self.job.backend.log_id(&self.job.claim.name));
+        }
         let is_last = matches!(
             reply,
             ClientResponse::Own | ClientResponse::PassThrough | ClientResponse::Replay(_)
@@ -366,10 +380,15 @@ impl Driver {
     /// Responds with `key-reused`, listing the fields that differ.
     fn differ(&self, client: oneshot::Sender<Reply>, stored: Box<RequestDigest>) {
         let (input, style) = (Arc::clone(&self.job.input), self.job.terms.style);
+        let advisor = self.job.watch.advisor.clone();
         let in_flight = Arc::clone(&self.in_flight);
         tokio::spawn(async move {
             let bytes = input.bytes();
-            let problem = offload::run(bytes, move || input.reused(&stored)).await;
+            let compare = move || {
+                advisor.reused(&input, &stored);
+                input.reused(&stored)
+            };
+            let problem = offload::run(bytes, compare).await;
             let _ = client.send(style.render(problem).into());
             drop(in_flight);
         });
@@ -423,7 +442,7 @@ impl Driver {
     }
 
     /// Arranges to record the length and digest of a streamed body when it ends.
-    fn measure(&self, upstream_reply: &mut UpstreamResponse) {
+    fn measure(&mut self, upstream_reply: &mut UpstreamResponse) {
         if !matches!(upstream_reply.body, UpstreamBody::Flowing(_)) {
             return;
         }
@@ -442,7 +461,7 @@ impl Driver {
             claim.name.clone(),
             grant,
             marker,
-            rest.measure(),
+            self.job.watch.on_summary(rest.measure()),
         );
         tokio::spawn(recording);
     }
@@ -472,6 +491,8 @@ impl Driver {
     }
 
     fn on_exchange_event(&mut self, progress: ExchangeEvent) -> Input {
+        let is_streaming = self.stream().is_some() && self.client.is_some();
+        self.job.watch.on_event(&progress, &self.job.store_policy, is_streaming);
         (self.exchange, self.frozen) = (Exchange::Idle, None);
         Input::Attempt(Event::Upstream(match progress {
             ExchangeEvent::Ready(connection) => {
@@ -532,3 +553,4 @@ mod resend;
 mod submission;
 #[cfg(test)]
 mod tests;
+mod watch;

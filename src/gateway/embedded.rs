@@ -38,6 +38,7 @@ use crate::net::json_rpc::Call;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::protocols::{Extent, Protocol, RequestShape};
+use crate::service::advice::Advisor;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
@@ -240,8 +241,9 @@ pub(crate) fn pass(
     sent: &HeaderMap,
     operation: &OperationSettings,
     traffic: &OperationTraffic,
+    advisor: impl FnOnce() -> Advisor,
 ) -> HeaderMap {
-    pass.count(sent, operation, traffic);
+    pass.count(sent, operation, traffic, advisor);
     HeaderMap::from_iter(pass.ignores_key().then_some((headers::STATUS, headers::IGNORED)))
 }
 
@@ -371,9 +373,17 @@ impl Finished<'_> {
     }
 
     /// Selects the client's response from the shard's decision about [`Self::command`].
-    pub(crate) fn delivery(self, decided: CommandOutput, traffic: &Traffic) -> Delivery {
+    pub(crate) fn delivery(
+        self,
+        decided: CommandOutput,
+        store: &Store,
+        traffic: &Traffic,
+    ) -> Delivery {
         let (now, operation) = (decided.basis.time, self.route.settings);
-        let options = response_options(operation, traffic);
+        let mut options = response_options(operation, traffic);
+        if decided.outcome != Outcome::Completed {
+            options.log_id = Some(store.log_id(&self.name));
+        }
         if let Some(stored) = self.other_outcome(&decided) {
             return Delivery::Replaced(replay(operation, stored, now, traffic));
         }

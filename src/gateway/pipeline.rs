@@ -34,11 +34,10 @@ use tracing::Instrument;
 use super::cancellation::RunningCall;
 use super::compression::AcceptedEncodings;
 use super::decision::{Decision, EntryPoint, Facts, Pass, Reason, Routed, decide};
-use super::driver::Job;
+use super::driver::{Job, Watch};
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
 use super::metrics::InFlight;
-use super::misfits::report_unlisted_credential;
 use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
@@ -49,6 +48,7 @@ use crate::net::body::budget::BodyMemory;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 use crate::protocols::{Message, Recipient, grpc};
+use crate::service::advice::declared_length;
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
 use crate::service::naming::key::brings_key;
@@ -193,7 +193,8 @@ impl Gateway {
         if let Err(problem) = self.admit_unprotected(&head).await {
             return route.recipient().deliver(operation.render_problem(problem)).await;
         }
-        pass.count(&head.headers, operation, self.shared.traffic.of(&operation.name));
+        let traffic = self.shared.traffic.of(&operation.name);
+        pass.count(&head.headers, operation, traffic, || self.advisor(matched, &head));
         let (body, watch) = match pass.reason {
             Reason::Observed => shadow::observe(self, &head, body, matched),
             _ => (body, None),
@@ -223,12 +224,14 @@ impl Gateway {
         let receipt = request::key_receipt(&head.headers, operation);
         let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
         let recipient = route.recipient().connected(&head, headers::response_headers);
+        let advisor = self.advisor(route.matched, &head);
+        let length = declared_length(&head.headers);
         let step = match admitted {
             Ok(identity) => {
                 self.protect(head, body, route, identity, operation.answer_within).await
             }
             Err(problem) => {
-                report_unlisted_credential(&problem, operation);
+                advisor.refused(&problem, &head.headers);
                 request_log::note_request_id(&Origin::of(&head.headers).request_id.0);
                 Err(problem)
             }
@@ -240,6 +243,9 @@ impl Gateway {
         };
         let mut next = served.unwrap_or_else(|it| Handled::Respond(operation.render_problem(it)));
         let response = next.response_mut();
+        if response.extensions().get() == Some(&Code::BodyTooLarge) {
+            advisor.too_large(length, self.shared.settings.max_request_body.as_u64());
+        }
         *response = recipient.deliver(take(response)).await;
         if let Some(encodings) = encodings {
             *response = Box::pin(encodings.compress(take(response))).await;
@@ -336,6 +342,7 @@ impl Gateway {
             input,
             answer_within: operation.max_execution.plus(operation.lease),
             timing: matched.settings.timing,
+            watch: Watch::new(self.advisor(matched, head)),
             resumes: matched.settings.resume.map(|_| operation.name.clone()),
             outgoing: UpstreamRequest { target, headers, method, key, body },
             store_policy,
@@ -381,6 +388,7 @@ fn execute(
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();
     copy.grow(if job.timing.early { job.store_policy.max_snapshot as usize } else { 0 })?;
+    request_log::note_operation(&matched.name);
     request_log::note_record(&job.backend, &job.claim.name);
     let (client, response) = oneshot::channel();
     let span = tracing::info_span!("execution", operation = %matched.name);
@@ -400,6 +408,7 @@ pub(super) fn response_options(
         replay: operation.replay,
         style: operation.style,
         redelivery: operation.redelivery,
+        log_id: None,
         traffic: Arc::clone(traffic.of(&operation.name)),
     }
 }

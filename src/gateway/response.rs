@@ -37,12 +37,17 @@ pub(crate) struct ResponseOptions {
     /// The error format.
     pub(crate) style: Style,
     pub(crate) redelivery: Redelivery,
+    /// The log ID of the record, once an error is to lead to it.
+    pub(crate) log_id: Option<String>,
     /// Counts the response, even if its client has disconnected.
     pub(crate) traffic: Arc<OperationTraffic>,
 }
 
 impl ResponseOptions {
-    pub(super) fn render_problem(&self, problem: Problem) -> Response {
+    pub(super) fn render_problem(&self, mut problem: Problem) -> Response {
+        if let Some(log_id) = &self.log_id {
+            problem = problem.about(log_id);
+        }
         self.style.render(self.redelivery.adapt(problem))
     }
 }

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 pub(super) use self::outcome::OutcomeReporter;
-use self::outcome::{Prediction, UNKNOWN, UpstreamOutcome, marker, predict};
+use self::outcome::{Prediction, SentRequest, UNKNOWN, UpstreamOutcome, marker, predict};
 use self::tee::{BodyCopy, End, Tee};
 use self::verdict::Verdict;
 pub(super) use self::verdict::register_metrics;
@@ -40,6 +40,7 @@ use crate::net::listener::validate;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::protocols::grpc::{self, RequestStream};
+use crate::service::advice::{Advisor, declared_length};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
@@ -81,6 +82,7 @@ struct Observer<'a> {
     gateway: &'a Gateway,
     head: &'a Parts,
     route: RouteMatch<'a>,
+    advisor: Advisor,
     body: BodyCopy,
     /// Why enforcement could not have buffered the body.
     unbuffered: Option<Problem>,
@@ -102,7 +104,7 @@ pub(crate) fn observe(
 ) -> (Body, Option<OutcomeReporter>) {
     let resources = &gateway.shared.resources;
     let Ok(permit) = Arc::clone(&resources.shadow.permits).try_acquire_owned() else {
-        Verdict::Unobserved.count(matched);
+        Verdict::Unobserved.count(matched, head);
         return (body, None);
     };
     let limit = gateway.shared.settings.max_request_body.as_u64();
@@ -148,7 +150,8 @@ impl<'a> Observer<'a> {
         let unbuffered =
             open.or_else(|| (body.end == End::TooLarge).then(|| TooLarge { limit }.into()));
         let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
-        Some(Self { gateway, head, route, body, unbuffered })
+        let advisor = gateway.advisor(&route, head);
+        Some(Self { gateway, head, route, advisor, body, unbuffered })
     }
 
     /// Counts the request's verdict, and records what its retries would meet.
@@ -157,14 +160,19 @@ impl<'a> Observer<'a> {
             (End::Failed | End::Abandoned, None) => Ok((Verdict::Unobserved, None)),
             _ => self.evaluate().await,
         };
+        if let Err(problem) = &evaluation {
+            self.advise_on(problem);
+        }
         let (verdict, granted) = evaluation.unwrap_or_else(|problem| (Verdict::of(&problem), None));
-        verdict.count(&self.route);
+        verdict.count(&self.route, self.head);
         let Some(Granted { store, name, grant, policy }) = granted else { return };
         let (operation, started) = (self.route.settings, self.body.ended);
         drop(self.body);
         let takes_over = matches!(operation.record_policy().on_unknown, OnUnknown::Takeover { .. });
         let path = self.head.uri.path();
-        let command = match predict(reported, &policy, operation, path, started).await {
+        let request =
+            SentRequest { policy: &policy, operation, advisor: &self.advisor, path, started };
+        let command = match predict(reported, request).await {
             Prediction::Stored(response) => Command::Complete { name, grant, response },
             Prediction::Unknown if !takes_over => {
                 Command::Complete { name, grant, response: marker(UNKNOWN) }
@@ -175,6 +183,14 @@ impl<'a> Observer<'a> {
         };
         if submit::command(&store, command, deadline()).await.is_err() {
             tracing::debug!("failed to record a shadow mode outcome");
+        }
+    }
+
+    fn advise_on(&self, refusal: &Problem) {
+        self.advisor.refused(refusal, &self.head.headers);
+        if refusal.code() == Code::BodyTooLarge {
+            let limit = self.gateway.shared.settings.max_request_body.as_u64();
+            self.advisor.too_large(declared_length(&self.head.headers), limit);
         }
     }
 
@@ -198,6 +214,9 @@ impl<'a> Observer<'a> {
                     return self.protect(&caller, is_former).await;
                 }
                 Decision::Pass(pass) => {
+                    if let Some(symptom) = pass.symptom(&head.headers, route.settings) {
+                        self.advisor.note(symptom, 0);
+                    }
                     let is_twin = pass.reason != Reason::Harmless && self.has_twin().await?;
                     return Ok((
                         if is_twin { Verdict::KeylessTwin } else { Verdict::Keyless },
@@ -234,9 +253,16 @@ impl<'a> Observer<'a> {
             sleep_until(ends.min(Instant::now() + began.elapsed().max(RECHECK_DELAY))).await;
             decided = claim(&store, &mut prepared).await?;
         }
+        if let Outcome::Reused { stored } = &decided.outcome {
+            let advisor = self.advisor.clone();
+            let input = Arc::clone(&prepared.input);
+            let stored = stored.clone();
+            offload::run(input.bytes(), move || advisor.reused(&input, &stored)).await;
+        }
         let Outcome::Granted { grant, .. } = decided.outcome else {
             return Ok((Verdict::by(decided, operation.replay), None));
         };
+        self.advisor.granted(&prepared.input);
         let memory = self.gateway.shared.resources.memory.clone();
         let policy =
             self.gateway.store_policy(&self.route, caller, prepared.input.shape().await, memory);

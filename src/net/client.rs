@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use axum::body::Body;
 use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -95,16 +96,23 @@ impl Client {
         &mut self,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, String> {
+        let (head, body) = self.begin(request).await?.into_parts();
+        let body = body.collect().await.map_err(|error| error.to_string())?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
+
+    /// Like [`Self::request`], but returns before the body has arrived.
+    pub(crate) async fn begin(
+        &mut self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Body>, String> {
         let host = HeaderValue::from_str(&self.host).map_err(|error| error.to_string())?;
         let mut request = request.map(Full::new);
         request.headers_mut().entry(HOST).or_insert(host);
         self.sender.ready().await.map_err(|error| error_chain(&error))?;
         let response =
             self.sender.send(request).await.map_err(|failure| error_chain(&failure.error))?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        Ok(Response::from_parts(head, body))
+        Ok(response.map(|body| Body::new(Limited::new(body, RESPONSE_BYTES_MAX))))
     }
 }
 

@@ -15,6 +15,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// Adds the expiry of the record `name`, if it has one, to an `outcome-indeterminate`. The active
 /// policy cannot tell, because a record keeps the rule that it began with.
 pub(crate) async fn with_expiry(problem: Problem, store: &Store, name: &RecordName) -> Problem {
+    let problem = problem.about(&store.log_id(name));
     let read = Box::pin(store.read(name, Instant::now() + READ_TIMEOUT));
     let Ok(Ok(found)) = timeout(READ_TIMEOUT, read).await else {
         return problem.with_detail(

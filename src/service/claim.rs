@@ -197,7 +197,7 @@ impl<'a> ClaimBuilder<'a> {
             }
             None => record.name.clone(),
         };
-        // Shadow mode never reports which fields differ, so outlines need no per-record key.
+        // Shadow mode tells no client which fields differ, so outlines need no per-record key.
         let key = || OutlineKey::new(&store.outline_secret(), &RecordName::from_bytes(vec![]));
         let input = ClaimInput::new(content, key).routed_as(Some(self.route.settings.clone()));
         self.finish(store, input, |fingerprint| name(fingerprint).observed())

@@ -20,6 +20,7 @@ use crate::net::offload;
 use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
+use crate::service::advice::Site;
 use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
@@ -141,17 +142,32 @@ impl ClaimInput {
         self.requires_match
     }
 
+    pub(crate) fn request(&self) -> Option<&HttpRequest> {
+        let ClaimContent::Request(request) = &self.content else { return None };
+        Some(request)
+    }
+
+    /// Whether the stored request came with another credential.
+    pub(crate) fn is_other_caller(&self, stored: &RequestDigest) -> bool {
+        let is_bound_to =
+            |caller: &[u8]| stored.fingerprint.digest.starts_with(&caller[..CALLER_TAG_BYTES]);
+        match self.caller {
+            Some(caller) => !is_bound_to(&caller),
+            None => is_bound_to(&Sha256::digest(ANONYMOUS_CREDENTIAL)),
+        }
+    }
+
+    /// The route of an HTTP request, for the log.
+    fn route(&self) -> Option<String> {
+        let (settings, path) = self.routed()?;
+        Some(Site::new(settings, None, &self.request()?.method, path).route())
+    }
+
     /// The `key-reused` error. Requests from different credentials cannot be compared, so this one
     /// may be a retry of the stored one. Another caller learns nothing about the stored request.
     pub(crate) fn reused(&self, stored: &RequestDigest) -> Problem {
-        let is_bound_to =
-            |caller: &[u8]| stored.fingerprint.digest.starts_with(&caller[..CALLER_TAG_BYTES]);
-        let is_other_caller = match self.caller {
-            Some(caller) => !is_bound_to(&caller),
-            None => is_bound_to(&Sha256::digest(ANONYMOUS_CREDENTIAL)),
-        };
-        if is_other_caller {
-            return other_credential();
+        if self.is_other_caller(stored) {
+            return other_credential(self);
         }
         if Protocol::of_fingerprint(&stored.fingerprint).has_envelope()
             != self.protocol.has_envelope()
@@ -276,12 +292,14 @@ impl ClaimInput {
 }
 
 /// Refuses a key that another credential has used. Only the operator can cure that.
-fn other_credential() -> Problem {
+fn other_credential(input: &ClaimInput) -> Problem {
     static LOG: LogLimit = LogLimit::new();
     if LOG.allows() {
         tracing::warn!(
+            operation = input.route(),
             "a key was refused because another credential has used it; keys must be random, and a \
-             retry must keep its credential, unless you choose another mode (docs/add-keys.md)"
+             retry must keep its credential, unless you choose another mode \
+             (docs/guides/first-policy.md)"
         );
     }
     let detail = "this key was already used with a different credential, and the request may have \

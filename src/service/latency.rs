@@ -152,7 +152,8 @@ impl LatencyTracker {
         (self.bound.show)(&self.operation, seconds(slowest), seconds(allowed));
         if turned == Some(true) {
             tracing::warn!(
-                operation = %self.operation,
+                operation =
+                    if self.operation.is_empty() { "unlisted routes" } else { &self.operation },
                 p99_ms = slowest.get(),
                 allowed_ms = allowed.get(),
                 "{}",

@@ -114,6 +114,11 @@ pub(crate) fn note_record(backend: &Store, name: &RecordName) {
     });
 }
 
+/// Notes the operation of a claim, which the name of an account-scoped record lacks.
+pub(crate) fn note_operation(name: &str) {
+    note(|notes| _ = notes.operation.get_or_insert_with(|| truncate(name)));
+}
+
 pub(crate) fn note_replay() {
     note(|notes| notes.replayed = true);
 }

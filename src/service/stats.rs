@@ -3,13 +3,14 @@
 //! It reads the existing metrics once per interval, so it adds nothing to the request path.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 
 use cluster::Client;
 use cluster::stats::{INTERVAL, Report, Values};
 use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
+use super::advice::ledger::Ledger;
 use crate::telemetry::metrics::{api, gateway};
 
 // Names in a report. Processes of different releases exchange them, so they must not change.
@@ -54,7 +55,7 @@ pub(crate) fn start(client: &Client, metrics: &PrometheusHandle) {
 }
 
 async fn report(client: Client, metrics: PrometheusHandle) {
-    let (process, name) = (rand::random(), process_name(&client));
+    let name = process_name(&client);
     let mut recent = RecentReadings::default();
     loop {
         // The margin keeps a timer that fires early from reporting an interval twice.
@@ -64,10 +65,18 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         let metrics = metrics.clone();
         let reading = tokio::task::spawn_blocking(move || Reading::parse(&metrics.render()));
         let Ok(reading) = reading.await else { return };
-        let mut report = Report::new(process, name.clone(), at);
+        let mut report = Report::new(process_id(), name.clone(), at);
         (report.series, report.operations) = recent.add(reading);
+        let own = report.operations.entry(PROCESS.to_owned()).or_default();
+        own.extend(Ledger::local().to_values());
         client.stats().publish(report).await;
     }
+}
+
+/// Identifies this process in its reports.
+pub(crate) fn process_id() -> u64 {
+    static ID: LazyLock<u64> = LazyLock::new(rand::random);
+    *ID
 }
 
 fn process_name(client: &Client) -> String {

@@ -32,6 +32,7 @@
     super::resolve::resolve,
     super::replicas::replicas,
     super::safe_to_stop::safe_to_stop,
+    super::advice::advice,
     super::stats::stats,
     super::steer::decide_step,
     super::accept_database::accept_database,

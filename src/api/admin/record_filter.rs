@@ -49,7 +49,7 @@ pub(super) struct ListQuery {
     /// The value of one of the operation's `references`.
     pub(super) reference: Option<String>,
     pub(super) trace_id: Option<String>,
-    /// A reference, key, request ID or trace ID.
+    /// A reference, key, request ID or trace ID, or the `instance` of an unknown outcome.
     pub(super) q: Option<String>,
     /// Only records in this state. Any but `indeterminate` needs a value to search for.
     pub(super) state: Option<String>,

@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, instance};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind, term};
 use crate::service::journal::wire;
@@ -276,7 +276,11 @@ pub(super) fn first_match(
         });
         let by_name = || kinds.contains(&Kind::Key) && !has_key && is_named(value);
         let by_step = || kinds.contains(&Kind::DerivedKey) && has_provider_key(record, value);
-        found.max().or_else(|| (by_name() || by_step()).then_some(false))
+        let by_instance = || {
+            kinds.contains(&Kind::RequestId)
+                && instance::log_id_of(value).is_some_and(|id| id == backend.log_id(name))
+        };
+        found.max().or_else(|| (by_name() || by_step() || by_instance()).then_some(false))
     };
     let (first, others) = needles.split_first()?;
     matches(first).filter(|_| others.iter().all(|needle| matches(needle).is_some()))

@@ -169,7 +169,7 @@ pub(in crate::api) async fn stats(
     }))
 }
 
-fn is_current(report: &Report, now: Timestamp) -> bool {
+pub(super) fn is_current(report: &Report, now: Timestamp) -> bool {
     now.since(report.at) <= INTERVAL.times(3)
 }
 

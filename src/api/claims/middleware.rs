@@ -28,6 +28,7 @@ use crate::gateway::grant_proof;
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
+use crate::service::advice::{Advisor, declared_length};
 use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
@@ -126,11 +127,13 @@ async fn decide(
     rpc_call: Option<&json_rpc::Call>,
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.settings);
+    let advisor = || Advisor::new(&api.policy, route, &incoming.head);
     let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await? {
         Ok(located) => located,
         Err(unprotected) => {
             let traffic = api.traffic.of(&operation.name);
-            let added = embedded::pass(unprotected, &incoming.head.headers, operation, traffic);
+            let added =
+                embedded::pass(unprotected, &incoming.head.headers, operation, traffic, advisor);
             return Ok(pass(&added, None));
         }
     };
@@ -180,6 +183,7 @@ async fn decide(
         }
         Outcome::Granted { grant, generation, attempt_no, lease_until, journal } => {
             host::yield_to(rival.filter(|_| attempt_no == 1), call).await?;
+            advisor().granted(&input);
             api.lease_stats.granted(grant.token, &operation.name, lease);
             let headers = forwarding.headers(sent, grant.fence, generation, attempt_no);
             let journal = match journal {
@@ -209,7 +213,7 @@ async fn decide(
             let problem = outcome::refused(&decided, operation.indeterminate_status);
             return Err(blocked_key::with_expiry(problem, &store, pending.name()).await);
         }
-        _ => return Err(refused(route, input, decided).await),
+        _ => return Err(refused(route, input, decided, advisor()).await),
     };
     let (operation, added) = (route.name.to_string(), HeaderLines::of(added));
     let (name, rpc_call) = (pending.name().clone(), rpc_call.cloned());
@@ -244,11 +248,16 @@ async fn refused(
     route: &RouteMatch<'_>,
     input: Arc<ClaimInput>,
     decided: CommandOutput,
+    advisor: Advisor,
 ) -> Problem {
     let status = route.settings.indeterminate_status;
     match decided.outcome {
         Outcome::Reused { stored } => {
-            offload::run(input.bytes(), move || input.reused(&stored)).await
+            offload::run(input.bytes(), move || {
+                advisor.reused(&input, &stored);
+                input.reused(&stored)
+            })
+            .await
         }
         Outcome::Indeterminate if route.settings.resume.is_some() => blocked(status),
         _ => outcome::refused(&decided, status),
@@ -288,6 +297,12 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
+    if let (Outcome::Completed, Some((head, body))) = (&decided.outcome, &finished.response)
+        && let Some(advisor) = Advisor::of_operation(&api.policy, &finished.route)
+    {
+        let buffered = body.as_ref().map(|body| body.len() as u64);
+        advisor.stored(head, buffered.or_else(|| declared_length(&head.headers)));
+    }
     let added = added.parse().unwrap_or_default();
     let added = match (&finished.progress, relay.absence()) {
         (Some(Progress::Missed(Miss::Absent)), Some(marker)) => {
@@ -297,7 +312,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     };
     let recipient = Recipient::new(finished.route.settings.protocol, rpc_call.as_ref());
     let echo = &finished.route.settings.echo;
-    match finished.delivery(decided, &api.traffic) {
+    match finished.delivery(decided, &api.backend, &api.traffic) {
         Delivery::Own(mut headers) => {
             echo.set_defaults(&mut headers);
             headers.extend(added);

@@ -18,6 +18,25 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   timeline?: Array<AttemptView>;
 };
 
+type AdviceEntry = {
+  condition: string;
+  cost: string;
+  lines?: string | null;
+  remedy: string;
+  symptom: string;
+};
+
+type AdviceList = {
+  advice: Array<AdviceView>;
+};
+
+type AdviceView = AdviceEntry & {
+  code: string;
+  count: number;
+  last_seen_at: string;
+  route: string;
+};
+
 type ApprovalAction = "release" | "forget" | "correct" | "decide" | "resume" | "accept";
 
 type AttemptRun = {

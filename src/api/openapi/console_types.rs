@@ -12,8 +12,9 @@ const HEADER: &str =
     "// Generated from the admin API's types by `cargo test --lib console_types`.\n";
 
 /// The responses that the console reads. The types that they contain are declared too.
-const ROOTS: [&str; 9] = [
+const ROOTS: [&str; 10] = [
     "AdminIdentity",
+    "AdviceList",
     "AuditPage",
     "ClusterView",
     "LookupVerdict",

@@ -18,7 +18,7 @@ const PAGE_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Search records in any state for this reference, key, request ID or trace ID
+    /// Search records in any state for this reference, key, request ID, trace ID or error instance
     #[arg(value_name = "VALUE")]
     value: Option<String>,
     /// Only records in this state. Any but indeterminate needs a value to search for

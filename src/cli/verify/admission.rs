@@ -1,11 +1,12 @@
 //! Tests that a request that the API accepts by itself is also accepted through the gateway.
 
+use super::advice;
 use super::report::{Line, Report, Verdict};
 use super::rig::Rig;
 use super::trace::{Attempt, Declaration, Scenario, problem};
 use super::variant::Variant;
-use super::{advice, cures};
 use crate::cli::CliError;
+use crate::service::advice::probed;
 use crate::telemetry::metrics::gateway::AUTH_COOKIES;
 
 /// What becomes of a caller's request with a new key.
@@ -50,11 +51,13 @@ impl Rig<'_> {
         let direct = response.as_ref().map(Attempt::of).unwrap_or_default();
 
         let refusal = (!is_accepted(&direct)).then_some(direct.status);
-        let cure = cures::admit(&self.template, request.headers());
+        let subject = self.template.subject();
         let line = match (refusal, is_forwarded) {
-            (None, false) => Line::new(Verdict::Hindered).fail(advice::NOT_ADMITTED).cure(cure),
+            (None, false) => Line::new(Verdict::Hindered)
+                .fail_with(probed::not_admitted(subject, request.headers())),
             (None, true) => Line::new(Verdict::Hindered).warn(advice::ALTERED),
-            (Some(_), false) => Line::new(Verdict::Refused).warn(advice::OTHER_ERROR).cure(cure),
+            (Some(_), false) => Line::new(Verdict::Refused)
+                .warn_with(probed::other_error(subject, request.headers())),
             (Some(_), true) => Line::new(Verdict::Refused),
         };
         let line = line.detail(format!("{} directly, and {keyed} with a key", direct.status));
@@ -77,8 +80,8 @@ impl Rig<'_> {
         let metrics = self.cluster.context.metrics.render();
         let count = metrics.lines().find_map(|line| line.strip_prefix(AUTH_COOKIES));
         if count.is_some_and(|count| count.trim() != "0") {
-            let line = Line::new(Verdict::Hindered).warn(advice::RENEWED_COOKIE);
-            report.add("renewed session", line.cure(cures::passthrough(&self.template, &[])));
+            let entry = probed::renewed_cookie(self.template.subject());
+            report.add("renewed session", Line::new(Verdict::Hindered).warn_with(entry));
         }
     }
 }

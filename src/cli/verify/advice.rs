@@ -94,9 +94,6 @@ pub(super) const RESPELLED: &str = "The API serves another spelling of the path,
     with a capital letter or another slash, and the policy takes that for another route. Give the \
     route an [[operation]] of its own, and list further paths in \"aliases\".";
 
-pub(super) const NOT_REPLAYABLE: &str = "The response was not stored. Raise the operation's \
-    \"max_snapshot\".";
-
 pub(super) const UNSTORED_COOKIE: &str = "The response sets a session cookie, which is never \
     stored. If that response is lost, the retry gets its replay, but the user may have to log in \
     again.";
@@ -105,36 +102,15 @@ pub(super) const REFRESHED: &str = "The policy takes a refreshed credential for 
     caller. Set credentials = \"rotating\" in [auth.passthrough], or identify callers with \
     [auth.jwt] or [auth.forward].";
 
-pub(super) const SHARED_KEYS: &str = "The second caller got the first caller's response, and \
-    its own request never ran. Set isolate = \"credential\", and make [auth] read the header that \
-    tells them apart. If they should share keys, set isolate = \"tenant\".";
-
 pub(super) const API_SHARES_KEYS: &str = "The API or its provider took the second caller's \
     key for the first caller's. Set forward = { key = \"scoped\" } in the operation.";
 
 pub(super) const BAD_CREDENTIAL: &str = "Pass a valid credential that differs from the one in \
     --header.";
 
-pub(super) const NOT_ADMITTED: &str = "The API accepts this request, but oncegate refuses it when \
-    it has a key. If the cause is its credential, let the API judge that. In \"from\", list every \
-    header and cookie that identifies a caller, and no other.";
-
 pub(super) const ALTERED: &str = "The API refuses this request only behind the gateway. Check \
     whether \"forward\" changes a header that it needs or that is signed, and whether the auth \
     endpoint uses the credential up.";
-
-pub(super) const OTHER_ERROR: &str = "The client gets oncegate's error in the place of the API's. \
-    If it reads that error, as it may to refresh a token or a nonce, let the API judge the \
-    request.";
-
-pub(super) const RENEWED_COOKIE: &str = "The auth endpoint sets a cookie of \"from\", which no \
-    client receives. If that ends the old session, a key signs its user out.";
-
-pub(super) const LEAKED: &str = "The API refuses this request, but with a used key it gets the \
-    first request's response. Make the policy tell the two apart.";
-
-pub(super) const VARIANT_REPLAYED: &str = "This request was reported as done, and never ran. Make \
-    the policy tell it from the first one.";
 
 pub(super) const SAME_VARIANT: &str = "Pass a --variant that differs from the headers in --header.";
 
@@ -143,9 +119,9 @@ pub(super) const UNREAD_HEADERS: &str = "A request that differs only in these ge
     changes the effect to \"fingerprint.headers\"; --variant prints the lines. Leave out what \
     changes between attempts, such as a retry counter.";
 
-pub(super) const PROXY_FREES_KEY: &str = "A proxy sends this error when the application dies, even \
-    after its commit. The key was freed, and the retry reached the handler again. Declare the \
-    proxy, and let no \"store\" rule release its errors.";
+pub(super) const ERROR_IN_SUCCESS: &str = "Every clean request got a success whose body reports an \
+    error, so this run may test a request that does nothing. Send one that the API accepts, or \
+    add --count to measure its effect.";
 
 pub(super) const NOT_ACCEPTED: &str = "Send a request and a credential that the API accepts.";
 

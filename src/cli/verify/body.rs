@@ -2,6 +2,9 @@
 
 use serde_json::{Map, Value};
 
+use crate::net::event_stream::events;
+use crate::service::advice::headers::mentions;
+
 /// Reads JSON or a form. Anything else becomes one string.
 pub(super) fn parse(body: &[u8]) -> Value {
     if let Ok(json) = serde_json::from_slice(body) {
@@ -60,8 +63,9 @@ pub(super) fn reports_failure(body: &Value) -> bool {
     let mut members = body.as_object().into_iter().flatten();
     members.any(|(name, value)| match (name.as_str(), value) {
         ("error", Value::String(message)) => !message.is_empty(),
-        ("error", Value::Object(error)) => !error.is_empty(),
-        ("errors", Value::Array(errors)) => !errors.is_empty(),
+        ("error" | "errors", Value::Object(error)) => !error.is_empty(),
+        ("error" | "isError", Value::Bool(is_error)) => *is_error,
+        ("error" | "errors", Value::Array(errors)) => !errors.is_empty(),
         ("ok" | "success" | "paid", Value::Bool(is_success)) => !is_success,
         ("status" | "state" | "result", Value::String(state)) => {
             mentions(state, &["declin", "error", "fail", "refus", "reject"])
@@ -72,10 +76,9 @@ pub(super) fn reports_failure(body: &Value) -> bool {
     })
 }
 
-/// Whether `text` contains one of these lowercase words, in any case.
-pub(super) fn mentions(text: &str, words: &[&str]) -> bool {
-    let text = text.to_lowercase();
-    words.iter().any(|word| text.contains(word))
+/// Whether a body or one of its events reports a failure.
+pub(super) fn holds_error(body: &[u8]) -> bool {
+    reports_failure(&parse(body)) || events(body).any(|event| reports_failure(&parse(&event.data)))
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use super::rig::Run;
 use super::scenarios::Session;
 use super::trace::{Scenario, Trace};
 use super::variant::Variant;
-use super::{Header, advice, cures, gaps, headers};
+use super::{Header, advice, gaps};
 use crate::cli::CliError;
+use crate::service::advice::{Entry, headers, probed};
 
 impl Session<'_> {
     pub(super) async fn check_callers(&mut self) -> Result<(), CliError> {
@@ -83,7 +84,8 @@ impl Session<'_> {
         self.rig.finish(&mut run).await?;
         self.rig.counts.reset().await?;
 
-        let cure = cures::separate(&self.rig.template, &first, run.request.headers());
+        let subject = self.rig.template.subject();
+        let other = run.request.headers();
         Ok(match (run.trace.attempts.last(), run.trace.problem(), refusal) {
             (Some(attempt), ..) if self.clean.resembles(attempt) => {
                 Line::new(Verdict::Accepted).detail("it has keys of its own")
@@ -91,9 +93,11 @@ impl Session<'_> {
             (Some(attempt), ..) => {
                 Line::new(Verdict::Refused).detail(format!("the API answered {}", attempt.status))
             }
-            (None, None | Some("replay-redirect"), Some(status)) => leaked(status).cure(cure),
+            (None, None | Some("replay-redirect"), Some(status)) => {
+                leaked(status, probed::leaked(subject, &first, other))
+            }
             (None, None | Some("replay-redirect" | "response-not-replayable"), None) => {
-                Line::new(Verdict::Lost).fail(advice::VARIANT_REPLAYED).cure(cure)
+                Line::new(Verdict::Lost).fail_with(probed::replayed(subject, &first, other))
             }
             (None, Some(code), _) => Line::new(Verdict::Refused).detail(code),
         })
@@ -147,13 +151,12 @@ impl Session<'_> {
         run.request.headers_mut().extend(headers.iter().cloned().collect::<HeaderMap>());
         self.repeat(&mut run).await?;
 
-        let mut line = self.clean.compare_credential(scenario, &run.trace);
+        let subject = self.rig.template.subject();
+        let if_shared = probed::shared_keys(subject, &sent, run.request.headers());
+        let mut line = self.clean.compare_credential(scenario, &run.trace, if_shared);
         // Even a key that is meant to be shared is not for a caller whom the API turns away.
         if let Some(status @ (401 | 403)) = refusal.filter(|_| run.trace.has_replayed_response()) {
-            line = leaked(status);
-        }
-        if matches!(line.verdict, Verdict::Lost | Verdict::Leaked) {
-            line = line.cure(cures::separate(&self.rig.template, &sent, run.request.headers()));
+            line = leaked(status, probed::leaked(subject, &sent, run.request.headers()));
         }
 
         // The API may know the order, which is fine, or only the key, which loses the request.
@@ -174,7 +177,7 @@ impl Session<'_> {
     }
 }
 
-fn leaked(refusal: u16) -> Line {
+fn leaked(refusal: u16, entry: Entry) -> Line {
     let detail = format!("the API answers it with {refusal}");
-    Line::new(Verdict::Leaked).detail(detail).fail(advice::LEAKED)
+    Line::new(Verdict::Leaked).detail(detail).fail_with(entry)
 }

@@ -3,10 +3,11 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use axum::body::Body;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -14,15 +15,26 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
+use super::stream::Outlet;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
+use crate::protocols::effect::journal::JOURNAL;
 
 /// A request that waits for its response. Dropping it cuts its connection.
 pub(super) struct Exchange {
     pub(super) request: Request<Bytes>,
     reply: oneshot::Sender<Response<Bytes>>,
+    outlet: Outlet,
 }
 
 impl Exchange {
+    /// Lets a slow response pass as it arrives, after which [`Self::respond`] has no effect. The
+    /// response to an attempt with a journal may have to be withheld, so it is still read first.
+    pub(super) fn allow_streaming(&mut self) {
+        if !self.request.headers().contains_key(JOURNAL) {
+            self.request.extensions_mut().insert(self.outlet.clone());
+        }
+    }
+
     pub(super) fn respond(self, response: Option<Response<Bytes>>) {
         if let Some(response) = response {
             drop(self.reply.send(response));
@@ -52,7 +64,7 @@ pub(super) async fn listen(port: u16) -> io::Result<(SocketAddr, mpsc::Receiver<
 async fn receive(
     request: Request<Incoming>,
     exchanges: mpsc::Sender<Exchange>,
-) -> io::Result<Response<Full<Bytes>>> {
+) -> io::Result<Response<Body>> {
     let (mut head, body) = request.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(io::Error::other)?;
     let body = body.to_bytes();
@@ -63,10 +75,17 @@ async fn receive(
     head.headers.remove(EXPECT);
 
     let (reply, response) = oneshot::channel();
-    drop(exchanges.send(Exchange { request: Request::from_parts(head, body), reply }).await);
-    let mut response = response.await.map_err(io::Error::other)?;
+    let (outlet, mut streamed) = mpsc::channel(1);
+    let request = Request::from_parts(head, body);
+    drop(exchanges.send(Exchange { request, reply, outlet: Outlet(outlet) }).await);
+
+    let mut response = tokio::select! {
+        biased;
+        Some(stream) = streamed.recv() => stream,
+        whole = response => whole.map_err(io::Error::other)?.map(Body::from),
+    };
     *response.version_mut() = http::Version::HTTP_11;
     response.headers_mut().remove(CONNECTION);
     response.headers_mut().remove(TRANSFER_ENCODING);
-    Ok(response.map(Full::new))
+    Ok(response)
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Uri};
 
-use super::body::mentions;
 use super::listener::Exchange;
 use super::report::{Line, Verdict};
 use super::rig::{Rig, Run};
@@ -14,6 +13,7 @@ use super::scenarios::Session;
 use super::trace::{Attempt, Marker};
 use super::{advice, causes, counts, failed, gaps, relay};
 use crate::cli::CliError;
+use crate::service::advice::headers::mentions;
 
 /// Every library leaves this prefix alone, as code without one would leave the real prefix.
 const IGNORED_PREFIX: &str = "/.oncegate/journal/v1/ignored/attempt/of";

@@ -15,8 +15,9 @@ use tokio::time::timeout;
 use super::report::{Line, Verdict};
 use super::rig::Rig;
 use super::scenarios::Session;
-use super::{advice, counts, cures, gaps, processes};
+use super::{counts, gaps, processes};
 use crate::cli::CliError;
+use crate::service::advice::probed;
 
 /// How long a proxy gets to pass a request on, beyond the time that the request usually takes.
 const FORWARDING_WAIT: Duration = Duration::from_secs(1);
@@ -53,12 +54,11 @@ impl Session<'_> {
         let is_repeated = excess.iter().any(|excess| *excess > 0);
         let is_freed = trace.attempts.len() > 1 && !self.clean.may_run_again();
         let line = match (is_repeated, is_freed) {
-            (true, _) => Line::new(Verdict::Twice).fail(advice::PROXY_FREES_KEY),
-            (false, true) => Line::new(Verdict::Once).warn(advice::PROXY_FREES_KEY),
+            (true, _) => Line::new(Verdict::Twice).fail_with(probed::undeclared_proxy()),
+            (false, true) => Line::new(Verdict::Once).warn_with(probed::undeclared_proxy()),
             (false, false) if trace.waits => self.clean.blocked_line(),
             (false, false) => Line::new(Verdict::Once),
         };
-        let line = if line.advice.is_some() { line.cure(cures::ANSWERS_FROM) } else { line };
         self.report.add(&name, line.moved(&trace.moved));
         Ok(())
     }

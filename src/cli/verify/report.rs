@@ -10,6 +10,7 @@ use super::counts::{self, Amount};
 use super::gaps::{self, Gap};
 use crate::cli::CliError;
 use crate::cli::output::wrap;
+use crate::service::advice::Entry;
 use crate::telemetry::text::printable;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +31,13 @@ pub(super) enum Verdict {
     Twice,
     Lost,
     Waits,
+    /// The gateway has advice for the policy.
+    Misfit,
     Unchecked,
 }
 
 impl Verdict {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Once,
         Self::Refused,
         Self::Delivered,
@@ -45,6 +48,7 @@ impl Verdict {
         Self::Twice,
         Self::Lost,
         Self::Waits,
+        Self::Misfit,
         Self::Unchecked,
     ];
 
@@ -60,6 +64,7 @@ impl Verdict {
             Self::Twice => "ran twice",
             Self::Lost => "lost an effect",
             Self::Waits => "would wait for an operator",
+            Self::Misfit => "did not fit the policy",
             Self::Unchecked => "not checked",
         }
     }
@@ -126,8 +131,14 @@ impl Line {
         Self { warning: true, ..self.advise(advice) }
     }
 
-    pub(super) fn cure(self, lines: impl Into<String>) -> Self {
-        Self { cure: Some(lines.into()), ..self }
+    pub(super) fn fail_with(self, entry: Entry) -> Self {
+        let line = self.fail(entry.paragraph());
+        Self { cure: entry.lines, ..line }
+    }
+
+    pub(super) fn warn_with(self, entry: Entry) -> Self {
+        let line = self.warn(entry.paragraph());
+        Self { cure: entry.lines, ..line }
     }
 
     pub(super) fn failing_if_strict(self) -> Self {
@@ -186,6 +197,10 @@ impl Report {
             let line = Line::new(Verdict::Unchecked).detail("a clean request does not move it");
             self.add(&format!("count {}", index + 1), line);
         }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.lines.iter().any(|line| line.name == name)
     }
 
     pub(super) fn leave_untested(&mut self, gap: Gap) {

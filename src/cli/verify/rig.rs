@@ -138,6 +138,9 @@ impl Rig<'_> {
         };
         let address = doomed.as_ref().unwrap_or(&self.gateway).address;
         let (mut run, mut exchange) = self.begin(address).await?;
+        if !scenario.cuts_connection() && !scenario.is_real_fault() {
+            exchange.allow_streaming();
+        }
         let mut response = self.inject(scenario, &mut run, &exchange.request).await?;
 
         // The fault is for the first attempt that can reach the handler.
@@ -176,7 +179,8 @@ impl Rig<'_> {
                 run.send(self.gateway.address);
             }
             tokio::select! {
-                exchange = self.relay.next() => {
+                mut exchange = self.relay.next() => {
+                    exchange.allow_streaming();
                     let failures = run.trace.attempts.len() - earlier;
                     if failures >= FAILURES_MAX && began.elapsed() > failing_max {
                         return Ok(());

@@ -8,8 +8,9 @@ use super::report::{Line, Report, Verdict};
 use super::rig::Rig;
 use super::trace::{Attempt, Declaration, Point, Scenario, Trace};
 use super::verdict::Baseline;
-use super::{advice, clean, gaps};
+use super::{advice, clean, fit, gaps};
 use crate::cli::CliError;
+use crate::service::advice::Symptom;
 
 pub(super) struct Session<'a> {
     pub(super) rig: Rig<'a>,
@@ -21,10 +22,14 @@ pub(super) struct Session<'a> {
 
 pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), CliError> {
     rig.counts.expect_still(Duration::ZERO).await?;
+    rig.note_large_request();
     let measured = clean::measure(&mut rig, report).await;
     if measured.is_err() {
         rig.explain_failed_clean(report).await;
         rig.report_renewed_cookies(report);
+        // The comparison with the API has the better advice for a credential.
+        let wanted = |symptom: &Symptom| !matches!(symptom, Symptom::UnlistedCredential { .. });
+        rig.report_advice(report, false, wanted);
     }
     let Some([earlier, latest]) = measured? else {
         return rig.application.stop().await;
@@ -32,17 +37,24 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
     let has_counts = !rig.args.counts.is_empty();
     let has_prefix = latest.declaration == Declaration::Required && has_counts;
     let warnings = BTreeSet::from_iter(earlier.last().report.warnings);
+    let hidden_errors = fit::errors_in_successes([&earlier, &latest]).filter(|_| !has_counts);
     let clean = Baseline::new(rig.template.settings.clone(), earlier, latest);
     report.begin(&rig.template.operation, clean.attempt.status, &clean.moved);
+    if let Some(line) = hidden_errors {
+        report.add("errors in successes", line);
+    }
 
     let mut session = Session { rig, clean, report, warnings };
     // Otherwise every crash would fail for the same reason.
     if has_prefix && !session.check_resend().await? {
         return session.rig.application.stop().await;
     }
-    for scenario in
-        [Scenario::Retry, Scenario::Concurrent, Scenario::LostResponse, Scenario::Respelled]
-    {
+    let retry = session.report_on(&Scenario::Retry).await?;
+    session.retry_with_new_call_id().await?;
+    let lacks_replay = retry.problem() == Some("response-not-replayable");
+    session.rig.report_advice(session.report, lacks_replay, |_| true);
+
+    for scenario in [Scenario::Concurrent, Scenario::LostResponse, Scenario::Respelled] {
         session.report_on(&scenario).await?;
     }
     // Only a count tells a handler that rightly runs again from one that repeats its effects.
@@ -52,7 +64,11 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
         let line = Line::new(Verdict::Unchecked).detail("needs --count");
         session.report.add("crashes", line.leaving(gaps::recovery()).failing_if_strict());
     }
+    session.check_key_headers().await?;
     session.check_callers().await?;
+    // A kill may leave a lock behind. Any other new symptom is the work of the scenarios.
+    let is_refusal = |symptom: &Symptom| matches!(symptom, Symptom::StoredRefusal { .. });
+    session.rig.report_advice(session.report, false, is_refusal);
     session.rig.report_renewed_cookies(session.report);
     if has_prefix {
         session.check_prefix().await?;

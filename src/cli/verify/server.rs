@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{Request, Response, Uri};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::failed;
+use super::{failed, stream};
 use crate::cli::CliError;
 use crate::net::client::Client;
 use crate::net::tls::ClientTls;
@@ -54,8 +54,10 @@ impl Server {
         request: Request<Bytes>,
     ) -> Result<Option<Response<Bytes>>, CliError> {
         let mut client = self.connect().await?;
-        match timeout(self.timeout, client.request(request)).await {
-            Ok(response) => Ok(response.ok()),
+        let outlet = request.extensions().get().cloned();
+        let response = async { stream::read(client.begin(request).await.ok()?, outlet).await };
+        match timeout(self.timeout, response).await {
+            Ok(response) => Ok(response),
             Err(_) => Err(failed(format!("{} did not respond within --timeout", self.option))),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::{Clock, SystemClock};
 use http::header::{CONTENT_LENGTH, HOST};
-use http::{HeaderMap, HeaderValue, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 
 use super::server::Server;
 use super::{VerifyArgs, failed, shell};
@@ -16,6 +16,8 @@ use crate::config::{Field, OperationSettings, Policy, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::Code;
+use crate::service::advice::{Site, Subject, ignored_key};
+use crate::service::naming::key::brings_key;
 
 pub(super) struct Template<'a> {
     pub(super) settings: Arc<OperationSettings>,
@@ -26,6 +28,9 @@ pub(super) struct Template<'a> {
     request: Request<Bytes>,
     /// `None` if the placeholders already give each request its own key.
     key: Option<Field>,
+    /// The only header in which to send the key, in place of the usual ones.
+    pub(super) key_header: Option<HeaderName>,
+    site: Site,
 }
 
 /// The values of the placeholders.
@@ -67,12 +72,14 @@ impl<'a> Template<'a> {
         request.headers_mut().remove(CONTENT_LENGTH);
         let run = dry_run(policy, &request).await;
         let (settings, operation) = (Arc::clone(run.route.settings), report::operation(&run));
+        let site = Site::new(&settings, run.route.service, request.method(), request.uri().path());
         let keys = &settings.keys;
         let fields =
             keys.client.iter().chain(keys.natural.iter().filter(|_| keys.natural.len() == 1));
         let headers = settings.headers.iter().cloned().map(Field::Header);
         let places = Vec::from_iter(fields.filter_map(Source::field).cloned().chain(headers));
-        let mut template = Self { settings, operation, args, policy, request, key: None };
+        let mut template =
+            Self { settings, operation, args, policy, request, key: None, key_header: None, site };
         for place in [None].into_iter().chain(places.into_iter().map(Some)) {
             template.key = place;
             if template.sample_key().await != template.sample_key().await {
@@ -101,16 +108,33 @@ impl<'a> Template<'a> {
             let headers: HeaderMap = text.lines().flat_map(parse_header).collect();
             request.headers_mut().extend(headers);
         }
+        if let Some(header) = &self.key_header {
+            let sent = request.headers_mut();
+            let keys =
+                Vec::from_iter(self.settings.headers.iter().filter_map(|name| sent.remove(name)));
+            sent.extend(keys.first().map(|key| (header.clone(), key.clone())));
+        }
         self.expect_protected(&request).await?;
         Ok(request)
     }
 
-    /// The `match` of the request's operation, or one for a new operation.
-    pub(super) fn route(&self) -> String {
-        match &self.settings.route {
-            Some(route) => route.to_string(),
-            None => format!("{} {}", self.request.method(), self.request.uri().path()),
-        }
+    /// What advice is written for.
+    pub(super) fn subject(&self) -> Subject<'_> {
+        Subject { policy: self.policy, settings: &self.settings, site: &self.site }
+    }
+
+    /// A request that is not meant to be sent.
+    pub(super) fn sample(&self) -> Option<Request<Bytes>> {
+        self.render(&Ids::new())
+    }
+
+    /// The headers that could hold this request's key, if there are several.
+    pub(super) fn alternative_key_headers(&self) -> Vec<HeaderName> {
+        let accepted = &self.settings.headers;
+        let has_choice = accepted.len() > 1
+            && self.settings.keys.natural.is_empty()
+            && self.sample().is_some_and(|sample| brings_key(sample.headers(), accepted));
+        if has_choice { accepted.clone() } else { Vec::new() }
     }
 
     /// A `GET` without credentials, which a proxy routes as it does the request.
@@ -179,7 +203,10 @@ impl<'a> Template<'a> {
         if is_stranger || matches!(run.verdict, Ok(Verdict::Protect)) {
             return Ok(());
         }
-        let reason = report::result(&run).1.replace(report::BELOW, "");
+        let reason = match *request.method() {
+            Method::PUT | Method::DELETE => ignored_key(request.method().as_str()).paragraph(),
+            _ => report::result(&run).1.replace(report::BELOW, ""),
+        };
         Err(failed(format!("the policy does not protect this request. {}", reason.trim_end())))
     }
 }

@@ -15,6 +15,7 @@ use super::report::{Line, Verdict};
 use super::trace::{Attempt, Marker, Point, Scenario, Step, Trace};
 use super::{advice, body, gaps};
 use crate::config::OperationSettings;
+use crate::service::advice::Entry;
 
 /// What a request does without a fault.
 pub(super) struct Baseline {
@@ -231,10 +232,8 @@ impl Baseline {
             let code = trace.problem().unwrap_or_default();
             let line = line.detail(format!("the retry got {code}"));
             return match code {
-                "replay-redirect" => line,
-                // A route that issues credentials keeps no response on purpose.
-                "response-not-replayable" if self.settings.max_snapshot.as_u64() == 0 => line,
-                "response-not-replayable" => line.advise(advice::NOT_REPLAYABLE),
+                // Unless the route keeps no response on purpose, the gateway has advice for it.
+                "replay-redirect" | "response-not-replayable" => line,
                 _ => line.fail(advice::OTHER_RESPONSE),
             };
         };
@@ -274,7 +273,12 @@ impl Baseline {
 
     /// The line of a finished request that was sent again with another credential. `trace` has
     /// only that second part.
-    pub(super) fn compare_credential(&self, scenario: &Scenario, trace: &Trace) -> Line {
+    pub(super) fn compare_credential(
+        &self,
+        scenario: &Scenario,
+        trace: &Trace,
+        if_shared: Entry,
+    ) -> Line {
         let total = Vec::from_iter(trace.moved.iter().zip(&self.moved).map(|it| it.0 + it.1));
         let line = |verdict| Line::new(verdict).moved(&total);
         let (callers, is_refresh) = (&self.settings.callers, *scenario == Scenario::Refreshed);
@@ -288,7 +292,7 @@ impl Baseline {
                 match (is_refresh, is_shared) {
                     (true, _) => line(Verdict::Once),
                     (false, true) => line(Verdict::Once).detail("the policy shares this key"),
-                    (false, false) => line(Verdict::Lost).fail(advice::SHARED_KEYS),
+                    (false, false) => line(Verdict::Lost).fail_with(if_shared),
                 }
             }
             (None, Some(code)) => {

@@ -131,7 +131,7 @@ fn sources(section: &Section<'_>) -> Option<Vec<CredentialSource>> {
     if !section.has("from") {
         return Some(vec![CredentialSource::Header(AUTHORIZATION.to_string())]);
     }
-    let texts = section.texts("from")?;
+    let texts = section.exact_names("from")?;
     if !(1..=SOURCES_MAX).contains(&texts.len()) {
         section.wrong_value("from", &format!("must list 1 to {SOURCES_MAX} headers or cookies"));
     }

@@ -335,6 +335,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         echo: _,
         redelivery: _,
         references: _,
+        lacks_references: _,
         reconcile: _,
         resume: _,
     } = old;

@@ -27,7 +27,7 @@ pub(crate) fn rules(section: &Section<'_>, keys: Option<&[HeaderName]>) -> Optio
 }
 
 fn places(table: &Section<'_>, name: &'static str) -> Option<Vec<Place>> {
-    let Some(texts) = table.texts(name) else {
+    let Some(texts) = table.exact_names(name) else {
         return (!table.has(name)).then(Vec::new);
     };
     let mut places = Vec::with_capacity(texts.len());
@@ -44,7 +44,7 @@ fn places(table: &Section<'_>, name: &'static str) -> Option<Vec<Place>> {
 }
 
 fn headers(table: &Section<'_>, keys: &[HeaderName]) -> Option<Vec<String>> {
-    let Some(texts) = table.texts("headers") else {
+    let Some(texts) = table.exact_names("headers") else {
         return (!table.has("headers")).then(Vec::new);
     };
     let mut names = Vec::with_capacity(texts.len());

@@ -9,7 +9,7 @@ use crate::config::route::parse_unlisted;
 use crate::config::syntax::diagnostic::Diagnostics;
 use crate::config::syntax::duration::duration_text;
 use crate::config::syntax::section::{Located, Section};
-use crate::config::{KeyScope, Operation, Route};
+use crate::config::{KeyScope, Operation, OperationSettings, Route};
 
 /// Minimum retention without `short_retention`. Clients may retry for a day.
 const RETENTION_MIN: Millis = Millis::from_secs(86_400);
@@ -191,6 +191,24 @@ pub(super) fn takeover_of_other_bodies(
         let message = "\"on_unknown\" = \"takeover\" forwards the retry, which may differ in \
                        fields that \"fingerprint\" ignores; every downstream must ignore them too";
         section.findings.warn(&draft.on_unknown.at, "takeover-of-another-body", message);
+    }
+}
+
+/// Warns that the API receives a key header other than `Idempotency-Key` only from the clients that
+/// send it. Adding it would change the key under which the API knows a live request.
+pub(super) fn several_key_headers(section: &Section<'_>, settings: &OperationSettings) {
+    let Some(custom) = settings.headers.iter().find(|name| *name != "idempotency-key") else {
+        return;
+    };
+    let has_choice = settings.headers.len() + settings.keys.client.len() > 1;
+    if has_choice && settings.keys.natural.is_empty() && settings.relies_on_forwarded_key() {
+        let message = format!(
+            "the API receives {custom} only from clients that send it, so if it deduplicates by \
+             that header, another client's request runs twice when it is sent again; make the API \
+             read Idempotency-Key, which it always receives, or accept no other place for the key \
+             than headers = [\"{custom}\"], with required = true"
+        );
+        section.findings.warn(&section.place("headers"), "several-key-headers", message);
     }
 }
 

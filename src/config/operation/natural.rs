@@ -117,7 +117,7 @@ fn fields(
     setting: &'static str,
     parse: impl Fn(&str) -> Result<Source, String>,
 ) -> Option<Vec<Source>> {
-    let Some(texts) = section.texts(setting) else {
+    let Some(texts) = section.exact_names(setting) else {
         return (!section.has(setting)).then(Vec::new);
     };
     let mut fields = Vec::with_capacity(texts.len());

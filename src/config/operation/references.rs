@@ -14,7 +14,7 @@ pub(crate) struct Reference {
 }
 
 pub(crate) fn read(section: &Section<'_>) -> Option<Vec<Reference>> {
-    let Some(names) = section.texts("references") else {
+    let Some(names) = section.exact_names("references") else {
         return (!section.has("references")).then(Vec::new);
     };
     if names.len() > REFERENCES_MAX {

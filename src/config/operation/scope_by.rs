@@ -163,7 +163,7 @@ pub(super) fn lint_spaces(section: &Section<'_>, setting: &str, field: &Located<
 
 /// Reads `scope_by`.
 pub(crate) fn scope_by(section: &Section<'_>) -> Option<Vec<Source>> {
-    let Some(texts) = section.texts("scope_by") else {
+    let Some(texts) = section.exact_names("scope_by") else {
         return (!section.has("scope_by")).then(Vec::new);
     };
     let mut fields = Vec::with_capacity(texts.len());

@@ -4,6 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use axum::response::Response;
+use protocol::policy::Effect;
+use protocol::record::OnUnknown;
 
 use super::body_rules::BodyRules;
 use super::callers::Callers;
@@ -58,6 +60,8 @@ pub(crate) struct OperationSettings {
     pub(crate) service: Option<String>,
     /// The request fields stored for operators.
     pub(crate) references: Vec<Reference>,
+    /// Whether it moves money, and nothing says which order a record belongs to.
+    pub(crate) lacks_references: bool,
     /// How to look up an indeterminate request.
     pub(crate) reconcile: Option<Arc<Reconcile>>,
     /// Set by `on_unknown = "resume"`.
@@ -70,6 +74,17 @@ impl OperationSettings {
     /// Whether it is neither exempt nor in shadow mode.
     pub(crate) fn is_enforced(&self) -> bool {
         !self.is_exempt && !self.is_observed()
+    }
+
+    /// Whether a request that may have run can be sent again, because the API knows its key.
+    pub(crate) fn relies_on_forwarded_key(&self) -> bool {
+        let releases_failure = || {
+            let mut rules = self.store.entries();
+            rules.any(|(statuses, effect)| statuses.starts_with('5') && effect == Effect::Release)
+        };
+        matches!(self.on_unknown, OnUnknown::Takeover { .. })
+            || self.reconcile.as_ref().is_some_and(|lookup| lookup.release.is_some())
+            || (self.idempotent_downstream && releases_failure())
     }
 
     /// Renders a problem for a client of the gateway or of middleware.
@@ -94,7 +109,9 @@ impl OperationSettings {
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
         let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
         let resume_options = resume::read_options(section);
+        let money = section.flag("money").is_some_and(|money| money.value);
         let settings = Self {
+            lacks_references: money && !section.has("references") && !section.has("natural_key"),
             body_rules,
             echo,
             redelivery: Redelivery::read(section),
@@ -114,13 +131,14 @@ impl OperationSettings {
             stream: stream?.value,
             timing: timing?,
             compress: compress?.value,
-            money: section.flag("money").is_some_and(|money| money.value),
+            money,
             webhook: section.is_text("profile", WEBHOOK),
             protocol: profile::protocol(section),
         };
         let settings =
             Self { resume: resume::read(section, &settings, resume_options), ..settings };
         natural::lint_form_redirect(section, &settings);
+        super::lint::several_key_headers(section, &settings);
         Some(settings)
     }
 

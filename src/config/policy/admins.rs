@@ -82,7 +82,7 @@ fn permission(admin: &Section<'_>) -> Option<Permission> {
 }
 
 fn tenants(admin: &Section<'_>) -> Option<BTreeSet<String>> {
-    let names = admin.texts("tenants")?;
+    let names = admin.exact_names("tenants")?;
     if names.is_empty() || !names.iter().all(|name| lint::is_name(name.value)) {
         admin.wrong_value("tenants", "must list tenant names; remove it to allow all tenants");
         return None;

@@ -89,7 +89,8 @@ impl Gateway {
         };
         if generation.stored_obstacle(now) != Some(obstacle) {
             let (log_id, reason) = (name.log_id(), obstacle.name());
-            tracing::warn!(log_id, reason, "a stored request is not resent");
+            let operation = generation.operation.clone().or_else(|| name.parts()?.0.operation);
+            tracing::warn!(log_id, operation, reason, "a stored request is not resent");
         }
         let pause = Millis::new(now.since(*since).get() / 4);
         let retry_at = longest.map(|longest| now.plus(pause.clamp(RECHECK_MIN, longest)));

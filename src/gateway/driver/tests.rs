@@ -95,7 +95,11 @@ impl Bench {
             token: Token::new(rand::random()),
             name: name.clone(),
         };
+        let policy = Arc::new(crate::config::Policy::parse("policy.toml".as_ref(), "").unwrap().0);
+        let route = policy.matching(&Method::POST, "/orders");
+        let advisor = crate::service::advice::Advisor::of_operation(&policy, &route).unwrap();
         Job {
+            watch: super::Watch::new(advisor),
             resumes: None,
             backend: self.backend.store(),
             upstream: self.upstream.clone(),

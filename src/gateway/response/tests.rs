@@ -12,6 +12,7 @@ fn terms() -> ResponseOptions {
         replay: ReplayMode::Snapshot,
         style: Style::DEFAULT,
         redelivery: Redelivery::default(),
+        log_id: None,
         traffic: OperationTraffic::new(""),
     }
 }

@@ -18,6 +18,7 @@ use crate::gateway::store_policy::StorePolicy;
 use crate::net::body::budget::Reservation;
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::{grpc, result_event};
+use crate::service::advice::{Advisor, Symptom};
 use crate::service::misrouted;
 
 /// Stands for an unknown outcome. Real responses with this status are never stored.
@@ -40,6 +41,16 @@ pub(super) struct ObservedResponse {
     head: Parts,
     arrived: Instant,
     body: oneshot::Receiver<BodyCopy>,
+}
+
+/// A request that would have run under a key.
+#[derive(Clone, Copy)]
+pub(super) struct SentRequest<'a> {
+    pub(super) policy: &'a StorePolicy,
+    pub(super) operation: &'a OperationSettings,
+    pub(super) advisor: &'a Advisor,
+    pub(super) path: &'a str,
+    pub(super) started: Instant,
 }
 
 /// What would have become of a key.
@@ -67,43 +78,47 @@ impl OutcomeReporter {
     }
 }
 
-/// Waits for the outcome of a request that was sent to `path` at `started`.
+/// Waits for the outcome of a request.
 pub(super) async fn predict(
     outcome: oneshot::Receiver<UpstreamOutcome>,
-    policy: &StorePolicy,
-    operation: &OperationSettings,
-    path: &str,
-    started: Instant,
+    request: SentRequest<'_>,
 ) -> Prediction {
-    let ends = started + policy.longest_body();
+    let ends = request.started + request.policy.longest_body();
     match timeout_at(ends, outcome).await {
-        Ok(Ok(UpstreamOutcome::Response(it))) => it.predict(policy, operation, path, ends).await,
+        Ok(Ok(UpstreamOutcome::Response(response))) => response.predict(request, ends).await,
         Ok(Ok(UpstreamOutcome::Unsent)) => Prediction::Released,
-        Ok(Ok(UpstreamOutcome::Lost)) | Err(_) => Prediction::Unknown,
+        Ok(Ok(UpstreamOutcome::Lost)) => Prediction::Unknown,
+        Err(_) => {
+            request.advisor.waited(request.operation.max_execution.to_std());
+            Prediction::Unknown
+        }
         // A disconnect does not cancel a protected request, so it would most likely have completed.
         Ok(Err(_)) => Prediction::Stored(marker(200)),
     }
 }
 
 impl ObservedResponse {
-    async fn predict(
-        self,
-        policy: &StorePolicy,
-        operation: &OperationSettings,
-        path: &str,
-        ends: Instant,
-    ) -> Prediction {
+    async fn predict(self, request: SentRequest<'_>, ends: Instant) -> Prediction {
+        let SentRequest { policy, operation, advisor, path, started } = request;
         let Self { head, arrived, body } = self;
         let effect = |body| policy.effect(&head, body, 1);
         let (is_stored, limit) = policy.buffering(&head, 1);
         let has_progress = policy.shape().has_progress(head.status, &head.headers);
+        let may_stream = is_stored && policy.may_stream(&head);
+        advisor.waited(arrived - started);
+
         let Ok(Ok(copy)) = timeout_at(ends, body).await else {
+            if may_stream {
+                advisor.note(Symptom::BufferedStream, 0);
+                advisor.streamed(operation.max_execution.to_std());
+            }
             let is_unfinished = policy.shape().has_one_result(&head.headers);
             return kept(&head, if is_unfinished { Effect::Unknown } else { effect(None) }, false);
         };
         let fits = |body: &[u8]| body.len() as u64 <= policy.max_snapshot;
         let result = has_progress.then(|| result_event(&copy.bytes)).flatten();
         if let Some(result) = &result {
+            advisor.stored(&head, Some(result.len() as u64));
             return kept(&head, policy.effect(&head, Some(result), 1), fits(result));
         }
         // An RPC server may send its headers before it starts work.
@@ -121,6 +136,12 @@ impl ObservedResponse {
             _ => kept(&head, policy.effect(&head, Some(&copy.bytes), 1), fits(&copy.bytes)),
         };
         if let Prediction::Stored(response) = &mut prediction {
+            advisor.stored(&head, (!has_progress).then_some(copy.bytes.len() as u64));
+            // A large body may only be slow because its client is.
+            let trickles = is_slow && fits(&copy.bytes);
+            if may_stream && (trickles || advisor.buffers_stream(&head.headers)) {
+                advisor.note(Symptom::BufferedStream, 0);
+            }
             response.headers.extend(misrouted::shadow_mark(operation, path, &head, &copy.bytes));
         }
         prediction

@@ -1,5 +1,6 @@
 //! Shadow mode verdicts and their metric.
 
+use http::request::Parts;
 use protocol::internal::{CommandOutput, Outcome};
 use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
@@ -7,6 +8,7 @@ use protocol::response::StoredBody;
 use crate::config::{Mode, Policy, ReplayMode, RouteMatch};
 use crate::gateway::metrics;
 use crate::problem::{AUTH_ENDPOINT, Code, Problem};
+use crate::service::advice::Site;
 use crate::service::replay::ReplayResponse;
 
 /// How a request would have been handled under enforcement.
@@ -69,9 +71,13 @@ impl Verdict {
         }
     }
 
-    pub(super) fn count(self, matched: &RouteMatch<'_>) {
+    pub(super) fn count(self, matched: &RouteMatch<'_>, head: &Parts) {
         let operation = if matched.listed { matched.settings.name.clone() } else { String::new() };
         if !matches!(self, Self::New | Self::Keyless | Self::Unobserved) {
+            // A label cannot name every unlisted route, but the log can.
+            let site =
+                || Site::new(matched.settings, matched.service, &head.method, head.uri.path());
+            let operation = if matched.listed { operation.clone() } else { site().to_string() };
             tracing::info!(%operation, verdict = self.label(), "shadow mode");
         }
         metrics::shadowed(operation, self.label()).increment(1);

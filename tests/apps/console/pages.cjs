@@ -1,7 +1,7 @@
 // Visits every page by keyboard, with markup in the data, and checks each with axe.
 
 const assert = require("node:assert/strict");
-const { check, click, run, see } = require("./browser.cjs");
+const { check, click, follow, run, see } = require("./browser.cjs");
 
 async function operations(page, press) {
   // Real counts expire after a minute, so the order is checked with fixed ones.
@@ -97,6 +97,7 @@ run(async (signIn, [address]) => {
 
   await press("3");
   await see(page.getByRole("region", { name: "Recent records" }), "k1");
+  await check(page, "/organizers/organizers");
   await press("f");
   for (const value of ["a", "orders", "k1"]) {
     await page.keyboard.insertText(value);
@@ -106,6 +107,8 @@ run(async (signIn, [address]) => {
   await check(page, "12345678901234567891");
   await press("6");
   await check(page, "record.resolve");
+  await follow(page, "Advice");
+  await check(page, "PUT /messages/{id}");
   await click(page, "Sign out");
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });

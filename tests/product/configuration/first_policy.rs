@@ -1,7 +1,9 @@
 //! The policies of `docs/add-keys.md`, before an API whose credentials are more than a user's ID.
 
+mod advice;
 mod api;
 mod findings;
+mod own_keys;
 mod recipes;
 mod signs;
 
@@ -23,9 +25,17 @@ const BY_ID: &str = "[auth.forward]\nurl = '/v1/me'\ncaller = 'json:/id'\ntenant
     from = ['header:Authorization', 'cookie:sessionid']\ncache = '0s'\ntimeout = '30s'\n\
     [defaults]\nscope = 'account'\non_unknown = 'expire'\n";
 
-/// The page's first TOML block that contains `text`.
+/// The guides' first TOML block that contains `text`.
 fn taught(text: &str) -> &'static str {
-    let starts = include_str!("../../../docs/add-keys.md").split("```toml\n").skip(1);
+    let pages = concat!(
+        include_str!("../../../docs/add-keys.md"),
+        include_str!("../../../docs/guides/first-policy.md")
+    );
+    block(pages, text)
+}
+
+fn block(page: &'static str, text: &str) -> &'static str {
+    let starts = page.split("```toml\n").skip(1);
     let mut blocks = starts.map(|rest| rest.split_once("```").unwrap().0);
     blocks.find(|block| block.contains(text)).unwrap()
 }

@@ -43,6 +43,7 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
         ops.features_active().await;
         let note = json!("<img src=x>\"\u{202e}\u{9b}");
         let body = json!({ "note": note, "long": "x".repeat(1000) }).to_string();
+        Order::new("long").path(&"/organizers".repeat(12)).deliver(gateway).await;
         let orders = ["k1", "k2"].map(|key| Order::new(key).path("/orders?status=504").body(&body));
         for order in &orders {
             order.deliver(gateway).await;
@@ -50,6 +51,8 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
         }
         until("both are queued", || async { ops.get("records").await["records"][1].is_object() })
             .await;
+        let keyed = [("idempotency-key", "k")];
+        http::send(gateway, Method::PUT, "/messages/7", &keyed, "").await.unwrap();
         browser.run(&[cluster.api(0)]).await;
         for order in &orders {
             let expected = format!(r#"{{"id":12345678901234567891,"note":{note}}}"#);
@@ -71,7 +74,7 @@ fn files_have_a_strict_csp_and_data_needs_a_token_and_the_same_origin() {
             assert!(csp.starts_with("default-src 'none'") && !csp.contains("unsafe"), "{csp}");
         }
         assert_eq!(get("/console/absent.js").await.status, 404);
-        for path in ["whoami", "operations", "stats", "cluster/replicas"] {
+        for path in ["whoami", "operations", "stats", "cluster/replicas", "policy/advice"] {
             assert_eq!(get(&format!("/v1/admin/{path}")).await.status, 401);
         }
         assert_eq!(Admin("ops", api).get("stats?window_s=0").await["code"], "invalid-request");

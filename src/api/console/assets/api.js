@@ -121,6 +121,9 @@ export async function whoami() {
   return admin;
 }
 
+/** @type {() => Promise<AdviceList>} */
+export const advice = () => call("policy/advice");
+
 /** @type {() => Promise<OperationList>} */
 export const operations = () => call("operations");
 

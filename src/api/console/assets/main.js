@@ -5,6 +5,7 @@ import { badge, brand, icon, iconButton, notice, pageHeader } from "./components
 import { find, h, patch } from "./dom.js";
 import { compact, message } from "./format.js";
 import { handleShortcut, showShortcuts } from "./keyboard.js";
+import { ADVICE_PATH, advicePage } from "./pages/advice.js";
 import { AUDIT_PATH, auditPage } from "./pages/audit.js";
 import { clusterPage } from "./pages/cluster.js";
 import { operationsPage } from "./pages/operations.js";
@@ -24,6 +25,7 @@ const PAGES = /** @type {const} */ ([
   { path: "#/operations", title: "Operations", icon: "routes", open: operationsPage },
   { path: "#/cluster", title: "Cluster", icon: "nodes", open: clusterPage },
   { path: AUDIT_PATH, title: "Audit log", icon: "log", open: auditPage },
+  { path: ADVICE_PATH, title: "Advice", icon: "bulb", open: advicePage },
 ]);
 
 /** It is opened by the search box, and has no link of its own. */
@@ -32,7 +34,7 @@ const SEARCH = { path: SEARCH_PATH, title: "Search", open: searchPage };
 const root = /** @type {HTMLElement} */ (find("#app"));
 
 /** The pages about the whole cluster, which an admin who is limited to tenants cannot open. */
-const CLUSTER_PAGES = ["#/", "#/cluster"];
+const CLUSTER_PAGES = ["#/", "#/cluster", ADVICE_PATH];
 
 /** @param {AdminIdentity} admin */
 const pagesOf = (admin) => PAGES.filter((it) => !admin.tenants || !CLUSTER_PAGES.includes(it.path));

@@ -138,4 +138,28 @@ impl<'a> Section<'a> {
         }
         Some(texts)
     }
+
+    /// Reads a list of names that are matched exactly, and warns of each that looks like a pattern.
+    /// It is no error, because existing policies must keep their meaning.
+    pub(in crate::config) fn exact_names(
+        &self,
+        name: &'static str,
+    ) -> Option<Vec<Located<&'a str>>> {
+        let texts = self.texts(name)?;
+        for text in texts.iter().filter(|text| looks_like_pattern(text.value)) {
+            let message = format!(
+                "\"{name}\": {:?} is taken literally, not as a pattern, so it probably matches \
+                 nothing; list each name in full",
+                text.value
+            );
+            self.findings.warn(&text.at, "literal-pattern", message);
+        }
+        Some(texts)
+    }
+}
+
+/// A whole segment `*` of a JSON pointer does not count: it is either a wildcard or an error.
+fn looks_like_pattern(text: &str) -> bool {
+    let is_pointer = text.starts_with('/') || text.starts_with("json:/");
+    text.split('/').any(|part| part.contains(['*', '^', '|']) && !(is_pointer && part == "*"))
 }

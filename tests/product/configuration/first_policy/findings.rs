@@ -12,12 +12,17 @@ use crate::support::cluster::Node;
 use crate::support::run;
 use crate::support::tools::program;
 
-const AS_LIVE: &str = "--header=Authorization: Bearer live";
+pub(super) const AS_LIVE: &str = "--header=Authorization: Bearer live";
 const COOKIES: &str = "cookies that a replay lacks";
 const LOST: &str = "lost an effect";
 const HINDERED: &str = "failed only with a key";
 
-async fn verify(api: SocketAddr, policy: &str, target: &str, arguments: &[&str]) -> Value {
+pub(super) async fn verify(
+    api: SocketAddr,
+    policy: &str,
+    target: &str,
+    arguments: &[&str],
+) -> Value {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, policy).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
@@ -32,7 +37,7 @@ async fn verify(api: SocketAddr, policy: &str, target: &str, arguments: &[&str])
 }
 
 #[track_caller]
-fn line<'a>(report: &'a Value, name: &str, verdict: &str) -> &'a Value {
+pub(super) fn line<'a>(report: &'a Value, name: &str, verdict: &str) -> &'a Value {
     let mut lines = report["scenarios"].as_array().unwrap().iter();
     let found = lines.find(|line| line["name"] == name && line["verdict"] == verdict);
     found.unwrap_or_else(|| panic!("{name} is not {verdict:?}: {report:#}"))

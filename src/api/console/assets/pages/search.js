@@ -112,7 +112,7 @@ export function searchPage({ admin, params, redraw, isOpen }) {
       ["Results for ", code(params.q)],
       [
         admin.tenants ? "Your tenants' records" : "Records",
-        " with exactly this reference, key, request ID or trace ID, as of ",
+        " with exactly this reference, key, request ID, trace ID or error instance, as of ",
         utc(at, "s"),
       ],
       h("button", { onclick: () => openResults(params) }, "Search again"),

@@ -4,7 +4,6 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 use protocol::policy::check_compared_header;
 
-use super::body::mentions;
 use crate::auth::tenant::cookies;
 use crate::config::{CredentialSource, OperationSettings, Policy};
 
@@ -25,8 +24,14 @@ const ROUTINE_PREFIXES: [&str; 2] = ["accept", "sec-"];
 const CREDENTIAL_WORDS: [&str; 10] =
     ["auth", "credential", "hmac", "jwt", "key", "passw", "secret", "session", "sig", "token"];
 
+/// How many letters of a header's name can be wrong in a near miss.
+const TYPOS_MAX: usize = 2;
+
+/// A longer name stays out of the advice.
+pub(super) const NAME_BYTES_MAX: usize = 64;
+
 /// The application's headers in which a retry can differ, and still get a replay.
-pub(super) fn unread<'h>(
+pub(crate) fn unread<'h>(
     headers: &'h HeaderMap,
     policy: &Policy,
     operation: &OperationSettings,
@@ -77,4 +82,53 @@ pub(super) fn is_credential(name: &HeaderName, policy: &Policy) -> bool {
 /// Whether a header or a cookie guards a session against forged requests. It names no caller.
 pub(super) fn is_forgery_token(name: &str) -> bool {
     mentions(name, &["csrf", "xsrf", "nonce"])
+}
+
+/// Whether `text` contains one of these lowercase words, in any case.
+pub(crate) fn mentions(text: &str, words: &[&str]) -> bool {
+    let text = text.to_lowercase();
+    words.iter().any(|word| text.contains(word))
+}
+
+/// The header of a request without a key that was probably meant as one.
+pub(crate) fn misspelled_key<'h>(
+    headers: &'h HeaderMap,
+    operation: &OperationSettings,
+) -> Option<&'h HeaderName> {
+    headers.keys().find(|name| is_near_miss(name, &operation.headers))
+}
+
+fn is_near_miss(name: &HeaderName, accepted: &[HeaderName]) -> bool {
+    let name = without_prefix(name);
+    let resembles = |accepted: &str| {
+        // This runs for every header of a request without a key, so the cheap tests come first.
+        name.len().abs_diff(accepted.len()) <= TYPOS_MAX
+            && name.bytes().next() == accepted.bytes().next()
+            && strsim::osa_distance(name, accepted) <= TYPOS_MAX
+    };
+    let names_a_key = name.len() <= NAME_BYTES_MAX
+        && ["key", "token", "id", "ency"].iter().any(|ending| name.ends_with(ending))
+        && name.contains("idempoten");
+    names_a_key || accepted.iter().map(without_prefix).any(resembles)
+}
+
+fn without_prefix(name: &HeaderName) -> &str {
+    name.as_str().strip_prefix("x-").unwrap_or(name.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_miss_is_a_typo_or_another_name_for_a_key() {
+        let accepted = [HeaderName::from_static("idempotency-key")];
+        let is_near = |name| is_near_miss(&HeaderName::from_static(name), &accepted);
+        for name in ["x-idempotency-key", "idempotency_key", "idempotancy-key", "idempotence-id"] {
+            assert!(is_near(name), "{name}");
+        }
+        for name in ["x-request-id", "x-api-key", "if-none-match", "idempotency-attempt"] {
+            assert!(!is_near(name), "{name}");
+        }
+    }
 }

@@ -1,0 +1,63 @@
+//! Notices where a policy does not fit its traffic, and says how to cure that.
+//!
+//! | Step | Where |
+//! |---|---|
+//! | An entry point shows an [`Advisor`] what has happened, which may be a [`Symptom`] | `advisor` |
+//! | The process counts it by route, and shares the counts in its statistics | `site`, `ledger` |
+//! | A reader looks it up under the active policy, and gets an [`Entry`] | `catalogue` |
+//!
+//! Some symptoms show only when `verify` compares the gateway with the API alone. Their entries are
+//! in [`probed`]. Nothing here has any effect on how a request is handled.
+
+mod advisor;
+mod callers;
+mod catalogue;
+pub(crate) mod headers;
+pub(crate) mod ledger;
+mod lines;
+pub(crate) mod probed;
+mod references;
+mod site;
+mod symptom;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub(crate) use self::advisor::{Advisor, declared_length, is_json_rpc};
+pub(crate) use self::catalogue::ignored_key;
+pub(crate) use self::site::Site;
+pub(crate) use self::symptom::Symptom;
+use crate::config::{OperationSettings, Policy};
+
+/// One piece of advice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AdviceEntry)]
+pub(crate) struct Entry {
+    /// What was seen.
+    pub(crate) symptom: String,
+    /// What that costs clients.
+    pub(crate) cost: String,
+    /// What to do.
+    pub(crate) remedy: String,
+    /// The lines to copy, or `null` if no setting helps.
+    pub(crate) lines: Option<String>,
+    /// When the remedy is safe.
+    pub(crate) condition: String,
+}
+
+/// The route that an entry is written for, and its present settings.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject<'a> {
+    pub(crate) policy: &'a Policy,
+    pub(crate) settings: &'a OperationSettings,
+    pub(crate) site: &'a Site,
+}
+
+impl Entry {
+    /// Everything but the lines.
+    pub(crate) fn paragraph(&self) -> String {
+        format!("{} {} {} {}", self.symptom, self.cost, self.remedy, self.condition)
+    }
+}

@@ -1,0 +1,63 @@
+//! What traffic can show of a policy that does not fit.
+
+use serde::{Deserialize, Serialize};
+
+/// A symptom may have the name of a header or a cookie, but never a value.
+///
+/// Processes of different releases exchange these, and skip the variants that they do not know.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Symptom {
+    /// A refusal with `Retry-After` was stored.
+    StoredRefusal { status: u16 },
+    /// A success had `Retry-After`. It gets no advice, but shows that the header means nothing.
+    RoutineRetryAfter,
+    /// A stream was held back to be stored.
+    BufferedStream,
+    /// Measured in milliseconds.
+    LongStream,
+    /// Measured in milliseconds.
+    SlowResponse,
+    /// Measured in bytes, or as zero if the size is unknown.
+    LargeRequest { limit: u64 },
+    /// Too large for `resume_for`.
+    LargeStoredRequest,
+    /// Too large for any `max_request_body`.
+    OversizedRequest,
+    /// Measured in bytes.
+    LargeResponse,
+    /// Too large for any `max_snapshot`.
+    OversizedResponse,
+    /// A retry differed only in the ID of its call.
+    JsonRpcId,
+    /// A key came with a method that is never protected.
+    IgnoredKey,
+    /// A request without a key had a header that looks like one.
+    MisspelledKey { header: String },
+    /// A request had no listed credential. `sent` has its likely ones, as `from` would name them.
+    UnlistedCredential { sent: Vec<String> },
+    /// A `money` operation ran without `references`.
+    NoReferences,
+}
+
+impl Symptom {
+    /// Its name for users.
+    pub(crate) fn code(&self) -> &'static str {
+        match self {
+            Self::StoredRefusal { .. } => "stored-refusal",
+            Self::RoutineRetryAfter => "routine-retry-after",
+            Self::BufferedStream => "buffered-stream",
+            Self::LongStream => "long-stream",
+            Self::SlowResponse => "slow-response",
+            Self::LargeRequest { .. } | Self::LargeStoredRequest | Self::OversizedRequest => {
+                "large-request"
+            }
+            Self::LargeResponse | Self::OversizedResponse => "large-response",
+            Self::JsonRpcId => "json-rpc-id",
+            Self::IgnoredKey => "ignored-key",
+            Self::MisspelledKey { .. } => "misspelled-key",
+            Self::UnlistedCredential { .. } => "unlisted-credential",
+            Self::NoReferences => "no-references",
+        }
+    }
+}

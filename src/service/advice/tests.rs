@@ -1,0 +1,114 @@
+use std::path::Path;
+
+use http::Method;
+use protocol::{Millis, Timestamp};
+
+use super::ledger::{Ledger, ROUTES_PER_KIND};
+use super::*;
+
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+const LOCKED: Symptom = Symptom::StoredRefusal { status: 409 };
+
+fn policy(text: &str) -> Policy {
+    Policy::parse(Path::new("policy.toml"), text).unwrap().0
+}
+
+fn site(policy: &Policy, path: &str) -> Site {
+    let route = policy.matching(&Method::POST, path);
+    Site::new(route.settings, route.service, &Method::POST, path)
+}
+
+fn seen(policy: &Policy, symptom: Symptom, measure: u64) -> Ledger {
+    let mut ledger = Ledger::default();
+    ledger.count((site(policy, "/orders/7/pay"), symptom), measure, NOW);
+    ledger
+}
+
+#[test]
+fn lines_are_valid_and_end_their_advice() {
+    let base = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n\
+        [[service]]\nname = 'shop'\npath = '/orders'\n\
+        [defaults]\nmoney = true\nstore = { 500 = 'unknown' }\n";
+    for (symptom, measure, expected) in [
+        (LOCKED, 0, r#"store = { "500" = "unknown", "409" = "release" }"#),
+        (Symptom::BufferedStream, 0, "stream = true"),
+        (Symptom::LongStream, 100_000, r#"max_execution = "150s""#),
+        (Symptom::SlowResponse, 40_100, "answer_within = \"60s\"\nmax_execution = \"120s\""),
+        (Symptom::LargeResponse, 120_000, r#"max_snapshot = "256KiB""#),
+        (Symptom::LargeResponse, 1 << 20, r#"max_snapshot = "1MiB""#),
+        (Symptom::JsonRpcId, 0, r#"profile = "json-rpc""#),
+        (Symptom::NoReferences, 0, "references = ["),
+        (Symptom::UnlistedCredential { sent: Vec::new() }, 0, r#"tenant = "app""#),
+    ] {
+        let before = policy(base);
+        let ledger = seen(&before, symptom, measure);
+        let lines = ledger.advice(&before).remove(0).entry.lines.unwrap();
+        assert!(lines.contains(expected) && lines.contains("service = \"shop\""), "{lines}");
+        assert!(ledger.advice(&policy(&format!("{base}{lines}"))).is_empty(), "{lines}");
+    }
+}
+
+#[test]
+fn listed_route_is_found_again_by_its_pattern() {
+    for route in ["/orders/{order}/pay", "/orders/7/pay", "/{*rest}"] {
+        let listed = format!("[[operation]]\nmatch = 'POST {route}'\nmoney = true");
+        let policy = policy(&listed);
+        let advice = seen(&policy, Symptom::NoReferences, 0).advice(&policy);
+        assert_eq!(advice[0].site.route(), format!("POST {route}"));
+    }
+}
+
+#[test]
+fn declared_intent_gets_no_advice() {
+    for (setting, symptom) in [
+        ("max_snapshot = '0B'", Symptom::LargeResponse),
+        ("max_snapshot = '0B'", Symptom::OversizedResponse),
+        ("store = { 409 = 'store' }", LOCKED),
+        ("money = true\nreferences = []", Symptom::NoReferences),
+        ("protect = false", Symptom::SlowResponse),
+    ] {
+        let before = policy("[defaults]\nmoney = true");
+        let ledger = seen(&before, symptom, 100_000);
+        let after = policy(&format!("[[operation]]\nmatch = 'POST /orders/{{n}}/pay'\n{setting}"));
+        assert_eq!(
+            (ledger.advice(&before).len(), ledger.advice(&after).len()),
+            (1, 0),
+            "{setting}"
+        );
+    }
+}
+
+#[test]
+fn flood_of_routes_displaces_neither_frequent_nor_other_symptoms() {
+    let policy = policy("");
+    let mut ledger = seen(&policy, LOCKED, 0);
+    for _ in 0..2 {
+        ledger.count((site(&policy, "/messages"), Symptom::IgnoredKey), 0, NOW);
+    }
+    for number in 0..1000 {
+        let site = Site { path: format!("/{number}"), ..site(&policy, "/") };
+        ledger.count((site, Symptom::IgnoredKey), 0, NOW);
+    }
+
+    let advice = ledger.advice(&policy);
+    assert_eq!(advice.len(), ROUTES_PER_KIND + 1);
+    assert!(advice.iter().any(|advice| advice.symptom == LOCKED));
+    assert!(advice.iter().any(|advice| advice.tally.count == 2));
+
+    ledger.expire(NOW.plus(Millis::from_secs(86_400)));
+    assert!(ledger.advice(&policy).is_empty());
+}
+
+#[test]
+fn reports_are_summed_and_unknown_symptoms_skipped() {
+    let policy = policy("");
+    let mut sum = seen(&policy, Symptom::LargeResponse, 70_000);
+    let values = seen(&policy, Symptom::LargeResponse, 300_000).to_values();
+    let later = values.keys().map(|name| (name.replace("large-response", "later"), 1));
+    sum.merge(&later.collect(), true);
+    sum.merge(&values, false);
+    sum.merge(&seen(&policy, Symptom::LargeRequest { limit: 9 }, 10).to_values(), false);
+
+    let [advice] = &sum.advice(&policy)[..] else { panic!("one symptom remains") };
+    assert_eq!((advice.tally.count, advice.tally.measure), (2, 300_000));
+}
