@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
 # Runs the checks of the source and the tests. It changes nothing in the tree.
 #
-# usage: scripts/check.sh [static | tests | quick-build]     (default: static and tests)
-#   static       formatting, linters, the manual, clippy, rustdoc and cargo-deny
-#   tests        all Rust tests, of which some need the programs of .ci/install; the README's command runs last
-#   quick-build  only builds what the README's command needs, so that CI can do that while other tests wait
+# usage: scripts/check.sh [PART]     (default: static and tests)
+#   static       lint and project
+#     lint       formatting, linters and clippy
+#     project    the manual, rustdoc, cargo-deny, the benchmark tools, and clippy without test features
+#   tests        pool and readme, which need the programs of .ci/install
+#     pool       the Rust tests, including those that need other programs
+#     readme     the README's two commands
+#   quick-build  only builds what those commands need, so that CI can do that while other tests wait
 # Environment: EXHAUSTIVE=1 adds repeated combinations, and tests the benchmark tools even if they are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+export PATH=$PATH:${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/bin
 
-step() {
-    local name=$1 begin=$SECONDS
-    shift
-    printf '\n== %s\n' "$name"
-    "$@"
-    printf -- '-- %s: %d s\n' "$name" $((SECONDS - begin))
-}
+# Runs a program, or a function of this script, up to its first failure.
+step() { scripts/ci/timed.sh "$1" scripts/check.sh --step "${@:2}"; }
 
 # The layering test needs only the standard library, so it can fail before anything is compiled.
 shape() {
@@ -48,14 +48,17 @@ dependencies() {
     fi
 }
 
-static_checks() {
+lint() {
     step "format" cargo fmt --all --check
     step "shape" shape
     step "lint" scripts/ci/lint.sh
+    step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+}
+
+project() {
     step "manual" scripts/ci/manual.sh
     step "dependencies" dependencies
     step "benchmark tools" benchmark_tools
-    step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
     # Test targets enable the feature `testing`, so only this run sees the code that is released.
     step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
     step "docs and public API" scripts/ci/public-api.sh
@@ -68,16 +71,45 @@ readme_tests() {
     "${command[@]}" "$@"
 }
 
-tests() {
-    step "tests" cargo test --workspace -- --skip guarantees::
-    step "tests with other programs" cargo test --workspace --test product -- --ignored
+nextest() {
+    local unwanted report=target/nextest/default/junit.xml status=0
+    # An ignored product test needs another program. Other ignored tests are not for CI.
+    unwanted=$(cargo nextest list --workspace --locked --cargo-quiet --run-ignored only --message-format json |
+        jq -j '."rust-suites"[] | select(."binary-name" != "product") | .testcases | to_entries[]
+            | select(.value.ignored) | " | test(=\(.key))"')
+
+    # The README's command runs the guarantees.
+    rm -f "$report"
+    cargo nextest run --workspace --locked --cargo-quiet --run-ignored all \
+        --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 2))}" \
+        --filterset "not (binary(=product) & test(/^guarantees::/) $unwanted)" || status=$?
+    [[ -z ${TIMINGS-} ]] || cp "$report" "$TIMINGS/rust.xml"
+    return "$status"
+}
+
+pool() {
+    local status=0
+    step "doctests" cargo test --workspace --locked --doc --quiet || status=$?
+    step "pool" nextest || status=$?
+    return "$status"
+}
+
+readme() {
+    step "first command" scripts/ci/first-command.sh
     step "guarantees" readme_tests
 }
 
+quick_build() {
+    scripts/ci/first-command.sh --build
+    readme_tests --no-run --quiet
+}
+
 case ${1-} in
-'') static_checks; tests ;;
-static) static_checks ;;
-tests) tests ;;
-quick-build) step "quick build" readme_tests --no-run --quiet ;;
-*) echo "usage: $0 [static | tests | quick-build]" >&2 && exit 2 ;;
+'') lint; project; pool; readme ;;
+static) lint; project ;;
+tests) pool; readme ;;
+lint | project | pool | readme) "$1" ;;
+quick-build) step "quick build" quick_build ;;
+--step) "${@:2}" ;;
+*) sed -n '4,11p' scripts/check.sh | cut -c3- >&2 && exit 2 ;;
 esac
