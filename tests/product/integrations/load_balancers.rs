@@ -17,6 +17,7 @@ use crate::support::upstream::{Upstream, whole};
 use crate::support::{fresh_key, run, until};
 
 mod failover;
+mod timeouts;
 
 /// The trusted proxy settings that match the documented configurations.
 pub(crate) const AUTH: &str = r#"
@@ -62,9 +63,20 @@ fn configuration(file: &str, own: SocketAddr, gateways: [SocketAddr; 3], api_por
 
 /// Starts every load balancer in front of three gateways with the same API port.
 async fn start_all(gateways: [SocketAddr; 3], api_port: u16) -> Vec<Proxy> {
+    start_all_with_timeout(gateways, api_port, "40s").await
+}
+
+/// Like [`start_all`], with `timeout` in place of the documented one for keyed requests.
+async fn start_all_with_timeout(
+    gateways: [SocketAddr; 3],
+    api_port: u16,
+    timeout: &str,
+) -> Vec<Proxy> {
     let start = |kind: Kind| {
         kind.start(move |own| {
-            kind.files().iter().map(|file| configuration(file, own, gateways, api_port)).collect()
+            let files =
+                kind.files().iter().map(|file| configuration(file, own, gateways, api_port));
+            files.map(|text| text.replace("40s", timeout)).collect()
         })
     };
     let proxies = join_all(Kind::ALL.map(start)).await;

@@ -4,6 +4,7 @@
 //! `Location: /orders/N`, unless the test has set a handler for the path. Query parameters:
 //! - `delay=MS`: wait before executing.
 //! - `hold=MS`: wait between executing and responding.
+//! - `slow-read=MS`: wait before responding to a read.
 //! - `status=CODE`: return this status.
 //! - `drop=before|after`: close the connection before or after executing, without a response.
 
@@ -117,19 +118,22 @@ impl Upstream {
     /// Handles a request. An error closes the connection without a response.
     async fn respond(&self, request: Request<Incoming>) -> Result<Reply, &'static str> {
         let (head, body) = request.into_parts();
+        let how: HashMap<String, String> =
+            form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes())
+                .into_owned()
+                .collect();
+        let millis = |name: &str| how.get(name).map_or(0, |value| value.parse().unwrap());
         if [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method) {
             self.reads.fetch_add(1, Ordering::SeqCst);
+            if how.contains_key("slow-read") {
+                tokio::time::sleep(Duration::from_millis(millis("slow-read"))).await;
+            }
             let mut response = Response::new(whole("seen"));
             if let Some(user) = head.headers.get("x-user") {
                 response.headers_mut().insert("x-user", user.clone());
             }
             return Ok(response);
         }
-        let how: HashMap<String, String> =
-            form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes())
-                .into_owned()
-                .collect();
-        let millis = |name: &str| how.get(name).map_or(0, |value| value.parse().unwrap());
         let drop = how.get("drop").map(String::as_str);
         body.collect().await.map_err(|_| "the request broke off")?;
         tokio::time::sleep(Duration::from_millis(millis("delay"))).await;

@@ -20,18 +20,18 @@ use crate::support::{fresh_key, run, until};
 
 /// The processes that have the documented roles. Only the first local gateway is a node, so the
 /// cluster keeps its majority.
-const LOCAL_NODE: usize = 0;
-const LOCAL_GATEWAY: usize = 3;
-const REMOTE_NODE: usize = 1;
+pub(super) const LOCAL_NODE: usize = 0;
+pub(super) const LOCAL_GATEWAY: usize = 3;
+pub(super) const REMOTE_NODE: usize = 1;
 
 /// Caddy and Traefik check all gateways on one port. Each process has an IP address of its own.
-const API_PORT: u16 = 27201;
+pub(super) const API_PORT: u16 = 27201;
 
 /// Every request carries a unique value in this header, which its retries keep.
 const ID: &str = "x-order";
 
 /// Starts the processes. Each sends its region to the upstream as `Host`.
-async fn start_cluster(upstream: &Upstream) -> Cluster {
+pub(super) async fn start_cluster(upstream: &Upstream) -> Cluster {
     let text = policy(&["a"], &format!("{AUTH}[defaults]\nlease = '4s'\n"));
     let mut cluster = Setup::new(text, upstream.address).prepare();
     cluster.add_slot();
@@ -61,14 +61,19 @@ async fn start_cluster(upstream: &Upstream) -> Cluster {
     cluster
 }
 
-async fn send_order(proxy: &Proxy, path: &str, id: &str, is_keyed: bool) -> HttpResponse {
+pub(super) async fn send_order(
+    proxy: &Proxy,
+    path: &str,
+    id: &str,
+    is_keyed: bool,
+) -> HttpResponse {
     // A client must not be able to ask Envoy for retries.
     let headers = [(ID, id), ("x-envoy-retry-on", "5xx"), ("idempotency-key", id)];
     post(proxy, "a", path, &headers[..2 + usize::from(is_keyed)], "{}").await
 }
 
 /// Retries a keyed order until its outcome is final. Returns whether it succeeded.
-async fn deliver(proxy: &Proxy, id: &str) -> bool {
+pub(super) async fn deliver(proxy: &Proxy, id: &str) -> bool {
     loop {
         let response = send_order(proxy, "/orders", id, true).await;
         if response.status == 201 || response.code() == "outcome-indeterminate" {
