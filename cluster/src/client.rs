@@ -2,6 +2,7 @@
 
 mod annex;
 mod backup;
+pub(crate) mod capacity;
 pub(crate) mod ephemeral;
 mod extension;
 pub(crate) mod gauges;

@@ -79,6 +79,8 @@
 //! | [`KNOWN_PEERS`] | `types::address::Addresses` | file `peers`; between nodes |
 //! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
+//! | [`STORAGE_REPORT`] | `capacity::StorageReport` | between processes |
+//! | [`AWAITS_HOLDER`] | a record's name; a `bool` | to a leader; its response |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
 //! | [`STATS_REPORT`], [`STATS_REQUEST`], [`STATS_HISTORY`] | `stats` | between processes |
 //! | [`FORM`] | `storage::identity::Formation` | between nodes |
@@ -241,6 +243,8 @@ pub(crate) const KNOWN_PEERS: u8 = 1;
 pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
+pub(crate) const STORAGE_REPORT: u8 = 1;
+pub(crate) const AWAITS_HOLDER: u8 = 1;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;
 pub(crate) const TRAFFIC_OFFERS: u8 = 1;
 pub(crate) const STATS_REPORT: u8 = 1;

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::sync::watch;
 
 pub use self::ephemeral::EphemeralStorage;
@@ -68,6 +68,10 @@ impl Health {
 
     /// Refreshes the reports of all nodes until the future is dropped.
     pub(crate) async fn poll(&self) {
+        join(self.poll_health(), self.router.poll_storage()).await;
+    }
+
+    async fn poll_health(&self) {
         loop {
             self.reports.send_replace(self.fetch_reports().await.into());
             tokio::time::sleep(POLL_INTERVAL).await;

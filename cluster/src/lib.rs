@@ -13,6 +13,7 @@ pub mod config;
 pub mod error;
 pub mod features;
 
+mod capacity;
 mod client;
 mod codec;
 mod compact;
@@ -63,7 +64,9 @@ pub use crate::compat::root::*;
 /// Access to records with the types of [`protocol::internal`]. Any release may change this module.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
     pub use crate::client::RecordClient;
+    pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
     pub use crate::client::scan::ScanPage;
     pub use crate::health::EphemeralStorage;

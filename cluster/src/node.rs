@@ -19,6 +19,7 @@ mod resources;
 mod saved_time;
 mod shard_engines;
 mod shard_sets;
+mod storage_usage;
 mod witness;
 
 use std::net::TcpListener;
@@ -443,6 +444,8 @@ impl NodeService {
             Opcode::FormerPeer => reply.send(client.report_former_peer()),
             Opcode::PublishStats => control.stats.serve_publish(&body, reply),
             Opcode::GetStats => control.stats.serve_history(&body, reply),
+            Opcode::Storage => router.serve_storage(reply),
+            Opcode::AwaitsHolder => router.serve_awaits_holder(shard, &body, reply),
             Opcode::Usage => router.serve_usage(&body, reply),
             _ => match router.inbound(shard) {
                 Some(inbound) => inbound.serve(from, opcode, body, reply),

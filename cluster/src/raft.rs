@@ -91,7 +91,7 @@ pub(crate) use self::meta_store::SummaryHead;
 use self::network::Network;
 pub(crate) use self::progress::Progress;
 use self::quorum::has_applied_own_entry;
-pub(crate) use self::record_store::{ApplyError, tallies, tenant_tally};
+pub(crate) use self::record_store::{ApplyError, tallies, tenant_tallies, tenant_tally};
 pub use self::search::SearchPage;
 use self::state_machine::{Position, StateMachine};
 use self::types::{Applied, EncodedBatch, FanOut, TypeConfig};

@@ -18,6 +18,7 @@ mod leader_cache;
 mod list;
 mod metadata_sync;
 mod name_lookup;
+mod outage;
 mod reach;
 mod read_index;
 pub(crate) mod relay;
@@ -25,6 +26,7 @@ mod route;
 mod serve;
 pub(crate) mod shard_commands;
 mod shard_table;
+mod storage_reports;
 mod time_sync;
 pub(crate) mod timing;
 mod usage;
@@ -34,7 +36,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
-use protocol::internal::{Command, CommandOutput};
+use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::naming::Qualifier;
 use protocol::{RecordName, ShardPosition};
 use serde::{Deserialize, Serialize};
@@ -52,6 +54,7 @@ use self::forward::{under_one_policy, wait_until_visible};
 pub(crate) use self::hedged_read::FollowerReplay;
 use self::leader_cache::LeaderCache;
 use self::shard_table::ShardTable;
+use crate::capacity::Capacity;
 use crate::clock::{self, ClockGuard};
 use crate::config::Peer;
 use crate::error::SubmitError;
@@ -108,6 +111,7 @@ pub(crate) struct Router {
     /// Newer metadata whose chunks are still to be fetched, and the node that has them.
     to_download: watch::Sender<Option<(NodeId, Summary)>>,
     pub(crate) features: FeatureTable,
+    pub(crate) capacity: Arc<Capacity>,
     /// The version last reported by a remote meta group leader.
     newest: Mutex<Option<MetadataVersion>>,
     eligibilities: EligibilityTable,
@@ -155,6 +159,7 @@ impl Router {
             updating_peers: Mutex::default(),
             to_download: watch::Sender::default(),
             features: FeatureTable::default(),
+            capacity: Arc::default(),
             newest: Mutex::default(),
             eligibilities: EligibilityTable::default(),
             links: Links::new(own),
@@ -354,6 +359,9 @@ impl Router {
         }
         self.shards[id].cache.seen.observe(decided.basis);
         wait_until_visible(&decided).await;
+        if let (Command::Claim(claim), Outcome::Indeterminate) = (command, &decided.outcome) {
+            return Box::pin(self.allow_for_outage(claim, decided, deadline)).await;
+        }
         under_one_policy(decided)
     }
 

@@ -152,6 +152,8 @@ impl State {
             Record::Over(hold) if hold.attempt == attempt => refused("outcome-indeterminate"),
             Record::Over(_) => grant(true),
             Record::Indeterminate(hold) if hold.variant != variant => refused("key-reused"),
+            // The checker of refusals requires an outage for this answer.
+            Record::Indeterminate(_) if done.answer.code == "key-in-progress" => vec![self.clone()],
             Record::Indeterminate(_) => refused("outcome-indeterminate"),
             Record::Done { variant: own, .. } if *own != variant => refused("key-reused"),
             Record::Done { nonce, .. } => self.unchanged_if(

@@ -68,6 +68,7 @@ mod shard_sets;
 mod stats;
 mod steer;
 mod step_groups;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -145,6 +146,7 @@ pub(crate) mod responses {
     pub(crate) use super::shard_sets::ShardSetView;
     pub(crate) use super::steer::SteerResponse;
     pub(crate) use super::step_groups::StepGroups;
+    pub(crate) use super::storage::{NodeStorageView, StorageView, TenantStorageView};
     pub(crate) use crate::api::claims::outcome::StateResponse;
 }
 

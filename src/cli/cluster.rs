@@ -12,6 +12,7 @@ mod reshard;
 mod restore;
 mod safe_to_stop;
 mod start_empty;
+mod storage;
 mod table;
 
 use std::time::{Duration, Instant};

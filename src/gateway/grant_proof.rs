@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::internal::Record;
+use protocol::internal::decide::{RecordStatus, standing};
 use protocol::internal::record::Generation;
 use protocol::{RecordName, Token};
 use ring::digest::{Context, SHA256};
@@ -42,7 +43,10 @@ pub(crate) async fn held_by_sender(
     deadline: Instant,
 ) -> Result<Option<Generation>, Problem> {
     let Some(proof) = headers.get(GRANT) else { return Ok(None) };
-    let record = store.read(name, deadline).await?.record;
+    let found = store.read(name, deadline).await?;
+    // A key can be reported as in progress after its lease, which then lets nobody run.
+    let is_leased = |it: &Record| standing(found.basis.time, Some(it)) == RecordStatus::Claimed;
+    let record = found.record.filter(is_leased);
     let Some(generation) = record.as_ref().and_then(Record::generation) else { return Ok(None) };
     // Comparing digests takes a time that is independent of the proof.
     let is_proven = Sha256::digest(of(&generation.token)) == Sha256::digest(proof);

@@ -5,6 +5,7 @@ mod apply;
 mod audit;
 mod barrier;
 mod census;
+mod default_quotas;
 mod diff;
 mod document;
 pub(crate) mod drain;

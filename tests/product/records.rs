@@ -1,6 +1,7 @@
 //! Keys, their records and how operators resolve them.
 
 pub(crate) mod claims_api;
+pub(crate) mod default_quota;
 pub(crate) mod entry_points;
 pub(crate) mod fingerprint_rules;
 pub(crate) mod incident;

@@ -63,12 +63,22 @@ impl Monitor {
                 };
                 let (own, leader) = (replica.progress(), router.leader_applied(id));
                 self.state().trackers.entry(id).or_default().sample(&own, leader, clock::now());
+                if self.keeps_up(id) {
+                    router.observe_progress(id);
+                }
             }
             let is_catching_up = |tracker: &Tracker| tracker.is_catching_up(clock::now());
             let is_catching_up = self.state().trackers.values().any(is_catching_up);
             router.links.set_catching_up(is_catching_up);
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
+    }
+
+    /// Whether nothing that a replica has received is overdue.
+    fn keeps_up(&self, id: ShardId) -> bool {
+        let state = self.state();
+        let keeps_up = |tracker: &Tracker| tracker.keeps_up(RELIABLE_WITHIN, clock::now());
+        state.wal_stall <= RELIABLE_WITHIN && state.trackers.get(&id).is_some_and(keeps_up)
     }
 
     /// Measures the pauses of this process until the future is dropped.

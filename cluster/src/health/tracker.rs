@@ -79,6 +79,12 @@ impl Tracker {
             && (self.catch_up.exceeded || self.catch_up.pending.is_some_and(is_overdue))
     }
 
+    /// Whether no entry has waited longer than `limit` to be committed or applied.
+    pub(super) fn keeps_up(&self, limit: Duration, now: Instant) -> bool {
+        let mut pending = self.commit.pending.iter().chain(&self.apply.pending);
+        pending.all(|(_, since)| now.saturating_duration_since(*since) <= limit)
+    }
+
     /// The earliest stage at which the replica is stalled.
     pub(super) fn stall(&self, now: Instant) -> Option<Stall> {
         let stages = [

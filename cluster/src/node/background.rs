@@ -11,7 +11,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
     Inner, Node, balance, checkpoints, feature_activation, formation, joining, known_peers,
-    liveness, membership, relocation, rename_recovery, saved_time, shard_sets, witness,
+    liveness, membership, relocation, rename_recovery, saved_time, shard_sets, storage_usage,
+    witness,
 };
 use crate::client::gauges;
 use crate::clock;
@@ -84,6 +85,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(membership::run(inner())),
         Box::pin(liveness::run(inner())),
         Box::pin(known_peers::run(inner())),
+        Box::pin(storage_usage::run(inner())),
     ];
     let mut running = node.inner.tasks.lock().expect("no holder panics");
     for task in tasks {
@@ -231,13 +233,18 @@ fn check_actors(inner: &Inner) {
     }
 }
 
-/// Returns the free space above the reserve.
-fn check_disk(inner: &Inner) -> u64 {
+/// The free space in the data directory.
+pub(super) fn free_bytes(inner: &Inner) -> std::io::Result<u64> {
     let data_dir = &inner.config.data_dir;
-    let free = match failpoint::pretended_free_bytes(data_dir) {
+    match failpoint::pretended_free_bytes(data_dir) {
         Some(pretended) => Ok(pretended),
         None => inner.files.free_bytes(data_dir),
-    };
+    }
+}
+
+/// Returns the free space above the reserve.
+fn check_disk(inner: &Inner) -> u64 {
+    let free = free_bytes(inner);
     let (store, labels) = (inner.records.stats(), [("node", inner.config.id.to_string())]);
     let without_quorum = inner.router.shard_ids().filter(|id| inner.router.lacks_disk_quorum(*id));
     inner.disk.set_without_quorum(without_quorum.collect());

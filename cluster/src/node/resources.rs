@@ -156,7 +156,12 @@ impl ReplicaFactory {
         router: &Router,
         is_first_member: bool,
     ) -> Result<Arc<Quotas>, StartError> {
-        let quotas = Arc::new(Quotas::new(router.meta(), self.stores.records.clone()));
+        let quotas = Arc::new(Quotas::new(
+            router.meta(),
+            self.stores.records.clone(),
+            router.capacity.clone(),
+            router.features.active.clone(),
+        ));
         let metadata = router.meta().borrow().clone();
         // Until metadata exists, each initial member hosts every shard.
         let has_all = metadata.version == 0 && is_first_member;

@@ -254,6 +254,14 @@ pub(crate) fn tenant_tally(records: &Records, tenant: &str) -> Tally {
     records.tally(&live(tenant))
 }
 
+/// The tally of each tenant's live records on this node.
+pub(crate) fn tenant_tallies(records: &Records) -> BTreeMap<String, Tally> {
+    let tenants = records.tallies().filter_map(|(group, tally)| {
+        Some((String::from_utf8_lossy(group.strip_prefix(LIVE)?).into_owned(), tally))
+    });
+    tenants.collect()
+}
+
 /// The tally of a tenant's live records in one shard.
 pub(super) fn tenant_tally_in(records: &ShardRecords, tenant: &str) -> Tally {
     records.tally(&live(tenant))

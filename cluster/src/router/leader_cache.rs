@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use protocol::{ShardPosition, Timestamp};
 use tokio::sync::{Notify, watch};
 
+use super::outage::Availability;
 use super::read_index::ReadIndexes;
 use super::route::Failures;
 use crate::clock;
@@ -27,6 +28,7 @@ pub(super) struct LeaderCache {
     news: Notify,
     members: watch::Sender<Option<Members>>,
     pub(super) failures: Mutex<Failures>,
+    pub(super) availability: Mutex<Availability>,
 }
 
 /// A group's members as of `moment`, reported by its leader.

@@ -16,6 +16,18 @@ pub fn set_memory_limit(bytes: u64) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
 
+/// The memory of this process: its limit, or else that of the machine.
+pub(crate) fn total() -> u64 {
+    /// Assumed for a machine that does not tell.
+    const MACHINE_BYTES: u64 = 8 << 30;
+
+    #[cfg(target_os = "linux")]
+    let machine = nix::sys::sysinfo::sysinfo().map_or(MACHINE_BYTES, |it| it.ram_total());
+    #[cfg(not(target_os = "linux"))]
+    let machine = MACHINE_BYTES;
+    LIMIT.load(Ordering::Relaxed).min(machine)
+}
+
 /// One part in this many of the limit.
 #[derive(Clone, Copy)]
 pub(crate) struct MemoryShare(u64);

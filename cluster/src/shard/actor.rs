@@ -24,6 +24,7 @@ use super::quota::Quotas;
 use super::repair::Repair;
 use super::stamper::{Stamp, Stamper};
 use super::waiters::Waiters;
+use crate::capacity::Shortage;
 use crate::clock::{self, ClockGuard};
 use crate::codec::{Encoding, Enveloped};
 use crate::error::SubmitError;
@@ -284,6 +285,7 @@ impl Actor {
                 _ => false,
             };
             if stores {
+                self.quotas.capacity.count_refusal(Shortage::DiskFull);
                 submit.respond.send(Err(SubmitError::DiskFull));
             } else {
                 self.waiting.push_back(submit);
@@ -295,8 +297,8 @@ impl Actor {
     async fn refuse_over_quota(&mut self, at: Timestamp, permit: &ProposalPermit) {
         let quotas = Arc::clone(&self.quotas);
         let metadata = quotas.metadata();
-        let mut crowded = quotas.crowded(&metadata, &self.waiting);
-        if crowded.is_empty() {
+        let mut crowded = quotas.crowded(&metadata, self.replica.shard(), &self.waiting);
+        if crowded.spares(&self.waiting) {
             return;
         }
         let commands = self.waiting.iter().map(|submit| &submit.command);
@@ -313,7 +315,12 @@ impl Actor {
                 Some(status) if crowded.admits(&submit.command, status) => {
                     self.waiting.push_back(submit);
                 }
-                Some(_) => submit.respond.send(Err(SubmitError::QuotaExceeded)),
+                Some(_) => {
+                    if let Some(shortage) = crowded.shortage(&submit.command) {
+                        quotas.capacity.count_refusal(shortage);
+                    }
+                    submit.respond.send(Err(SubmitError::QuotaExceeded));
+                }
                 None => submit.respond.send(Err(SubmitError::NoLeader)),
             }
         }

@@ -4,6 +4,8 @@
 //! the other shards. Only tenants that claim on this node are polled. The sum omits recent remote
 //! commits and the responses of claims in flight, so a tenant can exceed its quota by about one
 //! second of traffic. Quotas never evict records.
+//!
+//! A default quota binds only under [pressure](crate::capacity).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,16 +15,20 @@ use protocol::internal::{Claim, Command};
 use tokio::sync::watch;
 
 use super::Submit;
+use crate::capacity::{Capacity, DefaultQuotas, Pressure, Shortage};
+use crate::features::{ActiveVersion, RELEASE_0_9};
 use crate::meta::Meta;
 use crate::raft::tenant_tally;
 use crate::storage::records::Records;
-use crate::types::Quota;
+use crate::types::{Quota, ShardId};
 
 /// The quota limits and usage known to this node.
 pub(crate) struct Quotas {
     metadata: watch::Receiver<Arc<Meta>>,
     records: Records,
     elsewhere: Mutex<RemoteUsage>,
+    pub(super) capacity: Arc<Capacity>,
+    version: ActiveVersion,
 }
 
 /// Usage in shards that have no local replica.
@@ -35,12 +41,32 @@ struct RemoteUsage {
 }
 
 /// The number of new keys still allowed for each tenant that is near its quota.
-pub(super) struct QuotaHeadroom<'a>(HashMap<&'a str, u64>);
+pub(super) struct QuotaHeadroom<'a>(HashMap<&'a str, Headroom>);
+
+struct Headroom {
+    keys: u64,
+    /// How a refusal is counted. Shadow mode's cap refuses no request, so it has none.
+    shortage: Option<Shortage>,
+    /// Set while claims that move money are exempt.
+    exemption: Option<Arc<DefaultQuotas>>,
+}
 
 impl Quotas {
     /// Enforces the quotas of the active policy in `metadata`.
-    pub(crate) fn new(metadata: watch::Receiver<Arc<Meta>>, records: Records) -> Self {
-        Self { metadata, records, elsewhere: Mutex::default() }
+    pub(crate) fn new(
+        metadata: watch::Receiver<Arc<Meta>>,
+        records: Records,
+        capacity: Arc<Capacity>,
+        version: ActiveVersion,
+    ) -> Self {
+        Self { metadata, records, elsewhere: Mutex::default(), capacity, version }
+    }
+
+    /// The rules of default quotas, if the tenant's `quota` is one. Until every node reports its
+    /// storage, a default binds like any other quota.
+    pub(crate) fn defaults_of(&self, tenant: &str, quota: Quota) -> Option<Arc<DefaultQuotas>> {
+        let defaults = self.capacity.defaults().filter(|_| self.version.get() >= RELEASE_0_9)?;
+        (defaults.tenants.get(tenant) == Some(&quota)).then_some(defaults)
     }
 
     /// Takes the tenants whose remote usage needs refreshing.
@@ -80,6 +106,7 @@ impl Quotas {
     pub(super) fn crowded<'a>(
         &self,
         metadata: &'a Meta,
+        shard: ShardId,
         waiting: &VecDeque<Submit>,
     ) -> QuotaHeadroom<'a> {
         let Some(quotas) = metadata.policy.as_ref().map(|policy| &policy.terms.quotas) else {
@@ -93,11 +120,26 @@ impl Quotas {
                 requested.entry(tenant).or_insert((0, *quota)).0 += 1;
             }
         }
-        let rooms = requested
-            .into_iter()
-            .map(|(tenant, (requested, quota))| (tenant, requested, self.remaining(tenant, quota)));
-        let crowded = rooms.filter(|(_, requested, capacity)| requested > capacity);
-        QuotaHeadroom(crowded.map(|(tenant, _, capacity)| (tenant, capacity)).collect())
+
+        let crowded = requested.into_iter().filter_map(|(tenant, (requested, quota))| {
+            let keys = self.remaining(tenant, quota);
+            if requested <= keys {
+                return None;
+            }
+            let Some(defaults) = self.defaults_of(tenant, quota) else {
+                let shortage = (!tenant.is_empty()).then_some(Shortage::Quota);
+                return Some((tenant, Headroom { keys, shortage, exemption: None }));
+            };
+
+            let replicas = metadata.shards.get(usize::from(shard.0))?.goal();
+            let exemption = match self.capacity.pressure(replicas) {
+                Pressure::Ample => return None,
+                Pressure::Short => Some(defaults),
+                Pressure::Critical => None,
+            };
+            Some((tenant, Headroom { keys, shortage: Some(Shortage::DefaultQuota), exemption }))
+        });
+        QuotaHeadroom(crowded.collect())
     }
 
     /// How many more records the tenant may have.
@@ -119,13 +161,24 @@ impl Quotas {
 }
 
 impl QuotaHeadroom<'_> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Whether it [concerns](Self::concerns) none of the `waiting` commands.
+    pub(super) fn spares(&self, waiting: &VecDeque<Submit>) -> bool {
+        self.0.is_empty() || !waiting.iter().any(|submit| self.concerns(&submit.command))
     }
 
-    /// Whether the command is a claim by a tenant near its quota.
+    /// Whether the command is a claim by a tenant near its quota, and not exempt from it.
     pub(super) fn concerns(&self, command: &Command) -> bool {
-        tenant(command).is_some_and(|tenant| self.0.contains_key(tenant))
+        let Some((claim, headroom)) = claim(command).zip(self.of(command)) else { return false };
+        !headroom.exemption.as_ref().is_some_and(|defaults| (defaults.moves_money)(claim))
+    }
+
+    /// How the refusal of `command` is counted, if at all.
+    pub(super) fn shortage(&self, command: &Command) -> Option<Shortage> {
+        self.of(command)?.shortage
+    }
+
+    fn of(&self, command: &Command) -> Option<&Headroom> {
+        self.0.get(tenant(command)?)
     }
 
     /// Whether the claim may proceed. Consumes headroom if it would create a record.
@@ -133,11 +186,11 @@ impl QuotaHeadroom<'_> {
         if !makes_a_record(status) {
             return true;
         }
-        let Some(capacity) = tenant(command).and_then(|tenant| self.0.get_mut(tenant)) else {
+        let Some(headroom) = tenant(command).and_then(|tenant| self.0.get_mut(tenant)) else {
             return true;
         };
-        let admits = *capacity > 0;
-        *capacity = capacity.saturating_sub(1);
+        let admits = headroom.keys > 0;
+        headroom.keys = headroom.keys.saturating_sub(1);
         admits
     }
 }

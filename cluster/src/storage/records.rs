@@ -226,6 +226,11 @@ impl Records {
         self.store.sums.over(counts)
     }
 
+    /// The usage of each group, summed over the node's shards, in no order.
+    pub(crate) fn tallies(&self) -> impl Iterator<Item = (Slice, Tally)> {
+        self.store.sums.all().into_iter()
+    }
+
     /// Disk use and compaction backlog. Does not block.
     pub(crate) fn stats(&self) -> StoreStats {
         self.store.stats()

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::backup::legacy;
+use crate::capacity::StorageReport;
 use crate::health::queue::QueueReport;
 use crate::health::traffic::{Level, Offers};
 pub(crate) use crate::legacy as old;
@@ -89,6 +90,7 @@ pub fn formats() -> Vec<Format> {
     all.push(Format::of::<backup::LegacyIndex, { codec::BACKUP_INDEX }>("backup index"));
     all.push(Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"));
     all.push(Format::of::<backup::JournalObject, { codec::BACKUP_JOURNAL }>("backup journal"));
+    all.push(Format::of::<StorageReport, { codec::STORAGE_REPORT }>("storage report"));
     all.extend(envelopes());
     all
 }

@@ -109,6 +109,8 @@ opcodes! {
     Census = 41,
     /// Reads changes, records or search results from a group's leader.
     Query = 42,
+    /// Returns whether a key's lease ran out in a recent outage of its shard.
+    AwaitsHolder = 45,
     /// Summarizes the indeterminate records in the shards that a node leads.
     IndeterminateQueue = 70,
     /// Delivers a process's statistics for one interval.
@@ -123,6 +125,8 @@ opcodes! {
     Health = 110,
     /// Exchanges how well processes serve, for their traffic readiness.
     Traffic = 111,
+    /// Returns how full a node's storage is.
+    Storage = 115,
     /// Returns the active feature version and the versions that a node and its gateways support.
     Features = 120,
     /// Returns one chunk of a large policy.
@@ -143,6 +147,8 @@ impl Opcode {
             | Self::ClusterTime
             | Self::Health
             | Self::Traffic
+            | Self::Storage
+            | Self::AwaitsHolder
             | Self::Features
             | Self::Renew
             | Self::RenameHeartbeat => Lane::Control,
@@ -180,6 +186,8 @@ impl Opcode {
                 | Self::AcceptClockStep
                 | Self::Health
                 | Self::Traffic
+                | Self::Storage
+                | Self::AwaitsHolder
                 | Self::PublishStats
                 | Self::GetStats
                 | Self::TransferLeader
@@ -218,6 +226,7 @@ impl Opcode {
                 | Self::ShardCommand
                 | Self::BackupPage
                 | Self::ClusterId
+                | Self::AwaitsHolder
         )
     }
 }

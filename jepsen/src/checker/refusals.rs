@@ -1,6 +1,6 @@
-//! Checks that rejections are justified. `key-in-progress` requires another possible holder or a
-//! pending lookup, and `key-reused` requires an earlier request with a different body. No request
-//! receives the outcome of a different body.
+//! Checks that rejections are justified. `key-in-progress` requires another possible holder, a
+//! pending lookup or a recent outage, and `key-reused` requires an earlier request with a different
+//! body. No request receives the outcome of a different body.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,9 @@ const STALE_US: u64 = 2_000_000;
 /// timeout, the execution and one more lease.
 const HOLD_US: u64 = (5000 + MAX_EXECUTION_MS + LEASE_MS) * 1000 + 2 * SKEW_US;
 
+/// How long after an outage a holder is awaited, in microseconds, with time for the recovery.
+const GRACE_US: u64 = 20_000_000;
+
 /// Checks a run.
 pub fn check(case: &Case) -> Finding {
     let mut finding = Finding::new("refusals");
@@ -25,6 +28,7 @@ pub fn check(case: &Case) -> Finding {
                 "key-in-progress" => {
                     calls.iter().any(|it| may_hold(it, done, &calls))
                         || awaits_lookup(name, done, &calls)
+                        || awaits_holder(case, done, &calls)
                 }
                 "key-reused" => calls.iter().any(|it| is_another_request(it, done, name)),
                 _ => true,
@@ -68,6 +72,20 @@ fn awaits_lookup(name: &Name, done: &Done, calls: &[&Done]) -> bool {
     LOOKED_UP.contains(&name.operation.as_str())
         && calls.iter().any(is_lost)
         && !calls.iter().any(is_decided)
+}
+
+/// Whether an outage may have kept an earlier holder from reporting when `done` was rejected.
+fn awaits_holder(case: &Case, done: &Done, calls: &[&Done]) -> bool {
+    let is_earlier = |it: &Done| it.id != done.id && it.invoked < done.returned;
+    let shows_outage = |it: &Done| {
+        let has_failed = it.answer.is_unavailable() || it.returned > it.invoked + STALE_US;
+        has_failed && it.returned.saturating_add(GRACE_US) >= done.invoked
+    };
+    let is_decided = |it: &&Done| it.tells_outcome() && it.returned + STALE_US < done.invoked;
+
+    calls.iter().any(|it| is_earlier(it) && it.is_claiming())
+        && !calls.iter().any(is_decided)
+        && case.calls.iter().any(|it| it.invoked < done.returned && shows_outage(it))
 }
 
 /// When the holder of `fence` successfully ended its grant.
@@ -192,6 +210,21 @@ mod tests {
         assert_eq!(check(&case(&name("orders", "k"))).violations.len(), 1);
         let decided = case(&reconciled).call(&reconciled, post(0), (2 * S, 3 * S), outcome("n1"));
         assert_eq!(check(&decided).violations.len(), 1);
+    }
+
+    #[test]
+    fn an_outage_justifies_in_progress_for_a_bounded_time() {
+        let name = name("orders", "k");
+        let case = |at: u64| {
+            Case::default().call(&name, post(0), (0, 60 * S), lost()).call(
+                &name,
+                post(0),
+                (at, at + S),
+                in_progress(),
+            )
+        };
+        assert!(check(&case(70 * S)).is_clean());
+        assert_eq!(check(&case(90 * S)).violations.len(), 1);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use super::clock::ClockView;
 use super::healing::{HealingView, require_undrained};
 use super::network::NetworkView;
 use super::shard_sets::ShardSetView;
+use super::storage::StorageView;
 use super::{Call, quarantine};
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
@@ -54,6 +55,9 @@ pub(crate) struct ClusterView<'a> {
     /// Present if the cluster has a continuous backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<BackupView>,
+    // Releases before 0.9.0 do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) storage: Option<StorageView>,
     pub(crate) clock: ClockView,
     // Releases before 0.7.0 do not report it.
     #[serde(default)]
@@ -181,6 +185,7 @@ pub(in crate::api) async fn status(
         healing,
         hold,
         backup,
+        storage: api.backend.client().map(StorageView::of),
         former_namings,
         quarantine,
         ..view
@@ -295,6 +300,7 @@ fn view<'a>(
         healing: None,
         hold: None,
         backup: None,
+        storage: None,
         former_namings: None,
         quarantine: None,
     }

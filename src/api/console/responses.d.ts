@@ -127,6 +127,7 @@ type ClusterView = {
   quarantine?: QuarantineView | null;
   shard_sets?: Array<ShardSetView>;
   shards: Array<ShardView>;
+  storage?: StorageView | null;
 };
 
 type Decider = "journal" | "takeover" | "lookup" | "operator";
@@ -249,6 +250,19 @@ type NodeStats = {
   disk_reserve_bytes?: number | null;
   store_bytes: number;
   version?: string | null;
+};
+
+type NodeStorageView = {
+  disk_bytes: number;
+  disk_limit_bytes: number;
+  growth_bytes_per_hour: number;
+  growth_keys_per_hour: number;
+  id: number;
+  keys: number;
+  memory_bytes: number;
+  memory_limit_bytes: number;
+  state: string;
+  usage: number;
 };
 
 type NodeView = {
@@ -560,12 +574,30 @@ type StepView = {
   state: string;
 };
 
+type StorageView = {
+  nodes: Array<NodeStorageView>;
+  recent_refusals: number;
+  state: string;
+  tenants: Array<TenantStorageView>;
+};
+
 type StoredRequestView = {
   advice?: string | null;
   needs_force: boolean;
   obstacle?: string | null;
   resends_until: string;
   scheduled: boolean;
+};
+
+type TenantStorageView = {
+  bytes: number;
+  default_quota: boolean;
+  keys: number;
+  quota_bytes?: number | null;
+  quota_keys?: number | null;
+  quota_usage: number;
+  state: string;
+  tenant: string;
 };
 
 type TrafficSample = {

@@ -19,6 +19,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     lines += &super::network::lines(status);
     lines += &super::reshard::lines(&status.shard_sets);
     lines.extend(status.healing.as_ref().map(super::healing::notice));
+    lines.extend(status.storage.as_ref().map(super::storage::lines));
     lines.extend(status.nodes.iter().filter_map(storage_notice));
     lines.extend(status.hold.as_ref().map(|reason| format!("NEW KEYS ARE REFUSED: {reason}\n")));
     lines.extend(status.backup.as_ref().map(backup_notice));
@@ -45,8 +46,9 @@ fn node_line(status: &ClusterView<'_>, node: &NodeView<'_>) -> String {
     let zone = has_zones.then(|| format!("zone {:<12} ", or_dash(node.zone.as_ref())));
     // Only a node that some other node reaches has a troubled link.
     let trouble = super::network::node_trouble(&status.network, id);
+    let shortage = status.storage.as_ref().and_then(|it| super::storage::node_trouble(it, id));
     let mut state = String::from(match (node.connected, node.fit) {
-        (true, true) => trouble.unwrap_or("healthy"),
+        (true, true) => trouble.or(shortage).unwrap_or("healthy"),
         (true, false) => "not eligible to lead",
         (false, _) => trouble.unwrap_or("unreachable"),
     });

@@ -19,7 +19,8 @@ pub(crate) const OPERATION_BYTES_MAX: usize = 8 + crate::net::listener::validate
 /// Cluster-wide limit on shadow mode keys: about one day at 12 requests per second.
 const OBSERVED_KEYS_MAX: u64 = 1_000_000;
 
-/// The quota of an unlisted tenant in which unverified callers can store keys.
+/// The quota of an unlisted tenant in which unverified callers can store keys. Stored policies have
+/// a copy, which counts as a default only while it equals this.
 const UNVERIFIED_QUOTA: Quota = Quota { records: Some(10_000_000), bytes: Some(10 << 30) };
 
 impl Policy {
@@ -214,11 +215,20 @@ impl Policy {
     pub fn quotas(&self) -> HashMap<String, Quota> {
         let limited = self.tenants.iter().filter(|tenant| tenant.quota != Quota::default());
         let limited = limited.map(|tenant| (tenant.name.clone(), tenant.quota));
-        let unlisted = self.unverified_tenants().into_iter().filter(|it| self.tenant(it).is_none());
-        let limited = limited.chain(unlisted.map(|tenant| (tenant.to_owned(), UNVERIFIED_QUOTA)));
+        let limited = limited.chain(self.default_quotas());
         let observes = self.with_unlisted().any(|it| it.is_observed());
         let observed = Quota { records: Some(OBSERVED_KEYS_MAX), bytes: None };
         limited.chain(observes.then(|| (String::new(), observed))).collect()
+    }
+
+    /// Those among them that nobody wrote, which bind only while storage is short.
+    pub(crate) fn default_quotas(&self) -> impl Iterator<Item = (String, Quota)> {
+        let quota = match cluster::failpoint::is_armed("tiny-default-quota") {
+            true => Quota { records: Some(1), ..UNVERIFIED_QUOTA },
+            false => UNVERIFIED_QUOTA,
+        };
+        let unlisted = self.unverified_tenants().into_iter().filter(|it| self.tenant(it).is_none());
+        unlisted.map(move |tenant| (tenant.to_owned(), quota))
     }
 }
 

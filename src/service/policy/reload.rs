@@ -60,8 +60,12 @@ pub(crate) async fn watch_policy(
             let mut policy = offload::run_unqueued(bytes, parse).await;
             (policy, is_incomplete) =
                 since_backup::with_precedents(&backend, document, policy).await;
+            let policy = Arc::new(policy);
+            if let Some(client) = backend.client() {
+                super::default_quotas::announce(client, Arc::clone(&policy));
+            }
             take = offload::run_unqueued(bytes, move || {
-                take(Arc::new(policy), version);
+                take(policy, version);
                 metrics::gauge!(POLICY_VERSION).set(version as f64);
                 tracing::info!(version, "policy loaded");
                 take

@@ -173,6 +173,10 @@ impl Sums {
         lock(&self.0).get(group).copied().unwrap_or_default()
     }
 
+    pub(super) fn all(&self) -> HashMap<Slice, Tally> {
+        lock(&self.0).clone()
+    }
+
     pub(super) fn over(&self, counts: impl Fn(&[u8]) -> bool) -> Tally {
         let sums = lock(&self.0);
         let counted = sums.iter().filter(|(group, _)| counts(group));

@@ -31,6 +31,8 @@ pub(crate) struct StoreStats {
     pub(crate) disk_bytes: u64,
     /// Free space needed to write all memtables while both compaction threads run.
     pub(crate) reserve_bytes: u64,
+    /// The size of the trees that are being compacted, which bounds their unfinished copies.
+    pub(crate) compacting_bytes: u64,
     /// The highest number of level-0 runs in any tree.
     pub(crate) level0_runs: usize,
     /// The size of all level-0 tables, which await compaction.
@@ -202,6 +204,7 @@ impl DiskEngine {
             let state = *tree.state();
             let stalled_for = state.flushing_since.map(|since| since.elapsed());
             stats.disk_bytes += state.disk_bytes;
+            stats.compacting_bytes += if state.busy { state.disk_bytes } else { 0 };
             stats.level0_bytes += state.level0_bytes;
             stats.reserve_bytes += state.memtable_bytes;
             stats.level0_runs = stats.level0_runs.max(state.level0_runs);
