@@ -1,11 +1,13 @@
 //! One process's view of the cluster's members, shards and health.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use protocol::Millis;
 
 use super::scan_limiter::ScanLimiter;
-use crate::clock::ClockFault;
+use crate::clock::{self, ClockFault};
 use crate::config::Peer;
 use crate::control::report::{MemberStatus, NodeStatus, ShardStatus};
 use crate::error::SubmitError;
@@ -17,6 +19,9 @@ use crate::types::{NodeId, ShardId};
 /// How long a rename may run before readiness fails. It normally delays claims by a few round
 /// trips.
 const RENAMING_MAX: Millis = Millis::new(2000);
+
+/// How long a shard may be between two leaders before readiness fails. Claims wait that long.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
 /// What a new cluster knows about the one whose backup it has found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,11 +40,13 @@ pub(crate) struct StatusReporter {
     router: Arc<Router>,
     scans: ScanLimiter,
     predecessor: Mutex<Predecessor>,
+    /// The leader under which each shard was last ready, and when. The gauges keep it current.
+    last_ready: Mutex<BTreeMap<ShardId, (NodeId, Instant)>>,
 }
 
 impl StatusReporter {
     pub(super) fn new(router: Arc<Router>, scans: ScanLimiter) -> Self {
-        Self { router, scans, predecessor: Mutex::default() }
+        Self { router, scans, predecessor: Mutex::default(), last_ready: Mutex::default() }
     }
 
     /// The cluster as operators see it.
@@ -174,14 +181,43 @@ impl StatusReporter {
     }
 
     fn shard_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
-        self.leader_obstacle(id, connected).or_else(|| {
+        self.lasting_obstacle(id, connected).or_else(|| {
             let bottleneck = self.router.flow.path(id)?.blocked_by()?;
             Some(format!("shard {id} stores no response of this process: {bottleneck}"))
         })
     }
 
-    fn leader_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
-        match self.router.leader(id) {
+    /// Like [`Self::leader_obstacle`], but lets a reachable leader hand its shard over.
+    fn lasting_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
+        let own = self.router.own();
+        let leader = self.router.leader(id);
+        let is_taking_over = || self.router.replica(id).is_some_and(|it| !it.takes_proposals());
+        let is_changing = || leader.is_none_or(|leader| leader == own && is_taking_over());
+
+        // Raft runs on another thread, so a handover can begin or end during the check.
+        let was_changing = is_changing();
+        let obstacle = self.leader_obstacle(id, leader, connected);
+        let is_between_leaders = was_changing || is_changing();
+
+        let mut last_ready = self.last_ready.lock().expect("no holder panics");
+        if obstacle.is_none() {
+            last_ready.extend(leader.map(|leader| (id, (leader, clock::now()))));
+            return None;
+        }
+
+        let was_just_ready = last_ready.get(&id).is_some_and(|(former, at)| {
+            clock::now() < *at + HANDOVER_MAX && (*former == own || connected.contains(former))
+        });
+        obstacle.filter(|_| !(is_between_leaders && was_just_ready))
+    }
+
+    fn leader_obstacle(
+        &self,
+        id: ShardId,
+        leader: Option<NodeId>,
+        connected: &[NodeId],
+    ) -> Option<String> {
+        match leader {
             Some(_) if self.router.is_filling(id) => {
                 Some(format!("shard {id} is being restored from a backup"))
             }

@@ -141,3 +141,35 @@ fn safe_to_stop_does_not_count_a_node_that_is_draining() {
         assert_check(&cluster, "", 1, "node 3 is shutting down").await;
     });
 }
+
+#[test]
+fn every_process_stays_ready_while_leaders_move() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = policy(&["a"], &admin("ops", "operator"));
+        let cluster = Setup::new(policy, upstream.address).start().await;
+        let gateway = Gateway::start(&cluster, &upstream, "gateway").await;
+
+        let probe = async |api| {
+            loop {
+                let response = send(api, Method::GET, "/readyz", &[], "").await.unwrap();
+                if response.status != 200 {
+                    return response.text();
+                }
+            }
+        };
+        let apis = [cluster.api(0), cluster.api(1), cluster.api(2), gateway.api];
+        let probes = futures_util::future::select_all(apis.map(|api| Box::pin(probe(api))));
+        let moves = async {
+            for to in [1, 2, 3].repeat(3) {
+                let command = format!("cluster transfer --shard 0 --to {to} --api {}", apis[0]);
+                until("the leader has moved", async || cluster.cli(&command).await.is_ok()).await;
+            }
+        };
+
+        tokio::select! {
+            (reason, process, _) = probes => panic!("process {process} is not ready: {reason}"),
+            () = moves => {}
+        }
+    });
+}
