@@ -14,7 +14,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j }
-            exp_annotations: { summary: 100 requests have an unknown outcome }
+            exp_annotations:
+              summary: 100 requests have an unknown outcome
+              runbook_url: docs/operations/runbook.md#oncegateindeterminaterecords
 
   - interval: 1m
     input_series:
@@ -26,7 +28,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: A record has been indeterminate for over 30 minutes }
+            exp_annotations:
+              summary: A record has been indeterminate for over 30 minutes
+              runbook_url: docs/operations/runbook.md#oncegateindeterminaterecordsold
 
   - interval: 1m
     input_series:
@@ -40,7 +44,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: a cannot be scraped }
+            exp_annotations:
+              summary: a cannot be scraped
+              runbook_url: docs/operations/runbook.md#oncegateprocessdown
 
   - interval: 1m
     input_series:
@@ -52,7 +58,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: a reaches no quorum for some shards }
+            exp_annotations:
+              summary: a reaches no quorum for some shards
+              runbook_url: docs/operations/runbook.md#oncegatequorumlost
 
   - interval: 1m
     input_series:
@@ -64,7 +72,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: a had damaged records }
+            exp_annotations:
+              summary: a had damaged records
+              runbook_url: docs/operations/runbook.md#oncegatereplicarebuilt
 
   - interval: 1m
     input_series:
@@ -78,7 +88,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j }
-            exp_annotations: { summary: 4 shards are under-replicated }
+            exp_annotations:
+              summary: 4 shards are under-replicated
+              runbook_url: docs/operations/runbook.md#oncegateunderreplicated
 
   - interval: 1m
     input_series:
@@ -92,7 +104,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, resource: executions }
-            exp_annotations: { summary: a is at its executions limit }
+            exp_annotations:
+              summary: a is at its executions limit
+              runbook_url: docs/operations/runbook.md#oncegateoverloaded
 
   - interval: 1m
     input_series:
@@ -104,7 +118,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a, code: shard-unavailable }
-            exp_annotations: { summary: a rejects requests with 503 }
+            exp_annotations:
+              summary: a rejects requests with 503
+              runbook_url: docs/operations/runbook.md#oncegaterequestsunavailable
 
   - interval: 1m
     input_series:
@@ -116,7 +132,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: a is not ready }
+            exp_annotations:
+              summary: a is not ready
+              runbook_url: docs/operations/runbook.md#oncegatenotready
 
   - interval: 1m
     input_series:
@@ -128,7 +146,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, state: disconnected }
-            exp_annotations: { summary: a cannot reach a node }
+            exp_annotations:
+              summary: a cannot reach a node
+              runbook_url: docs/operations/runbook.md#oncegatepeerdisconnected
 
   - interval: 1m
     input_series:
@@ -140,7 +160,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: Peer handshakes fail on a }
+            exp_annotations:
+              summary: Peer handshakes fail on a
+              runbook_url: docs/operations/runbook.md#oncegatepeerrejected
 
   - interval: 1m
     input_series:
@@ -152,7 +174,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, peer: "2" }
-            exp_annotations: { summary: Node 2 is behind its leaders }
+            exp_annotations:
+              summary: Node 2 is behind its leaders
+              runbook_url: docs/operations/runbook.md#oncegatereplicationlag
 
   - interval: 1m
     input_series:
@@ -168,7 +192,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: p99 fsync latency exceeds 100 ms on a }
+            exp_annotations:
+              summary: p99 fsync latency exceeds 100 ms on a
+              runbook_url: docs/operations/runbook.md#oncegateslowfsync
 
   - interval: 1m
     input_series:
@@ -180,7 +206,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: Compaction is behind on a }
+            exp_annotations:
+              summary: Compaction is behind on a
+              runbook_url: docs/operations/runbook.md#oncegatecompactionbehind
 
   - interval: 1m
     input_series:
@@ -192,7 +220,9 @@ tests:
         eval_time: 80m
         exp_alerts:
           - exp_labels: { severity: warning, job: j }
-            exp_annotations: { summary: j has outgrown its shards }
+            exp_annotations:
+              summary: j has outgrown its shards
+              runbook_url: docs/operations/runbook.md#oncegatetoofewshards
 
   - interval: 1m
     input_series:
@@ -206,7 +236,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: The disk of a is filling up }
+            exp_annotations:
+              summary: The disk of a is filling up
+              runbook_url: docs/operations/runbook.md#oncegatedisklow
 
   - interval: 1m
     input_series:
@@ -220,7 +252,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: a has no space for new claims }
+            exp_annotations:
+              summary: a has no space for new claims
+              runbook_url: docs/operations/runbook.md#oncegatediskfull
 
   - interval: 1m
     input_series:
@@ -232,7 +266,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j }
-            exp_annotations: { summary: The continuous backup is over a minute behind }
+            exp_annotations:
+              summary: The continuous backup is over a minute behind
+              runbook_url: docs/operations/runbook.md#oncegatebackupbehind
 
   - interval: 1m
     input_series:
@@ -244,7 +280,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: New keys do not execute after a restore }
+            exp_annotations:
+              summary: New keys do not execute after a restore
+              runbook_url: docs/operations/runbook.md#oncegatequarantine
 
   - interval: 1m
     input_series:
@@ -257,7 +295,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: The quarantine will block new keys within four hours }
+            exp_annotations:
+              summary: The quarantine will block new keys within four hours
+              runbook_url: docs/operations/runbook.md#oncegatequarantinedeadline
 
   - interval: 1m
     input_series:
@@ -269,7 +309,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: a started from an old data directory }
+            exp_annotations:
+              summary: a started from an old data directory
+              runbook_url: docs/operations/runbook.md#oncegaterolledback
 
   - interval: 1m
     input_series:
@@ -281,7 +323,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: Replicas on a disagree with their peers }
+            exp_annotations:
+              summary: Replicas on a disagree with their peers
+              runbook_url: docs/operations/runbook.md#oncegatediverged
 
   - interval: 1m
     input_series:
@@ -293,7 +337,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: The clock of a is over 100 ms off }
+            exp_annotations:
+              summary: The clock of a is over 100 ms off
+              runbook_url: docs/operations/runbook.md#oncegateclockskew
 
   - interval: 1m
     input_series:
@@ -307,7 +353,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: The wall clocks of j differ from cluster time }
+            exp_annotations:
+              summary: The wall clocks of j differ from cluster time
+              runbook_url: docs/operations/runbook.md#oncegateclockstep
 
   - interval: 1m
     input_series:
@@ -327,6 +375,7 @@ tests:
           - exp_labels: { severity: warning, job: j, from: eu, to: us }
             exp_annotations:
               summary: A link between eu and us is broken, slow, lossy or keeps failing
+              runbook_url: docs/operations/runbook.md#oncegatelinktroubled
       - { alertname: OncegateLinkTroubled, eval_time: 21m, exp_alerts: [] }
 
   - interval: 1m
@@ -339,7 +388,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: The clock of a has jumped }
+            exp_annotations:
+              summary: The clock of a has jumped
+              runbook_url: docs/operations/runbook.md#oncegateclockjumped
       - { alertname: OncegateClockJumped, eval_time: 50m, exp_alerts: [] }
 
   - interval: 1m
@@ -352,7 +403,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: a cannot read part of the policy }
+            exp_annotations:
+              summary: a cannot read part of the policy
+              runbook_url: docs/operations/runbook.md#oncegatepolicydegraded
 
   - interval: 1m
     input_series:
@@ -364,7 +417,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, code: config-mismatch }
-            exp_annotations: { summary: a uses an outdated policy }
+            exp_annotations:
+              summary: a uses an outdated policy
+              runbook_url: docs/operations/runbook.md#oncegatepolicymismatch
 
   - interval: 1m
     input_series:
@@ -378,7 +433,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, operation: pay }
-            exp_annotations: { summary: Operation pay runs close to max_execution }
+            exp_annotations:
+              summary: Operation pay runs close to max_execution
+              runbook_url: docs/operations/runbook.md#oncegateexecutionneartimeout
 
   - interval: 1m
     input_series:
@@ -392,7 +449,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, operation: pay }
-            exp_annotations: { summary: Workers of pay run close to their lease }
+            exp_annotations:
+              summary: Workers of pay run close to their lease
+              runbook_url: docs/operations/runbook.md#oncegateleasetooshort
 
   - interval: 1m
     input_series:
@@ -404,7 +463,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, result: failed }
-            exp_annotations: { summary: a cannot deliver its webhook }
+            exp_annotations:
+              summary: a cannot deliver its webhook
+              runbook_url: docs/operations/runbook.md#oncegatewebhookfailing
 
   - interval: 1m
     input_series:
@@ -416,7 +477,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: A request handler panicked on a }
+            exp_annotations:
+              summary: A request handler panicked on a
+              runbook_url: docs/operations/runbook.md#oncegatepanic
 
   - interval: 1m
     input_series:
@@ -428,7 +491,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a }
-            exp_annotations: { summary: a cannot decrypt stored data }
+            exp_annotations:
+              summary: a cannot decrypt stored data
+              runbook_url: docs/operations/runbook.md#oncegatedecryptionfailing
 
   - interval: 1m
     input_series:
@@ -440,7 +505,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, result: error }
-            exp_annotations: { summary: Reconciler look-ups fail on a }
+            exp_annotations:
+              summary: Reconciler look-ups fail on a
+              runbook_url: docs/operations/runbook.md#oncegatereconcilerfailing
 
   # Requests pile up without a quorum. That is not overload.
   - interval: 1m
@@ -471,7 +538,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a, file: a.pem }
-            exp_annotations: { summary: a.pem on a expires within three weeks }
+            exp_annotations:
+              summary: a.pem on a expires within three weeks
+              runbook_url: docs/operations/runbook.md#oncegatecertificateexpiring
 
   - interval: 1m
     input_series:
@@ -483,7 +552,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a, file: a.pem }
-            exp_annotations: { summary: "a.pem on a expires within two days, or has expired" }
+            exp_annotations:
+              summary: "a.pem on a expires within two days, or has expired"
+              runbook_url: docs/operations/runbook.md#oncegatecertificateexpiryimminent
 
   # The gauge leaves out a request during its attempts.
   - interval: 1m
@@ -496,7 +567,9 @@ tests:
         eval_time: 13m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, operation: pay }
-            exp_annotations: { summary: "A stored request of pay has not finished in 10 minutes" }
+            exp_annotations:
+              summary: "A stored request of pay has not finished in 10 minutes"
+              runbook_url: docs/operations/runbook.md#oncegatestoredrequestswaiting
       - { alertname: OncegateStoredRequestsWaiting, eval_time: 20m, exp_alerts: [] }
 
   # One success without a marker is enough.
@@ -512,7 +585,9 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, operation: pay }
-            exp_annotations: { summary: "The handler of pay succeeded without its journal" }
+            exp_annotations:
+              summary: "The handler of pay succeeded without its journal"
+              runbook_url: docs/operations/runbook.md#oncegatejournalmissing
 
   # A wrong database is routine, and a refusal is not.
   - interval: 1m
@@ -527,7 +602,9 @@ tests:
         eval_time: 23m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, operation: pay }
-            exp_annotations: { summary: "A replica lacks the journal that pay requires" }
+            exp_annotations:
+              summary: "A replica lacks the journal that pay requires"
+              runbook_url: docs/operations/runbook.md#oncegatejournalrefused
 
   - interval: 1m
     input_series:
@@ -539,7 +616,9 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, operation: pay }
-            exp_annotations: { summary: "Retries of pay replay a stored server error" }
+            exp_annotations:
+              summary: "Retries of pay replay a stored server error"
+              runbook_url: docs/operations/runbook.md#oncegatestoredservererrors
 
   # Targets of other software are ignored.
   - interval: 1m
@@ -562,7 +641,9 @@ tests:
         eval_time: 70m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, instance: a }
-            exp_annotations: { summary: The disk of a is filling up }
+            exp_annotations:
+              summary: The disk of a is filling up
+              runbook_url: docs/operations/runbook.md#oncegatedisklow
 
   - interval: 15s
     input_series:
@@ -576,7 +657,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, operation: pay }
-            exp_annotations: { summary: 2 requests of pay wait for an operator }
+            exp_annotations:
+              summary: 2 requests of pay wait for an operator
+              runbook_url: docs/operations/runbook.md#oncegateoperatorneeded
 
   - interval: 15s
     input_series:
@@ -592,7 +675,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j }
-            exp_annotations: { summary: 50 requests have an unknown outcome }
+            exp_annotations:
+              summary: 50 requests have an unknown outcome
+              runbook_url: docs/operations/runbook.md#oncegateindeterminaterecords
 
   - interval: 15s
     input_series:
@@ -604,7 +689,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, operation: pay }
-            exp_annotations: { summary: A request of pay has not finished in 30 minutes }
+            exp_annotations:
+              summary: A request of pay has not finished in 30 minutes
+              runbook_url: docs/operations/runbook.md#oncegaterequestunfinished
 
   - interval: 15s
     input_series:
@@ -620,7 +707,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: warning, job: j, operation: pay }
-            exp_annotations: { summary: The API keeps failing for pay }
+            exp_annotations:
+              summary: The API keeps failing for pay
+              runbook_url: docs/operations/runbook.md#oncegateapifailing
 
   - interval: 15s
     input_series:
@@ -632,7 +721,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: New keys are refused because the API keeps failing }
+            exp_annotations:
+              summary: New keys are refused because the API keeps failing
+              runbook_url: docs/operations/runbook.md#oncegatekeysrefused
 
   # A failing auth endpoint is not reported as a failing cluster.
   - interval: 1m
@@ -648,7 +739,9 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: { severity: critical, job: j, instance: a, code: shard-unavailable, cause: auth-endpoint }
-            exp_annotations: { summary: a rejects requests because your auth endpoint fails }
+            exp_annotations:
+              summary: a rejects requests because your auth endpoint fails
+              runbook_url: docs/operations/runbook.md#oncegateauthendpointfailing
 
   # Keys that expire by themselves wake nobody, but do not hide one that waits.
   - interval: 1m
@@ -671,4 +764,75 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: { severity: critical, job: j }
-            exp_annotations: { summary: A record has been indeterminate for over 30 minutes }
+            exp_annotations:
+              summary: A record has been indeterminate for over 30 minutes
+              runbook_url: docs/operations/runbook.md#oncegateindeterminaterecordsold
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_money_requests_total{job="j",operation="pay",result="succeeded"}
+        values: 0+60x10 600x30
+      - series: oncegate_money_requests_total{job="j",operation="pay",result="failed"}
+        values: 0x10 60+60x30
+      - series: oncegate_money_requests_total{job="j",operation="mostly-served",result="succeeded"}
+        values: 0+60x40
+      - series: oncegate_money_requests_total{job="j",operation="mostly-served",result="failed"}
+        values: 0+30x40
+      - series: oncegate_money_requests_total{job="j",operation="quiet",result="succeeded"}
+        values: 0x40
+      - series: oncegate_money_requests_total{job="j",operation="quiet",result="failed"}
+        values: 0x11 3x30
+    alert_rule_test:
+      - { alertname: OncegateMoneyFailing, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateMoneyFailing
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, operation: pay }
+            exp_annotations:
+              summary: Most requests of pay fail
+              runbook_url: docs/operations/runbook.md#oncegatemoneyfailing
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_quota_usage_ratio{job="j",node="1",tenant="near"}
+        values: 0.7x10 0.85x120
+      - series: oncegate_quota_usage_ratio{job="j",node="1",tenant="steady"}
+        values: 0.7x130
+      - series: oncegate_quota_usage_ratio{job="j",node="1",tenant="growing"}
+        values: 0.1+0.004x130
+    alert_rule_test:
+      - { alertname: OncegateQuotaFilling, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateQuotaFilling
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, tenant: near }
+            exp_annotations:
+              summary: The quota of near is filling up
+              runbook_url: docs/operations/runbook.md#oncegatequotafilling
+      - alertname: OncegateQuotaFilling
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, tenant: near }
+            exp_annotations:
+              summary: The quota of near is filling up
+              runbook_url: docs/operations/runbook.md#oncegatequotafilling
+          - exp_labels: { severity: warning, job: j, tenant: growing }
+            exp_annotations:
+              summary: The quota of growing is filling up
+              runbook_url: docs/operations/runbook.md#oncegatequotafilling
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_storage_refusals_total{job="j",cause="default_quota"}
+        values: 0x10 5+5x120
+      - series: oncegate_storage_refusals_total{job="j",cause="disk_full"}
+        values: 0+5x130
+    alert_rule_test:
+      - { alertname: OncegateQuotaReached, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateQuotaReached
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, cause: default_quota }
+            exp_annotations:
+              summary: A quota refuses new keys
+              runbook_url: docs/operations/runbook.md#oncegatequotareached

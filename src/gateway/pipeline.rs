@@ -111,7 +111,12 @@ impl Gateway {
         let matched = policy.matching_request(&head.method, head.uri.path(), &head.headers);
         request_log::note_route(&matched, &head.headers);
         let echoed = matched.settings.echo.of_request(&head.headers);
+        let money = matched.settings.money.then(|| self.shared.traffic.of(&matched.settings.name));
+        let unanswered = money.map(|traffic| traffic.money.begin());
         let mut next = self.route(head, body, &matched, client).await;
+        if let Some(request) = unanswered {
+            request.answer();
+        }
         self.shared.traffic.count_if_failed(&matched.settings.name, next.response_mut());
         let headers = next.response_mut().headers_mut();
         matched.settings.echo.set_defaults(headers);
@@ -209,6 +214,10 @@ impl Gateway {
             shadow::mark_redirect(&mut response);
         }
         let is_own_error = response.extensions().get::<Code>().is_some();
+        if operation.money && !is_own_error {
+            let traffic = self.shared.traffic.of(&operation.name);
+            traffic.money.count_response(response.status().as_u16());
+        }
         if is_own_error { route.recipient().deliver(response).await } else { response }
     }
 

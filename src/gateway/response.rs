@@ -65,6 +65,7 @@ pub(crate) fn render(
         (ClientResponse::PassThrough, Some(upstream_reply)) => {
             metrics::released();
             terms.traffic.released.increment(1);
+            terms.traffic.money.count_failure();
             passed_through(*upstream_reply)
         }
         (ClientResponse::Replay(replay), _) => replayed(*replay, terms, wall),

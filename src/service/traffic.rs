@@ -1,11 +1,14 @@
 //! Counts requests and errors by operation, for every entry point.
 
+mod money;
+
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use axum::response::Response;
 use metrics::{Counter, counter};
 
+use self::money::MoneyResults;
 use crate::config::Policy;
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{
@@ -25,7 +28,8 @@ const UNKNOWN_OUTCOMES: [Code; 2] = [Code::OutcomeUnknown, Code::OutcomeIndeterm
 /// The counters of a policy's operations. They are registered once, so counting never allocates
 /// unless the request has failed.
 pub(crate) struct Traffic {
-    by_operation: HashMap<String, OnceLock<Arc<OperationTraffic>>>,
+    /// Each also says whether the operation has `money`.
+    by_operation: HashMap<String, (bool, OnceLock<Arc<OperationTraffic>>)>,
     /// Unlisted routes, and the operations beyond [`LABELS_MAX`].
     others: Arc<OperationTraffic>,
 }
@@ -39,6 +43,7 @@ pub(crate) struct OperationTraffic {
     pub(crate) released: Counter,
     pub(crate) passed: Counter,
     pub(crate) misspelled_keys: Counter,
+    pub(crate) money: MoneyResults,
     stored_errors: Counter,
     ignored_keys: Counter,
     unreadable_keys: Counter,
@@ -47,35 +52,43 @@ pub(crate) struct OperationTraffic {
 /// Counts everything as unlisted.
 impl Default for Traffic {
     fn default() -> Self {
-        Self { by_operation: HashMap::new(), others: OperationTraffic::new("") }
+        Self { by_operation: HashMap::new(), others: OperationTraffic::new("", false) }
     }
 }
 
 impl Traffic {
     pub(crate) fn new(policy: &Policy) -> Self {
         policy.resuming().iter().for_each(|name| super::journal::register(name));
-        let names = policy.operations().iter().take(LABELS_MAX).map(|it| &it.name);
-        let by_operation = names.clone().map(|name| (name.clone(), OnceLock::new())).collect();
-        let traffic = Self { by_operation, ..Self::default() };
-        names.take(IDLE_LABELS_MAX).for_each(|name| _ = traffic.of(name));
+
+        // Operations with money come first, because an alert depends on their labels.
+        let mut listed = Vec::from_iter(policy.listed());
+        listed.sort_by_key(|operation| !operation.money);
+        listed.truncate(LABELS_MAX);
+
+        let unused = listed.iter().map(|it| (it.name.clone(), (it.money, OnceLock::new())));
+        let others = OperationTraffic::new("", policy.defaults().money);
+        let traffic = Self { by_operation: unused.collect(), others };
+        listed.iter().take(IDLE_LABELS_MAX).for_each(|it| _ = traffic.of(&it.name));
         traffic
     }
 
     pub(crate) fn of(&self, operation: &str) -> &Arc<OperationTraffic> {
         let own = self.by_operation.get(operation);
-        own.map_or(&self.others, |it| it.get_or_init(|| OperationTraffic::new(operation)))
+        own.map_or(&self.others, |(has_money, counters)| {
+            counters.get_or_init(|| OperationTraffic::new(operation, *has_money))
+        })
     }
 
     /// Counts `response` if it is one of oncegate's own errors.
     pub(crate) fn count_if_failed(&self, operation: &str, response: &Response) {
         if let Some(code) = response.extensions().get::<Code>() {
-            self.of(operation).errors(*code).increment(1);
+            self.of(operation).count_error(*code);
         }
     }
 }
 
 impl OperationTraffic {
-    pub(crate) fn new(label: &str) -> Arc<Self> {
+    pub(crate) fn new(label: &str, has_money: bool) -> Arc<Self> {
         let requests = |outcome: &'static str| {
             let operation = label.to_owned();
             counter!(OPERATION_REQUESTS, "operation" => operation, "outcome" => outcome)
@@ -91,6 +104,7 @@ impl OperationTraffic {
             released: requests("released"),
             passed: requests("passed"),
             misspelled_keys: keys("misspelled"),
+            money: MoneyResults::new(label, has_money),
             stored_errors: counter!(STORED_ERRORS, "operation" => label.to_owned()),
             ignored_keys: keys("ignored"),
             unreadable_keys: keys("unreadable"),
@@ -109,8 +123,9 @@ impl OperationTraffic {
         }
     }
 
-    /// Counts a response that is stored, if it is a server error.
+    /// Counts a response that is stored.
     pub(crate) fn count_stored(&self, status: u16) {
+        self.money.count_response(status);
         if status >= 500 {
             self.stored_errors.increment(1);
         }
@@ -118,8 +133,16 @@ impl OperationTraffic {
 
     /// Counts `problem` and returns it.
     pub(crate) fn failed(&self, problem: Problem) -> Problem {
-        self.errors(problem.code()).increment(1);
+        self.count_error(problem.code());
         problem
+    }
+
+    fn count_error(&self, code: Code) {
+        self.errors(code).increment(1);
+        // A duplicate says nothing about how the request that it waits for ends.
+        if code != Code::KeyInProgress {
+            self.money.count_failure();
+        }
     }
 
     fn errors(&self, code: Code) -> Counter {

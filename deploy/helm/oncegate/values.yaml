@@ -118,6 +118,8 @@ monitoring:
   serviceMonitor: false
   # The rules cover every cluster that a Prometheus scrapes, so enable them in only one release.
   rules: false
+  # The address of your copy of the runbook, to which each alert links.
+  runbookUrl: ""
   # The labels by which your Prometheus selects both.
   labels: {}
 

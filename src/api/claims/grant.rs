@@ -165,7 +165,10 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let command = reported(&target.store, command, progress.as_ref(), None);
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
-        Outcome::Released => Ok(outcome::state("released")),
+        Outcome::Released => {
+            api.traffic.of(&target.matched.settings.name).money.count_failure();
+            Ok(outcome::state("released"))
+        }
         _ => Err(refused(&api, target.matched.settings, &decided)),
     }
 }
@@ -213,8 +216,10 @@ async fn leave_unknown(
     let command = reported(&target.store, command, progress.as_ref(), steps.as_deref());
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
-        Outcome::Unknown { takeover: true } => Ok(StateResponse { state: "claimable" }),
-        Outcome::Unknown { takeover: false } => Ok(StateResponse { state: "indeterminate" }),
+        Outcome::Unknown { takeover } => {
+            api.traffic.of(&target.matched.settings.name).money.count_failure();
+            Ok(StateResponse { state: if *takeover { "claimable" } else { "indeterminate" } })
+        }
         _ => Err(refused(api, target.matched.settings, &decided)),
     }
 }

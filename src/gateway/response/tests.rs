@@ -13,7 +13,7 @@ fn terms() -> ResponseOptions {
         style: Style::DEFAULT,
         redelivery: Redelivery::default(),
         log_id: None,
-        traffic: OperationTraffic::new(""),
+        traffic: OperationTraffic::new("", false),
     }
 }
 

@@ -11,6 +11,9 @@ pub(crate) const PROBLEM_CAUSES: &str = "oncegate_problem_causes_total";
 /// Requests to any entry point, by `operation` and `outcome`.
 pub(crate) const OPERATION_REQUESTS: &str = "oncegate_operation_requests_total";
 
+/// Requests of operations with `money`, by `operation` and `result`.
+pub(crate) const MONEY_REQUESTS: &str = "oncegate_money_requests_total";
+
 /// Requests that passed unprotected although they may have a key, by `operation` and `reason`.
 pub(crate) const UNPROTECTED_KEYS: &str = "oncegate_unprotected_keys_total";
 
@@ -65,6 +68,7 @@ pub fn describe() {
     describe_counter!(PROBLEM_CAUSES, "Problem responses that name a cause, by code and cause");
     describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with a key that had no effect");
     describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
+    describe_counter!(MONEY_REQUESTS, "Requests of operations with money, by result");
     describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
     describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");
     describe_counter!(KEPT_REJECTIONS, "Retries that met a rejection with effects, by operation");

@@ -189,6 +189,10 @@ def check_monitoring():
     resources = render("--set=monitoring.serviceMonitor=true,monitoring.rules=true")
     rules = yaml.safe_load(Path("deploy/monitoring/alerts.yml").read_text())
     assert resources["PrometheusRule", "oncegate-metrics"]["spec"] == rules
+    linked = render("--set=monitoring.rules=true,monitoring.runbookUrl=https://wiki.example/runbook")
+    for rule in linked["PrometheusRule", "oncegate-metrics"]["spec"]["groups"][0]["rules"]:
+        link = rule["annotations"]["runbook_url"]
+        assert link == f"https://wiki.example/runbook#{rule['alert'].lower()}"
     service = resources["Service", "oncegate-metrics"]
     monitor = resources["ServiceMonitor", "oncegate-metrics"]["spec"]
     assert monitor["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()

@@ -42,5 +42,7 @@ kind: PrometheusRule
 metadata:
   {{- toYaml $metadata | nindent 2 }}
 spec:
-  {{- .Files.Get "alerts.yml" | required "the chart lacks alerts.yml" | nindent 2 }}
+  {{- $runbook := "docs/operations/runbook.md" }}
+  {{- $rules := .Files.Get "alerts.yml" | required "the chart lacks alerts.yml" }}
+  {{- $rules | replace $runbook ($monitoring.runbookUrl | default $runbook) | nindent 2 }}
 {{- end }}

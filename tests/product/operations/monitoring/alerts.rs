@@ -16,7 +16,7 @@ const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.js
 const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 const REFERENCE: &str = include_str!("../../../../docs/reference/metrics.md");
 
-/// Some counters exist only for operations that are in shadow mode or resume.
+/// Some counters exist only for operations that are in shadow mode, resume or move money.
 const OPERATIONS: &str = r#"
 [[operation]]
 name = "trial"
@@ -26,6 +26,7 @@ mode = "shadow"
 [[operation]]
 match = "POST /resumed"
 on_unknown = "resume"
+money = true
 "#;
 
 /// The metric names in `text`, each with the contents of its braces.
@@ -74,11 +75,14 @@ fn promtool_accepts_the_rule_tests_and_dashboard_queries() {
 }
 
 #[test]
-fn every_alert_has_a_test_and_a_runbook_entry() {
-    let alerts = Vec::from_iter(RULES.lines().filter_map(|it| it.trim().strip_prefix("- alert: ")));
-    assert_eq!(alerts.len(), RUNBOOK.matches("| `Oncegate").count());
-    for alert in alerts {
-        assert!(RUNBOOK.contains(&format!("| `{alert}` |")), "{alert}");
+fn every_alert_has_a_test_and_links_to_its_runbook_entry() {
+    let rules = Vec::from_iter(RULES.split("- alert: ").skip(1));
+    assert_eq!(rules.len(), RUNBOOK.matches("#### Oncegate").count());
+    for rule in rules {
+        let alert = rule.lines().next().unwrap();
+        let link = format!("runbook_url: docs/operations/runbook.md#{}\n", alert.to_lowercase());
+        assert!(rule.contains(&link), "{alert}");
+        assert!(RUNBOOK.contains(&format!("#### {alert}\n")), "{alert}");
         assert!(RULE_TESTS.contains(&format!("- alertname: {alert}\n")), "{alert}");
     }
 }

@@ -7,6 +7,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::support::cluster::Setup;
+use crate::support::http::Order;
 use crate::support::policy::{admin, policy};
 use crate::support::run;
 use crate::support::upstream::Upstream;
@@ -91,5 +92,37 @@ fn overload_is_not_reported_as_a_lost_quorum() {
         let overload = r#"oncegate_overload_total{resource="body_memory"}"#;
         until(overload, async || total(&cluster, overload).await > 0.0).await;
         wait_for_total(&cluster, WITHOUT_QUORUM, 0.0).await;
+    });
+}
+
+#[test]
+fn every_way_in_which_a_payment_fails_is_counted() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let pay = "[[operation]]\nname = 'pay'\nmatch = 'POST /pay'\nmoney = true\n";
+        let cluster = Setup::single(policy(&["a"], pay), upstream.address).start().await;
+        let order = |path: &str| Order::new(&fresh_key()).path(path);
+        let [succeeded, failed] = ["succeeded", "failed"]
+            .map(|it| format!(r#"oncegate_money_requests_total{{operation="pay",result="{it}"}}"#));
+
+        for path in ["/pay", "/pay?status=402", "/orders?status=500"] {
+            order(path).post(cluster.gateway(0)).await;
+        }
+        assert_eq!(total(&cluster, &succeeded).await, 2.0);
+
+        for path in ["/pay?status=500", "/pay?status=429", "/pay?drop=after"] {
+            let before = total(&cluster, &failed).await;
+            order(path).post(cluster.gateway(0)).await;
+            assert!(total(&cluster, &failed).await > before, "{path}");
+        }
+
+        let before = total(&cluster, &failed).await;
+        let abandoned = order("/pay?hold=50000");
+        tokio::select! {
+            response = abandoned.post(cluster.gateway(0)) => panic!("{response:?}"),
+            () = until("it runs", async || upstream.executions(&abandoned.key) == 1) => {}
+        }
+        until("it is counted", async || total(&cluster, &failed).await > before).await;
+        assert_eq!(total(&cluster, &succeeded).await, 2.0);
     });
 }
