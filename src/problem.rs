@@ -5,6 +5,7 @@
 //! same host; see [`page()`].
 
 use axum::response::{IntoResponse, Response};
+use cluster::internal::ClaimError;
 use cluster::{Bottleneck, Certainty, SubmitError};
 use http::header::{ALLOW, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -390,6 +391,15 @@ impl From<SubmitError> for Problem {
             }
             SubmitError::NameTooLong => Self::invalid(detail),
             _ => Self::unavailable(detail),
+        }
+    }
+}
+
+impl From<ClaimError> for Problem {
+    fn from(error: ClaimError) -> Self {
+        match error {
+            ClaimError::Backlog(bottleneck) => Self::backlogged(bottleneck),
+            ClaimError::Other(error) => error.into(),
         }
     }
 }

@@ -35,9 +35,10 @@ use crate::control::report::{NodeStatus, Readiness};
 use crate::control::stats::Stats;
 use crate::error::SubmitError;
 use crate::features::RECORD_ANNEX;
+use crate::flow::Claimant;
 use crate::health::{Health, NodeReplication, QuorumRisk};
 use crate::raft::{IndeterminateRecord, RecordLookup, ShardDigest};
-use crate::router::Router;
+use crate::router::{ClaimError, Router};
 use crate::shard::TransferError;
 use crate::types::{NodeId, ShardId};
 
@@ -177,6 +178,15 @@ impl Client {
     }
 }
 
+/// What accompanies a claim within its own process.
+#[derive(Clone, Copy, Debug)]
+pub struct ClaimOptions {
+    /// Whose share of a full link it uses. By default, the claim's name and operation decide.
+    pub claimant: Option<Claimant>,
+    /// Whether a replica may replay the response, as in [`Client::submit_or_repeat`].
+    pub may_repeat: bool,
+}
+
 /// The methods of [`Client`] that take or return records and commands, with their internal types.
 #[derive(Clone, Copy)]
 pub struct RecordClient<'a>(pub &'a Client);
@@ -219,7 +229,22 @@ impl RecordClient<'_> {
         claim: Claim,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        self.0.inner.router.submit_or_repeat(claim, self.0.qualifier, deadline).await
+        Ok(self.claim(claim, ClaimOptions { claimant: None, may_repeat: true }, deadline).await?)
+    }
+
+    /// Like [`RecordClient::submit`], but a refusal names the link or the disk that caused it.
+    pub async fn claim(
+        self,
+        claim: Claim,
+        options: ClaimOptions,
+        deadline: Instant,
+    ) -> Result<CommandOutput, ClaimError> {
+        let ClaimOptions { claimant, may_repeat } = options;
+        let router = self.0.router();
+        if may_repeat {
+            return router.submit_or_repeat(claim, self.0.qualifier, claimant, deadline).await;
+        }
+        router.claim(&Command::Claim(claim), self.0.qualifier, claimant, deadline).await
     }
 
     /// See [`Client::replay_local`].

@@ -3,12 +3,15 @@
 //! A claim is small, and a promise to store a response that may be large. Over a full link, claims
 //! would still pass and make the API produce ever more responses. So each *path*, the way from this
 //! process to a majority of some shards, counts the bytes that it has promised to store. Once a
-//! link or a disk keeps a standing queue, `window` limits them.
+//! link or a disk keeps a standing queue, `window` limits them, and `shares` divides that limit.
 //!
 //! Only distant and slow paths are watched. Within a healthy region, a command reads one flag.
 
 mod conditions;
 mod path;
+mod shares;
+mod sizes;
+mod stall;
 mod window;
 
 use std::collections::BTreeMap;
@@ -18,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use self::conditions::Conditions;
 pub(crate) use self::conditions::Way;
 pub(crate) use self::path::{Path, Submission};
+pub use self::shares::Claimant;
 use crate::links::{Bottleneck, Matrix};
 use crate::types::{NodeId, ShardId};
 
@@ -52,7 +56,7 @@ impl Flow {
         for (way, shards) in ways {
             let conditions = Conditions::of(own, &way, matrix);
             let known = earlier.values().find(|path| path.way.ends_like(&way)).cloned();
-            if !conditions.are_notable() && known.as_ref().is_none_or(|path| !path.is_limited()) {
+            if !conditions.are_notable() && known.as_ref().is_none_or(|path| path.is_at_rest()) {
                 continue;
             }
 

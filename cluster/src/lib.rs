@@ -33,6 +33,7 @@ mod shard;
 mod storage;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod timings;
 mod transport;
 mod types;
 
@@ -65,15 +66,16 @@ pub use crate::compat::root::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
-    pub use crate::client::RecordClient;
     pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
     pub use crate::client::scan::ScanPage;
+    pub use crate::client::{ClaimOptions, RecordClient};
+    pub use crate::flow::Claimant;
     pub use crate::health::EphemeralStorage;
     pub use crate::meta::databases::Acceptance;
     pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
-    pub use crate::router::COMPLETION_TIMEOUT;
+    pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};
     pub use crate::runtime::memory::set_memory_limit;
 }
 

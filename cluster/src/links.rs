@@ -25,23 +25,14 @@ pub(crate) use self::meter::Observation;
 pub(crate) use self::quality::NodeQuality;
 pub use self::status::{Bottleneck, DirectionStatus, LeaderReason, LinkStatus, NetworkStatus};
 use crate::clock;
-pub(crate) use crate::transport::{LOAD_MAX, NEARBY};
+use crate::timings::{ROW_TTL, SLOW_LINK, is_distant};
 use crate::types::NodeId;
-
-/// A link whose data waits this long is full.
-pub(crate) const BACKLOG_MIN: Duration = Duration::from_millis(200);
 
 /// A disk that takes this long to sync is slow.
 pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(400);
 
 /// A link that loses this share of its packets is lossy.
 const LOSSY: f64 = 0.015;
-
-/// A leader waits this long for the response to a heartbeat, so it cannot lead over a slower link.
-const SLOW: Duration = Duration::from_millis(400);
-
-/// How long a node's row counts. Several polls fit, also when a slow link relays them.
-const ROW_TTL: Duration = Duration::from_secs(3);
 
 /// One link, as one of its ends measures it. A round trip of `None` means that it is broken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,7 +157,7 @@ impl Links {
 
     /// Whether a round trip to `peer` is worth saving.
     pub(crate) fn is_distant(&self, peer: NodeId) -> bool {
-        self.round_trip(peer) >= NEARBY
+        is_distant(self.round_trip(peer))
     }
 
     /// Whether the node `from` recently reported a working link to `to`.
@@ -180,7 +171,7 @@ impl Links {
     /// broken or slow link, which the process may be unable to poll.
     pub(crate) fn shared_rows(&self) -> Vec<Row> {
         let state = self.lock();
-        let is_poor = |link: &Link| link.round_trip_ms.is_none_or(|ms| ms >= millis(SLOW));
+        let is_poor = |link: &Link| link.round_trip_ms.is_none_or(|ms| ms >= millis(SLOW_LINK));
         let relayed =
             state.fresh_rows(clock::now()).filter(|(row, _)| row.links.values().any(is_poor));
         let relayed = relayed.map(|(row, age)| Row { age_ms: millis(age), ..row.clone() });

@@ -42,6 +42,7 @@ use protocol::{RecordName, ShardPosition};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
+pub use self::admission::ClaimError;
 pub use self::completions::COMPLETION_TIMEOUT;
 pub(crate) use self::confirmation::{Eligibility, fetch_confirmation};
 use self::discovery::MetadataVersion;
@@ -59,7 +60,7 @@ use crate::clock::{self, ClockGuard};
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_7;
-use crate::flow::Flow;
+use crate::flow::{Claimant, Flow};
 use crate::links::Links;
 use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, SharedMetaState, Summary, initial_sets};
@@ -320,25 +321,37 @@ impl Router {
         qualifier: Option<Qualifier>,
         deadline: Instant,
     ) -> impl Future<Output = SubmitResult> {
-        self.submit_until(command, qualifier, deadline, deadline)
+        self.submit_until(command, qualifier, None, deadline, deadline)
+    }
+
+    /// Like [`Router::submit`], for a claim that is charged to `claimant`.
+    pub(crate) fn claim(
+        &self,
+        claim: &Command,
+        qualifier: Option<Qualifier>,
+        claimant: Option<Claimant>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CommandOutput, ClaimError>> {
+        self.submit_until(claim, qualifier, claimant, deadline, deadline)
     }
 
     /// Like [`Router::submit`], but a command that has been sent is awaited until `wait_until`.
-    async fn submit_until(
+    async fn submit_until<E: From<SubmitError> + From<ClaimError>>(
         &self,
         command: &Command,
         qualifier: Option<Qualifier>,
+        claimant: Option<Claimant>,
         deadline: Instant,
         wait_until: Instant,
-    ) -> SubmitResult {
+    ) -> Result<CommandOutput, E> {
         if command.name().is_too_long() {
-            return Err(SubmitError::NameTooLong);
+            return Err(SubmitError::NameTooLong.into());
         }
         #[cfg(feature = "testing")]
         let command = &injected_bugs::twisted(command.clone());
         let id = self.shard_of(command.name());
         let submission = match self.flow.path(id) {
-            Some(path) => Box::pin(self.admit(id, path, command, deadline)).await?,
+            Some(path) => Box::pin(self.admit(id, path, command, claimant, deadline)).await?,
             None => None,
         };
 
@@ -360,9 +373,9 @@ impl Router {
         self.shards[id].cache.seen.observe(decided.basis);
         wait_until_visible(&decided).await;
         if let (Command::Claim(claim), Outcome::Indeterminate) = (command, &decided.outcome) {
-            return Box::pin(self.allow_for_outage(claim, decided, deadline)).await;
+            return Ok(Box::pin(self.allow_for_outage(claim, decided, deadline)).await?);
         }
-        under_one_policy(decided)
+        Ok(under_one_policy(decided)?)
     }
 
     /// Reads a record through its shard's log, retrying definite errors until `deadline`.

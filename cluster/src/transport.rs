@@ -25,6 +25,7 @@ mod frame;
 mod handshake;
 mod inflight;
 mod keepalive;
+mod lane_watch;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod memory;
 mod outgoing;
@@ -61,15 +62,6 @@ pub(crate) const OWN_KINDS: u8 = 128;
 
 /// The cap on call timeouts, sized for installing a large snapshot.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-
-/// A shorter round trip is not worth saving. The nodes of one region are closer than this.
-pub(crate) const NEARBY: Duration = Duration::from_millis(10);
-
-/// What load can add to every round trip between nearby nodes.
-pub(crate) const LOAD_MAX: Duration = Duration::from_millis(50);
-
-/// How often the backlog and the loss of a distant link are sampled.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A class of traffic. On a distant or slow link, each has a connection of its own, because TCP
 /// delivers nothing past a queued or lost packet.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use cluster::SubmitError;
+use cluster::internal::ClaimError;
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
@@ -96,7 +96,7 @@ struct Driver {
     /// In-flight submissions and reads. Each has a deadline, and there are only a few at a time.
     replies: FuturesUnordered<BoxFuture<ShardReply>>,
     /// A persistent claim error to report to the client.
-    refusal: Option<SubmitError>,
+    refusal: Option<ClaimError>,
     /// Whether a reply showed that an earlier attempt of this request may have executed.
     is_retry: bool,
     /// The report in the latest marker.
@@ -115,7 +115,7 @@ struct Driver {
 }
 
 /// A shard reply as a state machine event, with the persistent claim error, if any.
-type ShardReply = (Event, Option<SubmitError>);
+type ShardReply = (Event, Option<ClaimError>);
 
 /// The state of the upstream exchange.
 enum Exchange {
@@ -273,7 +273,12 @@ impl Driver {
                 let until = Instant::now() + SUBMIT_WAIT;
                 let checked = submit::withhold_unmatched(backend, claim, input, decided, until);
                 let checked = checked.await;
-                self.refusal = checked.as_ref().err().filter(|it| it.is_lasting()).cloned();
+                self.refusal = checked
+                    .as_ref()
+                    .err()
+                    .filter(|it| it.is_lasting())
+                    .cloned()
+                    .map(ClaimError::Other);
                 Event::Reply { number, reply: checked.map_err(|error| failure(&error)) }
             }
             event => event,
@@ -350,8 +355,7 @@ impl Driver {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }
             (ClientResponse::ShardUnavailable, Some(refusal)) => {
-                let problem = self.job.backend.claim_problem(&self.job.claim.name, refusal);
-                self.job.terms.render_problem(problem)
+                self.job.terms.render_problem(refusal.into())
             }
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))

@@ -15,13 +15,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::features::{ENVELOPES, FORMER_NAMINGS};
-use cluster::internal::RecordClient;
+use cluster::internal::{ClaimError, ClaimOptions, RecordClient};
 use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
 use cluster::{Bottleneck, Client, ShardDigest, SubmitError};
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
 use protocol::RecordName;
 use protocol::internal::journal::Database;
 use protocol::internal::lineage::Handover;
-use protocol::internal::{Command, CommandOutput, Record};
+use protocol::internal::{Claim, Command, CommandOutput, Record};
 use protocol::naming::Qualifier;
 
 pub use crate::compat::backend::{Backend, ClaimStore, Clock, ClusterAdmin, ClusterBackend};
@@ -29,7 +31,6 @@ pub(crate) use calls::{CustomAdmin, CustomClaims, CustomClock};
 
 use super::encryption::Encryption;
 use crate::config::Policy;
-use crate::problem::Problem;
 
 /// Reads [`Clock::boot`].
 pub type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
@@ -174,11 +175,24 @@ impl Store {
         RecordClient(client).bottleneck(|| self.stored_name(name).ok())
     }
 
-    /// The error for the client of a claim that failed with `error`.
-    pub(crate) fn claim_problem(&self, name: &RecordName, error: SubmitError) -> Problem {
-        match (error, self.bottleneck(name)) {
-            (SubmitError::Overloaded, Some(bottleneck)) => Problem::backlogged(bottleneck),
-            (error, _) => error.into(),
+    /// Submits a claim once. The future is boxed, because each enclosing one would otherwise copy
+    /// its kilobytes of state.
+    pub(crate) fn claim(
+        &self,
+        claim: Claim,
+        options: ClaimOptions,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<CommandOutput, ClaimError>> {
+        match self {
+            Self::Cluster(client, encryption) => {
+                Box::pin(encryption.claim(client, claim, options, deadline))
+            }
+            Self::Custom(custom) if options.may_repeat => {
+                Box::pin(custom.claims().submit_or_repeat(claim, deadline).err_into())
+            }
+            Self::Custom(custom) => {
+                Box::pin(custom.claims().submit(Command::Claim(claim), deadline).err_into())
+            }
         }
     }
 

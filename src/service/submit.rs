@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster::internal::{ClaimError, ClaimOptions};
 use cluster::{Certainty, SubmitError};
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, RequestDigest};
 use protocol::{Fingerprint, ShardPosition};
@@ -44,18 +45,18 @@ pub(crate) async fn claim(
         if attempt > 0 {
             claim.seen = freshest(backend.seen(&claim.name)?, reported);
         }
-        // A replica may miss a revision that the log has. Submissions are boxed, because each
-        // enclosing future would otherwise copy their kilobytes of state.
-        let decided = match replay {
-            ReplayMode::Snapshot => match backend.replay_local(claim).await {
-                Some(decided) => Ok(decided),
-                None => Box::pin(backend.submit_or_repeat(claim.clone(), deadline)).await,
-            },
-            _ => Box::pin(backend.submit(Command::Claim(claim.clone()), deadline)).await,
+        // A replica may miss a revision that the log has.
+        let may_repeat = replay == ReplayMode::Snapshot;
+        let decided = if may_repeat && let Some(decided) = backend.replay_local(claim).await {
+            Ok(decided)
+        } else {
+            let options = ClaimOptions { claimant: None, may_repeat };
+            backend.claim(claim.clone(), options, deadline).await
         };
         let decided = match decided {
             Ok(decided) => withhold_unmatched(backend, claim, input, decided, deadline).await,
-            failed => failed,
+            Err(refusal @ ClaimError::Backlog(_)) if !is_retry => return Err(refusal.into()),
+            Err(error) => Err(error.into()),
         };
         *is_open |= !matches!(&decided, Err(error) if error.certainty() == Certainty::Definite);
         match decided {
@@ -69,9 +70,6 @@ pub(crate) async fn claim(
                 }
                 None => return Ok(decided),
             },
-            Err(error @ SubmitError::Overloaded) if !is_retry => {
-                return Err(backend.claim_problem(&claim.name, error));
-            }
             Err(error) => wait_or_give_up(error, deadline)
                 .await
                 .map_err(|problem| if is_retry { problem.may_have_executed() } else { problem })?,

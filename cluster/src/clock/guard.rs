@@ -13,6 +13,7 @@ use super::Clock;
 use super::offsets::{ClockFault, ClockSample, FRESH_FOR, Offsets, PingRound};
 use super::timeline::{STEP_MIN, Timeline};
 use crate::runtime::metric_names::{CLOCK_JUMPS, CLOCK_OFFSET, node_label};
+use crate::timings::is_distant;
 use crate::types::NodeId;
 
 /// The maximum gap for two clock reads to count as simultaneous. Far above the cost of a read and
@@ -185,6 +186,11 @@ impl ClockGuard {
     pub(crate) fn distance(&self, peer: NodeId) -> Duration {
         let now = self.read();
         self.lock().offsets.distance(peer, now.boot).unwrap_or(Duration::MAX)
+    }
+
+    /// Whether the shortest recent round trip to a peer [is distant](is_distant), if it has any.
+    pub(crate) fn is_distant(&self, peer: NodeId) -> Option<bool> {
+        self.distance(peer).checked_mul(2).map(is_distant)
     }
 
     /// How far a leader's timestamp is ahead of the local clock, if by more than two trusted clocks

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::links::{BACKLOG_MIN, Bottleneck, Matrix, NEARBY, SLOW_SYNC};
+use crate::links::{Bottleneck, Matrix, SLOW_SYNC};
+use crate::timings::{BACKLOG_MIN, is_distant};
 use crate::types::NodeId;
 
 /// How a command gets from this process to a majority.
@@ -30,6 +31,8 @@ pub(super) struct Conditions {
     pub(super) sync: Duration,
     /// Without one, a delay is the work of busy processors, which have limits of their own.
     pub(super) bottleneck: Option<Bottleneck>,
+    /// About how many bytes a second the leader replicates, for all processes together.
+    pub(super) link_rate: f64,
 }
 
 impl Conditions {
@@ -58,12 +61,16 @@ impl Conditions {
         let fullest = backlogs.max().filter(|(backlog, _)| *backlog >= BACKLOG_MIN);
         let link = fullest.map(|(_, ends)| Bottleneck::Link(ends));
 
-        Self { round_trip: to_leader.max(to_majority), sync, bottleneck: link.or(disk) }
+        let followers = reached().filter(|replica| *replica != leader);
+        let rates = followers.map(|follower| matrix.rate(leader, follower));
+        let link_rate = rates.reduce(f64::min).unwrap_or_default();
+
+        Self { round_trip: to_leader.max(to_majority), sync, bottleneck: link.or(disk), link_rate }
     }
 
     /// Whether the path is worth watching.
     pub(super) fn are_notable(&self) -> bool {
-        self.round_trip >= NEARBY || self.bottleneck.is_some()
+        is_distant(self.round_trip) || self.bottleneck.is_some()
     }
 
     /// What a command takes without a queue. It waits for the sync in progress, and for its own.

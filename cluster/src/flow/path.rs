@@ -5,12 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use protocol::internal::{Claim, Command, Outcome};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::conditions::{Conditions, Way};
+use super::shares::{Claimant, Shares};
+use super::sizes::Sizes;
 use super::window::{Interval, Window};
 use crate::clock;
 use crate::links::Bottleneck;
+use crate::timings::RETRIED_WITHIN;
 
 /// The shortest interval at which the window adapts.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -25,13 +28,9 @@ const SMALL_BYTES: usize = 4 << 10;
 /// Limits on what a path remembers. A worker may complete its claim at another process.
 const REQUESTS_MAX: usize = 1 << 15;
 const RUNNING_MAX: Duration = Duration::from_secs(60);
-const OPERATIONS_MAX: usize = 1024;
 
 /// A path is blocked if it has owed responses for this long, and has stored none.
 const BLOCKED_AFTER: Duration = Duration::from_secs(10);
-
-/// A path owes nothing once it has had no completion for this long, which exceeds their backoff.
-const RETRIED_WITHIN: Duration = Duration::from_secs(4);
 
 /// For how long after a refusal a path reports its cause.
 const REFUSING_FOR: Duration = Duration::from_secs(3);
@@ -48,10 +47,7 @@ struct State {
     /// By the hash of their names.
     requests: BTreeMap<u64, Request>,
     promised: Promised,
-    /// The recent response size of each operation, by the hash of its name.
-    sizes: BTreeMap<u64, usize>,
-    /// That of all operations together.
-    usual_size: Option<usize>,
+    sizes: Sizes,
     /// How long requests have recently run.
     running: Option<Duration>,
     interval_began: Option<Instant>,
@@ -64,6 +60,8 @@ struct State {
 
 #[derive(Clone, Copy)]
 struct Request {
+    claimant: Claimant,
+    /// The hash of its tenant and its operation.
     operation: u64,
     claim_bytes: usize,
     /// What it adds to [`Promised`]. Its response is an estimate until it exists.
@@ -84,6 +82,8 @@ enum Stage {
 struct Promised {
     small: usize,
     large: usize,
+    /// Counted only in an interval in which the window was full.
+    shares: Option<Shares>,
 }
 
 /// A claim or a completion in flight. Unless it is granted, its request ends when this is dropped.
@@ -105,11 +105,14 @@ impl Path {
     pub(crate) fn claim(
         self: &Arc<Self>,
         claim: &Claim,
+        claimant: Option<Claimant>,
         bytes: usize,
     ) -> Result<Option<Submission>, Bottleneck> {
         let name = xxh3_64(claim.name.as_bytes());
+        let claimant = claimant.unwrap_or_else(|| Claimant::of(claim));
         let operation = claim.operation.clone().or_else(|| claim.name.scope()?.operation);
-        let operation = xxh3_64(operation.unwrap_or_default().as_bytes());
+        let operation =
+            xxh3_64_with_seed(operation.unwrap_or_default().as_bytes(), claimant.tenant);
 
         let mut state = self.lock();
         if state.requests.contains_key(&name) {
@@ -118,16 +121,17 @@ impl Path {
 
         let since = clock::now();
         let claim_bytes = OVERHEAD_BYTES + bytes;
-        let bytes = claim_bytes + state.expected_size(operation);
+        let bytes = claim_bytes + state.sizes.expected(operation, claimant.caller);
         if let Some(limit) = state.window.limit()
             && !state.promised.admits(bytes, limit.bytes)
+            && !state.shares().admit(claimant, bytes, limit.bytes)
         {
             state.window.note_reached(since);
             return Err(limit.cause);
         }
 
         let stage = Stage::Claiming;
-        state.insert(name, Request { operation, claim_bytes, bytes, stage, since });
+        state.insert(name, Request { claimant, operation, claim_bytes, bytes, stage, since });
         Ok(Some(Submission { path: self.clone(), name, stage }))
     }
 
@@ -170,8 +174,8 @@ impl Path {
         state.conditions.bottleneck.filter(|_| clock::now() > since + BLOCKED_AFTER)
     }
 
-    pub(super) fn is_limited(&self) -> bool {
-        self.lock().window.limit().is_some()
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.lock().window.is_at_rest()
     }
 
     pub(super) fn observe(&self, conditions: Conditions) {
@@ -217,32 +221,32 @@ impl Drop for Submission {
 }
 
 impl State {
-    fn expected_size(&self, operation: u64) -> usize {
-        self.sizes.get(&operation).copied().or(self.usual_size).unwrap_or_default()
+    fn shares(&mut self) -> &Shares {
+        self.promised.shares.get_or_insert_with(|| {
+            let mut shares = Shares::default();
+            for request in self.requests.values() {
+                shares.add(request.claimant, request.bytes);
+            }
+            shares
+        })
     }
 
     fn begin_completion(&mut self, name: u64, size: usize) {
         let now = clock::now();
-        let average = |recent: usize| (3 * recent + size) / 4;
-        self.usual_size = Some(self.usual_size.map_or(size, average));
-
         let request = self.remove(name, Stage::Running);
-        if let Some(Request { operation, since, .. }) = request {
+        if let Some(Request { since, .. }) = request {
             let ran = now.saturating_duration_since(since);
             self.running = Some(self.running.map_or(ran, |recent| (15 * recent + ran) / 16));
-
-            if self.sizes.len() >= OPERATIONS_MAX {
-                self.sizes.pop_first();
-            }
-            let recent = self.sizes.entry(operation).or_insert(size);
-            *recent = average(*recent);
         }
 
+        let claimant = request.map(|request| request.claimant).unwrap_or_default();
         let operation = request.map_or(0, |request| request.operation);
+        self.sizes.record(operation, claimant.caller, size);
+
         let claim_bytes = request.map_or(OVERHEAD_BYTES, |request| request.claim_bytes);
         let bytes = claim_bytes + size;
         let stage = Stage::Completing;
-        self.insert(name, Request { operation, claim_bytes, bytes, stage, since: now });
+        self.insert(name, Request { claimant, operation, claim_bytes, bytes, stage, since: now });
     }
 
     /// Brings the estimates of the requests without a response up to date.
@@ -260,9 +264,12 @@ impl State {
                 Stage::Running if age > forgotten => return false,
                 Stage::Running if age > overdue => 0,
                 Stage::Completing => request.bytes,
-                _ => request.claim_bytes + self.expected_size(request.operation),
+                _ => {
+                    request.claim_bytes
+                        + self.sizes.expected(request.operation, request.claimant.caller)
+                }
             };
-            *self.promised.of_size(request.bytes) += request.bytes;
+            self.promised.add(request);
             true
         });
         self.requests = requests;
@@ -282,7 +289,8 @@ impl State {
         Interval {
             length,
             delivered: std::mem::take(&mut self.delivered),
-            delay: self.fastest.take().or(oldest),
+            fastest: self.fastest.take(),
+            oldest,
             running: self.running.unwrap_or_default(),
         }
     }
@@ -291,9 +299,9 @@ impl State {
         if self.requests.len() >= REQUESTS_MAX {
             return;
         }
-        *self.promised.of_size(request.bytes) += request.bytes;
+        self.promised.add(&request);
         if let Some(replaced) = self.requests.insert(name, request) {
-            *self.promised.of_size(replaced.bytes) -= replaced.bytes;
+            self.promised.subtract(&replaced);
         }
     }
 
@@ -301,12 +309,26 @@ impl State {
     fn remove(&mut self, name: u64, stage: Stage) -> Option<Request> {
         self.requests.get(&name).filter(|request| request.stage == stage)?;
         let request = self.requests.remove(&name)?;
-        *self.promised.of_size(request.bytes) -= request.bytes;
+        self.promised.subtract(&request);
         Some(request)
     }
 }
 
 impl Promised {
+    fn add(&mut self, request: &Request) {
+        *self.of_size(request.bytes) += request.bytes;
+        if let Some(shares) = &mut self.shares {
+            shares.add(request.claimant, request.bytes);
+        }
+    }
+
+    fn subtract(&mut self, request: &Request) {
+        *self.of_size(request.bytes) -= request.bytes;
+        if let Some(shares) = &mut self.shares {
+            shares.subtract(request.claimant, request.bytes);
+        }
+    }
+
     fn of_size(&mut self, bytes: usize) -> &mut usize {
         if bytes <= SMALL_BYTES { &mut self.small } else { &mut self.large }
     }

@@ -8,23 +8,12 @@
 use std::time::{Duration, Instant};
 
 use super::conditions::Conditions;
-use crate::links::{Bottleneck, NEARBY};
+use super::stall::{Earlier, Progress, Stalls};
+use crate::links::Bottleneck;
+use crate::timings::{EMPTY_MAX, NEARBY_DELAY_MAX, QUEUE_MAX, QUEUE_TARGET, is_distant};
 
-/// The queue at which a path is limited, and how long that must last. A burst or a few
-/// retransmissions pass sooner.
-const QUEUE_MAX: Duration = Duration::from_millis(500);
+/// How long a queue must last. A burst or a few retransmissions pass sooner.
 const STANDING_FOR: Duration = Duration::from_millis(600);
-
-/// The same within a region. Large responses also queue there for a busy processor, and a healthy
-/// cluster must refuse nothing that it can serve before claims time out.
-const NEARBY_DELAY_MAX: Duration = Duration::from_millis(1800);
-
-/// The queue that a limited path aims at. It is far below the shortest lease of two seconds.
-const QUEUE_TARGET: Duration = Duration::from_millis(400);
-
-/// A throttled disk takes longer for a larger batch, so its queue hides in its sync time. No more
-/// than this counts as the path's own, which leaves a claim time to be decided.
-const EMPTY_MAX: Duration = Duration::from_millis(2200);
 
 /// After a path has had no queue for this long, its window doubles every second.
 const CLEAR_FOR: Duration = Duration::from_secs(2);
@@ -39,15 +28,43 @@ const RATE_PERIOD: Duration = Duration::from_millis(1500);
 /// processes that share a link converge, although each sees a slightly different queue.
 const FAIRNESS_BYTES: f64 = 2048.0;
 
+/// A process that sends less than this share of a full link's traffic does not cause its queue.
+/// Its window may be this many times as large, because its requests wait behind those of others.
+const LIGHT_SHARE: f64 = 1.0 / 3.0;
+const LIGHT_HEADROOM: f64 = 3.0;
+
+/// Beyond this queue, no process counts as light. Many light ones can fill a link too.
+const LIGHT_QUEUE_MAX: Duration = Duration::from_millis(1500);
+
 /// What a path has done in one interval.
 pub(super) struct Interval {
     pub(super) length: Duration,
     /// The bytes of the requests that it has completed.
     pub(super) delivered: usize,
-    /// The duration of its fastest command, or else the age of its oldest. `None` if it was idle.
-    pub(super) delay: Option<Duration>,
+    /// The duration of its fastest command, and the age of its oldest undecided one.
+    pub(super) fastest: Option<Duration>,
+    pub(super) oldest: Option<Duration>,
     /// How long requests usually run between their two writes.
     pub(super) running: Duration,
+}
+
+impl Interval {
+    /// `None` if the path was idle.
+    fn delay(&self) -> Option<Duration> {
+        self.fastest.or(self.oldest)
+    }
+
+    fn progress(&self, conditions: &Conditions) -> Progress {
+        // The reported sync time may still be that of the stall.
+        let prompt = 2 * conditions.round_trip + QUEUE_TARGET / 2;
+        let is_late = self.fastest.max(self.oldest) > Some(prompt);
+
+        match self.fastest {
+            None if is_late || conditions.bottleneck.is_some() => Progress::None,
+            Some(_) if is_late => Progress::Late,
+            _ => Progress::Prompt,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -56,6 +73,7 @@ pub(super) struct Window {
     rate: f64,
     queued_since: Option<Instant>,
     limit: Option<Limit>,
+    stalls: Stalls,
 }
 
 #[derive(Clone, Copy)]
@@ -72,6 +90,11 @@ impl Window {
         self.limit
     }
 
+    /// Whether a new window would do as well.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.limit.is_none() && !self.stalls.is_on_trial()
+    }
+
     /// Records that a key did not fit.
     pub(super) fn note_reached(&mut self, now: Instant) {
         if let Some(limit) = &mut self.limit {
@@ -80,10 +103,12 @@ impl Window {
     }
 
     pub(super) fn adapt(&mut self, interval: &Interval, conditions: &Conditions, now: Instant) {
+        self.recover_from_stall(interval, conditions, now);
+
         let empty = conditions.empty().min(EMPTY_MAX);
-        let queue = interval.delay.unwrap_or_default().saturating_sub(empty);
+        let queue = interval.delay().unwrap_or_default().saturating_sub(empty);
         let is_tolerated =
-            conditions.round_trip < NEARBY && interval.delay <= Some(NEARBY_DELAY_MAX);
+            !is_distant(conditions.round_trip) && interval.delay() <= Some(NEARBY_DELAY_MAX);
         let is_queued = queue > QUEUE_MAX + conditions.round_trip && !is_tolerated;
         let duration = interval.running + 2 * (empty + QUEUE_TARGET);
 
@@ -99,6 +124,7 @@ impl Window {
         self.queued_since = is_queued.then(|| self.queued_since.unwrap_or(now));
         let is_standing = self.queued_since.is_some_and(|since| now >= since + STANDING_FOR);
         if let Some(cause) = conditions.bottleneck.filter(|_| is_standing) {
+            self.stalls.note_queue(now);
             self.limit.get_or_insert(Limit { bytes: 0, cause, reached_at: None, busy_at: now });
         }
         let Some(limit) = &mut self.limit else { return };
@@ -110,7 +136,12 @@ impl Window {
 
         // With a slow API, the queue is a small part of a request, and growth would take minutes.
         let growth = now.saturating_duration_since(limit.busy_at + CLEAR_FOR).as_secs_f64().exp2();
-        let bytes = self.rate * duration.as_secs_f64();
+        let light_rate = match limit.cause {
+            Bottleneck::Link(_) if queue <= LIGHT_QUEUE_MAX => LIGHT_SHARE * conditions.link_rate,
+            _ => 0.0,
+        };
+        let rate = light_rate.min(LIGHT_HEADROOM * self.rate).max(self.rate);
+        let bytes = rate * duration.as_secs_f64();
         let fair = (bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES);
         limit.bytes = (fair * growth) as usize;
 
@@ -119,53 +150,17 @@ impl Window {
             self.limit = None;
         }
     }
+
+    fn recover_from_stall(&mut self, interval: &Interval, conditions: &Conditions, now: Instant) {
+        let before = Earlier { rate: self.rate, was_limited: self.limit.is_some() };
+        let progress = interval.progress(conditions);
+
+        if let Some(earlier) = self.stalls.observe(progress, interval.length, before, now) {
+            self.rate = self.rate.max(earlier.rate);
+            self.limit = self.limit.filter(|_| earlier.was_limited);
+        }
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::NodeId;
-
-    const LINK: Option<Bottleneck> = Some(Bottleneck::Link([NodeId(1), NodeId(2)]));
-    const DISK: Option<Bottleneck> = Some(Bottleneck::Disk(NodeId(1)));
-
-    /// Whether these delays, one every 300 ms, leave the path limited.
-    fn is_limited(conditions: Conditions, delays_ms: &[u64]) -> bool {
-        let length = Duration::from_millis(300);
-        let mut window = Window::default();
-        let mut now = Instant::now();
-        for delay in delays_ms.iter().map(|ms| Some(Duration::from_millis(*ms))) {
-            now += length;
-            let interval = Interval { length, delivered: 60_000, delay, running: Duration::ZERO };
-            window.adapt(&interval, &conditions, now);
-        }
-        window.limit().is_some()
-    }
-
-    fn conditions(round_trip_ms: u64, sync_ms: u64, bottleneck: Option<Bottleneck>) -> Conditions {
-        let round_trip = Duration::from_millis(round_trip_ms);
-        Conditions { round_trip, sync: Duration::from_millis(sync_ms), bottleneck }
-    }
-
-    #[test]
-    fn standing_queue_at_a_link_or_a_disk_limits_a_path() {
-        assert!(is_limited(conditions(80, 0, LINK), &[900; 3]));
-        assert!(is_limited(conditions(0, 2000, DISK), &[3000; 3]));
-    }
-
-    #[test]
-    fn other_delays_limit_nothing() {
-        assert!(!is_limited(conditions(80, 0, LINK), &[900, 900, 100, 900, 900]), "bursts");
-        assert!(!is_limited(conditions(80, 0, LINK), &[160; 9]), "one slow follower");
-        assert!(!is_limited(conditions(700, 0, LINK), &[1400; 9]), "distance");
-        assert!(!is_limited(conditions(0, 800, DISK), &[1600; 9]), "a slow sync");
-        assert!(!is_limited(conditions(80, 0, None), &[3000; 9]), "busy processors");
-        assert!(!is_limited(conditions(0, 0, LINK), &[1500; 9]), "a busy region");
-    }
-
-    #[test]
-    fn limit_ends_after_the_queue() {
-        let delays = [&[900; 3][..], &[90; 18]].concat();
-        assert!(!is_limited(conditions(80, 0, LINK), &delays));
-    }
-}
+mod tests;

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{LeaderReason, Link, Matrix, SLOW, millis};
+use super::{LeaderReason, Link, Matrix, millis};
+use crate::timings::SLOW_LINK;
 use crate::types::NodeId;
 
 /// A leader moves only for this saving.
@@ -123,7 +124,7 @@ impl Cost {
             broken: matrix.running().filter(is_cut_off).count(),
             unproven: links().filter(|link| link.assumed_ms.is_none()).count(),
             has_proven_majority: to_majority(|link| link.assumed_ms).is_some(),
-            is_slow: commit_ms >= u64::from(millis(SLOW)),
+            is_slow: commit_ms >= u64::from(millis(SLOW_LINK)),
             total_us: matrix.running().zip(&writes_ms).map(share).sum(),
             writes_ms,
         })

@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use super::quality::Packets;
-use super::{LOSSY, Matrix, NEARBY, SLOW, millis};
+use super::{LOSSY, Matrix, millis};
+use crate::timings::{SLOW_LINK, is_distant};
 use crate::types::NodeId;
 
 /// How many times less loss both links of the other path must have.
@@ -28,7 +29,7 @@ pub(super) fn has_faster_path(
 ) -> bool {
     let round_trip = |one, other| matrix.link(one, other).round_trip_ms.map(u64::from);
     let direct = round_trip(ends[0], ends[1]).max(timeout.map(|timeout| millis(timeout).into()));
-    let Some(direct) = direct.filter(|ms| *ms >= millis(SLOW).into()) else {
+    let Some(direct) = direct.filter(|ms| *ms >= millis(SLOW_LINK).into()) else {
         return false;
     };
 
@@ -49,7 +50,8 @@ pub(super) fn has_cleaner_path(matrix: &Matrix, ends: [NodeId; 2]) -> bool {
         let is_trusted = link.round_trip_ms.is_some() && link.assumed_ms == link.round_trip_ms;
 
         // An idle link within a region carries too few packets to remove the doubt.
-        let doubt = if link.round_trip_ms < Some(millis(NEARBY)) { 0 } else { DOUBT };
+        let round_trip = Duration::from_millis(link.round_trip_ms.unwrap_or_default().into());
+        let doubt = if is_distant(round_trip) { DOUBT } else { 0 };
         let Packets { sent, resent } = matrix.packets(end, third);
         let at_worst = Packets { sent, resent: resent + doubt }.loss();
 

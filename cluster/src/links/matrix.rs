@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::quality::{LinkQuality, NodeQuality, Packets};
-use super::{BACKLOG_MIN, Bottleneck, Link, Row, SLOW_SYNC};
+use super::quality::{LOSS_WINDOW, LinkQuality, NodeQuality, Packets};
+use super::{Bottleneck, Link, Row, SLOW_SYNC};
+use crate::timings::BACKLOG_MIN;
 use crate::types::NodeId;
 
 /// The link from a node to itself.
 const LOOP: Link = Link { round_trip_ms: Some(0), assumed_ms: Some(0) };
+
+/// The mean payload on a busy link, which carries small packets between its full ones.
+const PACKET_BYTES: f64 = 1000.0;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Matrix {
@@ -85,6 +89,12 @@ impl Matrix {
     /// How long data waits on its way from one node to another.
     pub(crate) fn backlog(&self, from: NodeId, to: NodeId) -> Duration {
         Duration::from_millis(self.quality(from, to).unwrap_or_default().backlog_ms.into())
+    }
+
+    /// Estimates the bytes a second that one node has recently delivered to another.
+    pub(crate) fn rate(&self, from: NodeId, to: NodeId) -> f64 {
+        let Packets { sent, resent } = self.quality(from, to).unwrap_or_default().packets;
+        sent.saturating_sub(resent) as f64 * PACKET_BYTES / LOSS_WINDOW.as_secs_f64()
     }
 
     /// Whether data queues in either direction.

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::quality::{Deliveries, LOSS_WINDOW, LinkQuality};
-use super::{LOAD_MAX, Link, Matrix, NEARBY, detours, millis};
+use super::{Link, Matrix, detours, millis};
+use crate::timings::without_load;
 use crate::transport::Delivery;
 use crate::types::NodeId;
 
@@ -42,8 +43,8 @@ pub(crate) struct Observation {
 pub(super) struct Meter {
     /// The samples of the last [`WINDOW`], and always the newest.
     samples: VecDeque<(Instant, Duration)>,
-    /// Whether any sample has shown the peer to be nearby.
-    was_nearby: bool,
+    /// The shortest sample ever.
+    shortest: Option<Duration>,
     /// `None` while the link is broken.
     current: Option<Duration>,
     last_working: Duration,
@@ -76,7 +77,7 @@ struct Probation {
 impl Meter {
     pub(super) fn sample(&mut self, round_trip: Duration, now: Instant) {
         self.samples.push_back((now, round_trip));
-        self.was_nearby |= round_trip < NEARBY;
+        self.shortest = Some(self.shortest.map_or(round_trip, |it| it.min(round_trip)));
         self.timed_out = None;
         if self.is_strained {
             self.strained_at = Some(now);
@@ -93,11 +94,10 @@ impl Meter {
 
         // Lasting load delays every sample. If it passed for distance, followers would begin to
         // answer, which adds work just when the nodes have none to spare.
-        let load = if self.was_nearby { LOAD_MAX } else { Duration::ZERO };
-        let noise = observation.noise.max(load);
+        let recent = self.samples.iter().map(|(_, sample)| *sample).min();
+        let unloaded = recent.zip(self.shortest).map(|(it, shortest)| without_load(it, shortest));
 
-        let shortest = self.samples.iter().map(|(_, sample)| *sample).min();
-        let measured = shortest.map(|it| if it < noise { Duration::ZERO } else { it });
+        let measured = unloaded.map(|it| if it < observation.noise { Duration::ZERO } else { it });
         let working = measured.filter(|_| observation.is_reachable);
         let current = measured.max(self.timed_out).filter(|_| observation.is_reachable);
 

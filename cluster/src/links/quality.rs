@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::Bottleneck;
+use crate::timings::BACKLOG_MIN;
 use crate::transport::Delivery;
 use crate::types::NodeId;
 
@@ -83,7 +84,7 @@ impl Deliveries {
             resent: last.resent.saturating_sub(first.resent),
         };
 
-        let has_trouble = packets.resent > 0 || last.backlog >= super::BACKLOG_MIN;
+        let has_trouble = packets.resent > 0 || last.backlog >= BACKLOG_MIN;
         LinkQuality {
             packets,
             backlog_ms: super::millis(last.backlog),

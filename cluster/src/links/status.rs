@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Matrix, NEARBY, SLOW, SLOW_SYNC};
+use super::{Matrix, SLOW_SYNC};
+use crate::timings::{SLOW_LINK, is_distant};
 use crate::types::{NodeId, ShardId};
 
 /// The links between the nodes, and their effect on the leaders, as one process sees them.
@@ -113,7 +114,7 @@ pub enum LeaderReason {
 impl LinkStatus {
     /// Whether the link works, but is too slow for a leader's heartbeats.
     pub fn is_slow(&self) -> bool {
-        self.round_trip.is_some_and(|round_trip| round_trip >= SLOW)
+        self.round_trip.is_some_and(|round_trip| round_trip >= SLOW_LINK)
     }
 
     /// `broken`, `slow`, `lossy` or `recovering`; `None` if the link is healthy.
@@ -182,7 +183,9 @@ fn directions(matrix: &Matrix, link: &LinkStatus) -> Vec<DirectionStatus> {
     };
 
     let [one, other] = link.nodes;
-    if round_trip < NEARBY && !matrix.is_full(one, other) && !matrix.packets(one, other).are_lossy()
+    if !is_distant(round_trip)
+        && !matrix.is_full(one, other)
+        && !matrix.packets(one, other).are_lossy()
     {
         return Vec::new();
     }
@@ -198,8 +201,7 @@ fn region_round_trips(
         let mut regions = link.nodes.map(|node| matrix.region(node));
         regions.sort_unstable();
 
-        let is_distant = link.round_trip.is_some_and(|round_trip| round_trip >= NEARBY);
-        if regions[0] != regions[1] || is_distant {
+        if regions[0] != regions[1] || link.round_trip.is_some_and(is_distant) {
             let longest = round_trips.entry(regions.map(str::to_owned)).or_insert(None);
             *longest = link.round_trip.max(*longest);
         }

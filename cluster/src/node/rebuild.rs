@@ -13,8 +13,8 @@ use super::resources::ReplicaFactory;
 use crate::error::StartError;
 use crate::meta::{Meta, REPLICAS};
 use crate::router::fetch_confirmation;
-use crate::router::timing::AGE_MAX;
 use crate::runtime::metric_names;
+use crate::timings::AGE_MAX;
 use crate::types::ShardId;
 
 impl ReplicaFactory {

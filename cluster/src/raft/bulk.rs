@@ -20,7 +20,6 @@ pub(super) use self::pieces::Pieces;
 pub(super) use self::send::{is_bulk, send_in_parts};
 use crate::clock::{self, ClockGuard};
 use crate::features::{ActiveVersion, RELEASE_0_7};
-use crate::links::NEARBY;
 use crate::types::NodeId;
 
 /// The limits of the window. The smallest takes an eighth of a second at 8 Mbit/s.
@@ -117,7 +116,7 @@ impl BulkWindow {
     }
 
     fn is_nearby(&self) -> bool {
-        self.guard.distance(self.peer) < NEARBY / 2
+        self.guard.is_distant(self.peer) == Some(false)
     }
 
     /// Waits for space. A request that is larger than the window travels alone.

@@ -28,6 +28,7 @@ use super::{pipeline, snapshot, wire};
 use crate::runtime::random;
 use crate::runtime::task;
 use crate::storage::records::RecordsView;
+use crate::timings::{APPEND_SILENCE_MAX, ELECTION_MAX};
 use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Request, Transport};
 use crate::types::{NodeId, ShardId};
@@ -40,15 +41,10 @@ pub(super) const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A pre-vote needs no disk, and a much later one could depose a leader that has returned.
-const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(900);
+const PRE_VOTE_TIMEOUT: Duration = ELECTION_MAX;
 
 /// The timeout of a heartbeat and of other small requests.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Appends to a peer pause after it has been unresponsive this long. Otherwise a leader that can
-/// send but not receive would keep extending its lease and block elections. Longer than any round
-/// trip, and shorter than a follower's wait for its leader.
-const SILENCE_MAX: Duration = Duration::from_millis(600);
 
 /// Makes the clients of one shard.
 pub(crate) struct Network {
@@ -140,7 +136,7 @@ impl PeerReplica {
 
     /// Whether appends fail at once, because the peer has stopped responding.
     pub(super) fn is_silent(&self) -> bool {
-        self.transport.silence(self.peer) > SILENCE_MAX
+        self.transport.silence(self.peer) > APPEND_SILENCE_MAX
     }
 
     /// Sends one append outside the pipeline.

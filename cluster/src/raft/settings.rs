@@ -5,15 +5,11 @@ use std::sync::Arc;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::StartError;
+use crate::timings::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, ms};
 
-/// The heartbeat interval. A leader's lease is the longest election timeout, and must cover this
-/// and a round trip.
-const HEARTBEAT_MS: u64 = 400;
-/// The election timeout range: at least one missed heartbeat.
-const ELECTION_MS: (u64, u64) = (500, 900);
 /// How long a leader stays silent after losing quorum contact. This lets the followers' leases and
 /// election timeouts expire if the leader can send but not receive.
-const SILENCE_MS: u64 = 4 * ELECTION_MS.1;
+const SILENCE_MS: u64 = 4 * ms(ELECTION_MAX);
 /// Most entries in one append; its bytes are bounded by the log store.
 const APPEND_ENTRIES_MAX: u64 = 256;
 /// Bounds of openraft's own queues. The actor proposes few entries at a time and a peer's appends
@@ -39,9 +35,9 @@ pub(super) fn config(elects: bool) -> Result<Arc<Config>, StartError> {
     let config = Config {
         enable_elect: elects,
         cluster_name: "oncegate".to_owned(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: ELECTION_MS.0,
-        election_timeout_max: ELECTION_MS.1,
+        heartbeat_interval: ms(HEARTBEAT),
+        election_timeout_min: ms(ELECTION_MIN),
+        election_timeout_max: ms(ELECTION_MAX),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Checkpoints and purges are triggered by `checkpoint`, which also counts bytes.
         max_in_snapshot_log_to_keep: u64::MAX,

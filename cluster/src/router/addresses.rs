@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Router;
-use super::timing::AGE_MAX;
 use crate::codec;
 use crate::features::METADATA_EXTENSION;
 use crate::meta::{Change, MemberAddress, MetaCommand, MetaState};
+use crate::timings::AGE_MAX;
 use crate::transport::Reply;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::types::NodeId;

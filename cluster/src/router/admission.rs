@@ -9,7 +9,8 @@ use protocol::internal::{Claim, Command};
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::error::SubmitError;
-use crate::flow::{Path, Submission};
+use crate::flow::{Claimant, Path, Submission};
+use crate::links::Bottleneck;
 use crate::runtime::metric_names::OVERLOAD;
 use crate::transport::Lane;
 use crate::types::ShardId;
@@ -22,20 +23,45 @@ const LOOKUP_INTERVAL_MS: u64 = 100;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why a claim returned no result. Unlike [`SubmitError`], it is never sent to a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClaimError {
+    /// This process refused a new key, because a link or a disk could not store its response.
+    Backlog(Bottleneck),
+    /// Any other cause, including a full mailbox.
+    Other(SubmitError),
+}
+
+impl From<SubmitError> for ClaimError {
+    fn from(error: SubmitError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<ClaimError> for SubmitError {
+    fn from(error: ClaimError) -> Self {
+        match error {
+            ClaimError::Backlog(_) => Self::Overloaded,
+            ClaimError::Other(error) => error,
+        }
+    }
+}
+
 impl Router {
     /// Counts a command on its path.
     ///
     /// # Errors
-    /// `Overloaded` for the claim of a new key whose response would not fit.
+    /// `Backlog` for the claim of a new key whose response would not fit.
     pub(super) async fn admit(
         &self,
         id: ShardId,
         path: Arc<Path>,
         command: &Command,
+        claimant: Option<Claimant>,
         deadline: Instant,
-    ) -> Result<Option<Submission>, SubmitError> {
+    ) -> Result<Option<Submission>, ClaimError> {
         let Command::Claim(claim) = command else { return Ok(path.follow(command)) };
-        let bottleneck = match path.claim(claim, command.content_bytes()) {
+        let bottleneck = match path.claim(claim, claimant, command.content_bytes()) {
             Ok(submission) => return Ok(submission),
             Err(bottleneck) => bottleneck,
         };
@@ -46,7 +72,7 @@ impl Router {
             return Ok(None);
         }
         metrics::counter!(OVERLOAD, "resource" => bottleneck.name()).increment(1);
-        Err(SubmitError::Overloaded)
+        Err(ClaimError::Backlog(bottleneck))
     }
 
     /// Whether the local replica or the leader has a record of the key. Writes nothing.

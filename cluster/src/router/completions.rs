@@ -13,13 +13,14 @@ use protocol::internal::Command;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout_at};
 
-use super::timing::{FORWARD_TIMEOUT_MAX, POLL_INTERVAL};
+use super::timing::FORWARD_TIMEOUT_MAX;
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_8;
 use crate::runtime::task;
 use crate::shard::SubmitResult;
+use crate::timings::POLL_INTERVAL;
 use crate::types::ShardId;
 
 /// The timeout of a completion whose path works.
@@ -120,7 +121,7 @@ impl Router {
         let command = command.clone();
         task::spawn(async move {
             let wait_until = clock::now() + COMPLETION_TIMEOUT;
-            let decided = router.submit_until(&command, None, deadline, wait_until).await;
+            let decided = router.submit_until(&command, None, None, deadline, wait_until).await;
 
             let mut in_flight = router.detached.lock();
             in_flight.completions.remove(command.name());

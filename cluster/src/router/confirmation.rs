@@ -7,12 +7,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::timing::AGE_MAX;
 use crate::clock;
 use crate::codec::{self, CodecError};
 use crate::features::{RELEASE_0_7, RELEASE_0_8};
 use crate::links::{NodeQuality, Row};
 use crate::raft::Leadership;
+use crate::timings::AGE_MAX;
 use crate::transport::rpc::Opcode;
 use crate::transport::{Request, Transport};
 use crate::types::{NodeId, ShardId};

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 use super::confirmation::{Confirmation, Entry, fetch_confirmation};
 use super::leader_cache::{LeaderEntry, Members};
 use super::read_index::Sample;
-use super::timing::{AGE_MAX, POLL_INTERVAL};
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::config::Peer;
 use crate::error::SubmitError;
 use crate::meta::{MemberState, Meta, MetaState};
 use crate::raft::Leadership;
+use crate::timings::{AGE_MAX, POLL_INTERVAL, SLOW_LINK};
 use crate::types::address::Address;
 use crate::types::{NodeId, ShardId};
 
@@ -27,7 +27,7 @@ const POLL_GAP: Duration = Duration::from_millis(20);
 
 /// How long a response may take before its leader is suspected, which exceeds any healthy round
 /// trip, and the poll interval from then on.
-pub(super) const SUSPECT_AFTER: Duration = Duration::from_millis(400);
+pub(super) const SUSPECT_AFTER: Duration = SLOW_LINK;
 pub(super) const SUSPECT_INTERVAL: Duration = Duration::from_millis(30);
 
 /// The meta group leader's metadata version as of its last quorum confirmation.

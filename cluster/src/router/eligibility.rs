@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::Router;
 use super::confirmation::{Eligibility, fetch_confirmation};
-use super::timing::POLL_INTERVAL;
 use crate::clock;
 use crate::codec;
 use crate::runtime::task;
 use crate::shard::{ShardHandle, TransferError};
+use crate::timings::POLL_INTERVAL;
 use crate::transport::Reply;
 use crate::types::{NodeId, ShardId};
 

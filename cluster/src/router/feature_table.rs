@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::timing::{AGE_MAX, POLL_INTERVAL};
 use crate::clock;
 use crate::codec::{self, Encoding};
 use crate::features::{ActiveVersion, BASELINE, FeatureStatus, SUPPORTED};
+use crate::timings::{AGE_MAX, POLL_INTERVAL};
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Caller, Request, Transport};
 use crate::types::NodeId;

@@ -15,10 +15,10 @@ use protocol::naming::Qualifier;
 
 use super::Router;
 use super::confirmation::{Confirmation, Entry};
-use super::timing::AGE_MAX;
 use crate::clock;
 use crate::raft::QuorumConfirmation;
 use crate::shard::ShardHandle;
+use crate::timings::AGE_MAX;
 use crate::transport::Reply;
 use crate::types::ShardId;
 

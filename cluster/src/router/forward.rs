@@ -13,13 +13,14 @@ use rand::RngExt;
 use serde::Serialize;
 
 use super::discovery::SUSPECT_AFTER;
-use super::timing::{AGE_MAX, time_left};
+use super::timing::time_left;
 use super::{Forward, ForwardRead, ReadResult, Router, relay};
 use crate::clock;
 use crate::codec::{self, Encoding, Enveloped};
 use crate::error::{Certainty, SubmitError};
 use crate::runtime::random;
 use crate::shard::{SubmitResult, TransferError};
+use crate::timings::AGE_MAX;
 use crate::transport::rpc::Opcode;
 use crate::transport::{CallError, Lane, Request, Transport};
 use crate::types::{NodeId, ShardId};

@@ -7,12 +7,12 @@ use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::Qualifier;
 use serde::{Deserialize, Serialize};
 
-use super::Router;
-use super::timing::AGE_MAX;
+use super::{ClaimError, Router};
 use crate::clock;
 use crate::codec::Enveloped;
+use crate::flow::Claimant;
 use crate::runtime::task;
-use crate::shard::SubmitResult;
+use crate::timings::AGE_MAX;
 use crate::transport::rpc::Opcode;
 use crate::transport::{Reply, Request};
 use crate::types::{NodeId, ShardId};
@@ -25,35 +25,37 @@ pub(crate) struct FollowerReplay {
 }
 
 impl Router {
-    /// Like [`Router::submit`], but the nearest replica may replay a completed request first.
+    /// Like [`Router::claim`], but the nearest replica may replay a completed request first.
     pub(crate) async fn submit_or_repeat(
         &self,
         claim: Claim,
         qualifier: Option<Qualifier>,
+        claimant: Option<Claimant>,
         deadline: std::time::Instant,
-    ) -> SubmitResult {
+    ) -> Result<CommandOutput, ClaimError> {
         // The caller has already tried a local replica, and a remote one gets no qualifier.
         if claim.name.is_too_long()
             || self.shard(self.shard_of(&claim.name)).is_some()
             || matches!(qualifier, Some(Qualifier::FormerName { .. }))
         {
-            return self.submit(&Command::Claim(claim), qualifier, deadline).await;
+            return self.claim(&Command::Claim(claim), qualifier, claimant, deadline).await;
         }
         // Boxed, so that a node with a replica does not copy its state.
-        Box::pin(self.submit_hedged(claim, qualifier, deadline)).await
+        Box::pin(self.submit_hedged(claim, qualifier, claimant, deadline)).await
     }
 
     async fn submit_hedged(
         &self,
         claim: Claim,
         qualifier: Option<Qualifier>,
+        claimant: Option<Claimant>,
         deadline: std::time::Instant,
-    ) -> SubmitResult {
+    ) -> Result<CommandOutput, ClaimError> {
         let request = claim.clone();
         let command = Command::Claim(claim);
         tokio::select! {
             biased;
-            decided = self.submit(&command, qualifier, deadline) => decided,
+            decided = self.claim(&command, qualifier, claimant, deadline) => decided,
             // The in-flight claim cannot be granted, because the record is complete.
             Some(repeated) = self.read_nearby(&request) => Ok(repeated),
         }

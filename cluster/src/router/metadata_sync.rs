@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::Router;
-use super::timing::AGE_MAX;
 use crate::codec::{self, Encoding, Enveloped};
 use crate::error::SubmitError;
 use crate::features::{BASELINE, FeatureStatus};
@@ -16,6 +15,7 @@ use crate::meta::chunks::{self, CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
 use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, MetaState, PolicyDocument, Summary};
 use crate::runtime::task;
+use crate::timings::AGE_MAX;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
 use crate::types::{NodeId, ShardId};

@@ -15,11 +15,12 @@ use protocol::internal::{Claim, CommandOutput, Outcome, Record};
 use protocol::{Millis, RecordName, Timestamp};
 
 use super::Router;
-use super::timing::{AGE_MAX, time_left};
+use super::timing::time_left;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_9;
 use crate::runtime::task;
 use crate::shard::SubmitResult;
+use crate::timings::AGE_MAX;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
 use crate::types::ShardId;

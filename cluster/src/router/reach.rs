@@ -6,12 +6,9 @@ use std::time::Duration;
 use super::Router;
 use super::discovery::{SUSPECT_AFTER, SUSPECT_INTERVAL};
 use crate::features::RELEASE_0_7;
-use crate::links::{LOAD_MAX, Matrix, NEARBY, Observation};
+use crate::links::{Matrix, Observation};
+use crate::timings::{LOAD_MAX, SILENCE_MAX, STRAINED_SILENCE_MAX};
 use crate::types::NodeId;
-
-/// A peer that has not responded for this long, beyond its round trip, is unreachable. A link that
-/// drops every packet keeps its connection for seconds.
-const SILENCE_MAX: Duration = Duration::from_millis(700);
 
 impl Router {
     /// Whether `node` is this process, or is connected and responds.
@@ -26,9 +23,12 @@ impl Router {
 
     /// Whether to give up the requests that are on their way to `node`. A full or lossy link is
     /// often silent for a moment, and second copies would fill it further. So its requests are
-    /// given up only with their connection.
+    /// given up only after a longer silence.
     pub(super) fn is_cut_off(&self, node: NodeId) -> bool {
-        !self.reaches(node) && !self.links.was_strained(node)
+        let may_resume = || {
+            self.links.was_strained(node) && self.transport.silence(node) <= STRAINED_SILENCE_MAX
+        };
+        !self.reaches(node) && !may_resume()
     }
 
     /// Resolves when `node`, which has just been sent a request, has become unreachable.
@@ -57,7 +57,7 @@ impl Router {
 
         for (node, member) in metadata.nodes.iter().filter(|(node, _)| **node != self.own) {
             // Distant nodes may all have the default label, and a standalone gateway has none.
-            let is_nearby = self.guard.distance(*node) < NEARBY / 2;
+            let is_nearby = self.guard.is_distant(*node) == Some(false);
             let noise = match (is_nearby, own_region.is_none_or(|it| *it == member.region)) {
                 (true, true) => Duration::MAX,
                 (true, false) => LOAD_MAX,

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use super::timing::AGE_MAX;
+use crate::timings::AGE_MAX;
 
 /// The read indexes reported by a shard's leader.
 #[derive(Default)]

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::timing::{POLL_INTERVAL, deadline_after};
+use super::timing::deadline_after;
 use super::{Forward, Router};
 use crate::clock;
 use crate::codec::{self, Encoding, Enveloped};
 use crate::error::{Certainty, SubmitError};
 use crate::runtime::task;
+use crate::timings::POLL_INTERVAL;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
 use crate::types::ShardId;

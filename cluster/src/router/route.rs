@@ -11,7 +11,7 @@ use crate::clock;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_7;
 use crate::flow::Way;
-use crate::links::NEARBY;
+use crate::timings::NEARBY;
 use crate::types::{NodeId, ShardId};
 
 /// How long other paths are preferred to a relay that has failed.

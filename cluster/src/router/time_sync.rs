@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use protocol::Millis;
 
 use super::Router;
-use super::timing::AGE_MAX;
 use crate::clock::{self, AcceptError, TimeReport};
 use crate::codec;
 use crate::features::CLUSTER_TIME;
+use crate::timings::AGE_MAX;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
 use crate::types::NodeId;

@@ -1,16 +1,9 @@
-//! Intervals and deadline arithmetic shared by the parts of the router.
+//! Deadline arithmetic shared by the parts of the router.
 
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::SubmitError;
-
-/// The maximum read index age: [`FORGET_WAIT`](protocol::lease::FORGET_WAIT) minus clock skew, and
-/// minus half a second because the forgetting entry is stamped before it is applied.
-pub(crate) const AGE_MAX: Duration = Duration::from_millis(1500);
-
-/// Several polls fit within [`AGE_MAX`], so one late response is harmless.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The cap on a forwarded request's timeout.
 pub(super) const FORWARD_TIMEOUT_MAX: Duration = Duration::from_secs(60);

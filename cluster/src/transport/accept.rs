@@ -20,9 +20,8 @@ use super::inflight::InflightRequests;
 use super::keepalive::PeerActivity;
 use super::outgoing::{EnqueueError, Outgoing};
 use super::tcp::{Local, Tasks};
-use super::{
-    Caller, Lane, OWN_KINDS, PROBE_INTERVAL, PeerHello, Reply, Request, Response, Route, Service,
-};
+use super::{Caller, Lane, OWN_KINDS, PeerHello, Reply, Request, Response, Route, Service};
+use crate::timings::PROBE_INTERVAL;
 use crate::types::NodeId;
 
 /// A read of this size, about one full packet, may be part of a long upload.

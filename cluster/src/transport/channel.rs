@@ -1,13 +1,16 @@
 //! One outbound connection in use: it sends requests and pings, and reads their responses.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::io::AsyncRead;
+use tokio::sync::Notify;
 
 use super::Response;
 use super::connection::Connection;
 use super::frame::{self, Frame, FrameError, FrameReader};
 use super::keepalive::PeerActivity;
+use super::lane_watch::Probe;
 use super::outgoing::Outgoing;
 use super::pending::Pending;
 use super::pings::Pings;
@@ -18,6 +21,9 @@ use crate::types::NodeId;
 pub(super) struct Channel {
     pub(super) outgoing: Arc<Outgoing>,
     pub(super) pings: Pings,
+    /// Whether anything has arrived since the last probe.
+    was_heard: AtomicBool,
+    given_up: Notify,
 }
 
 /// Why a connection has ended.
@@ -50,12 +56,25 @@ impl Channel {
                 Ending::Failed(error.into())
             }
             () = signs.silent(|| self.ping(local)) => Ending::Stalled,
+            () = self.given_up.notified() => Ending::Stalled,
             never = local.tune(&stream, peer) => match never {},
         }
     }
 
-    pub(super) fn ping(&self, local: &Local) {
+    /// Ends the connection as stalled.
+    pub(super) fn give_up(&self) {
+        self.given_up.notify_one();
+    }
+
+    fn ping(&self, local: &Local) {
         self.pings.send(&self.outgoing, &local.guard);
+    }
+
+    /// Sends a ping, and returns what has happened since the last call.
+    pub(super) fn probe(&self, local: &Local) -> Probe {
+        self.ping(local);
+        let was_heard = self.was_heard.swap(false, Ordering::Relaxed);
+        Probe { was_heard, round_trip: self.pings.latest() }
     }
 
     async fn read_responses(
@@ -68,6 +87,7 @@ impl Channel {
     ) -> Result<(), FrameError> {
         while reader.fill().await? {
             signs.seen();
+            self.was_heard.store(true, Ordering::Relaxed);
             while let Some(Frame { head, body }) = reader.take()? {
                 match head.kind {
                     frame::RESPONSE => pending.respond(head.call, Response::Body(body)),

@@ -19,14 +19,16 @@ use super::channel::{Channel, Ending};
 use super::connect::{ConnectError, Connected, Options, connect};
 use super::connection::Session;
 use super::frame::Head;
+use super::lane_watch::LaneWatch;
 use super::outgoing::EnqueueError;
 use super::pending::{Pending, Waiting};
 use super::rpc::Opcode;
 use super::segments::Segments;
 use super::tcp::Local;
-use super::{CallError, LOAD_MAX, Lane, OWN_KINDS, PROBE_INTERVAL, Request, deadline, pings};
+use super::{CallError, Lane, OWN_KINDS, Request, deadline, pings};
 use crate::features::RELEASE_0_8;
 use crate::runtime::random;
+use crate::timings::{LOAD_MAX, PROBE_INTERVAL};
 use crate::types::NodeId;
 use crate::types::address::Address;
 
@@ -85,11 +87,26 @@ impl LiveConnection {
     }
 
     /// Pings both lanes at the same moments, so that their delays can be compared.
-    async fn probe(&self, local: &Local) -> Infallible {
+    async fn probe(&self, peer: NodeId, local: &Local) -> Infallible {
+        let mut data_watch = LaneWatch::default();
+        let mut control_watch = LaneWatch::default();
         loop {
             sleep(PROBE_INTERVAL).await;
-            self.data.ping(local);
-            self.control().iter().for_each(|control| control.ping(local));
+            let of_data = self.data.probe(local);
+            let Some(control) = self.control().clone() else {
+                data_watch = LaneWatch::default();
+                control_watch = LaneWatch::default();
+                continue;
+            };
+            let of_control = control.probe(local);
+
+            // Within a region, silence usually means a busy peer that has stopped reading.
+            if data_watch.is_dead(of_data, of_control) && local.is_distant(peer) {
+                self.data.give_up();
+            }
+            if control_watch.is_dead(of_control, of_data) {
+                control.give_up();
+            }
         }
     }
 }
@@ -253,9 +270,9 @@ impl Link {
             self.until_distant_or_slow(&live, local).await;
             // An older peer would take a second connection for a replacement of the first.
             if version < RELEASE_0_8 {
-                return live.probe(local).await;
+                return live.probe(self.peer, local).await;
             }
-            join(live.probe(local), self.keep_control(&live, options, local)).await.0
+            join(live.probe(self.peer, local), self.keep_control(&live, options, local)).await.0
         };
         let ending = tokio::select! {
             biased;

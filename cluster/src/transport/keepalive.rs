@@ -1,17 +1,10 @@
 //! Detects unresponsive peers long before TCP times out.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-/// The interval between liveness checks. The dialer pings at the same rate, so both sides receive
-/// data in every interval.
-pub(super) const TICK: Duration = Duration::from_secs(1);
-
-/// The connection is closed after this many checks without activity. With TCP's retransmission
-/// backoff alone, recovering from a one-minute partition could take another minute.
-const SILENT_TICKS_MAX: u32 = 3;
+use crate::timings::{SILENT_TICKS_MAX, TICK};
 
 /// Whether the peer has been active since the last check.
 #[derive(Debug, Default)]
@@ -42,6 +35,8 @@ impl PeerActivity {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures_util::FutureExt;
     use tokio::time::{Instant, advance};
 

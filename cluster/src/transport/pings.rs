@@ -75,6 +75,11 @@ impl Pings {
         waited.max(state.round_trips[0])
     }
 
+    /// The round trip of the last answered ping; zero before the first.
+    pub(super) fn latest(&self) -> Duration {
+        self.lock().round_trips[0]
+    }
+
     /// The shorter of the last two round trips, which ignores a busy moment.
     pub(super) fn lasting_delay(&self) -> Duration {
         let [last, previous] = self.lock().round_trips;

@@ -24,7 +24,7 @@ use super::dial::Link;
 use super::handshake::{HandshakeError, Identity};
 use super::places::Places;
 use super::refusals::{Refusal, Refusals};
-use super::{CallError, Delivery, Lane, NEARBY, Request, Service, Transport, congestion};
+use super::{CallError, Delivery, Lane, Request, Service, Transport, congestion};
 use crate::clock::ClockGuard;
 use crate::config::{NodeConfig, PeerTls, RemoteConfig};
 use crate::runtime::engine::Engines;
@@ -229,7 +229,7 @@ impl Local {
 
     /// Whether `peer` is known to be in another region.
     pub(super) fn is_distant(&self, peer: NodeId) -> bool {
-        (NEARBY / 2..Duration::MAX).contains(&self.guard.distance(peer))
+        self.guard.is_distant(peer) == Some(true)
     }
 
     /// See [`congestion::tune`].

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::internal::COMPLETION_TIMEOUT;
+use cluster::internal::{COMPLETION_TIMEOUT, ClaimError, ClaimOptions};
 use cluster::{Certainty, SubmitError};
 use protocol::internal::Command;
 use protocol::internal::execution::{Event, Failure, RecordAt};
@@ -45,9 +45,9 @@ impl Driver {
         );
         let backend = self.job.backend.clone();
         let started = Instant::now();
-        let claims = matches!(command, Command::Claim(_));
         // Other replay modes need the latest revision, which a lagging replica may lack.
         let may_repeat = self.job.terms.replay == ReplayMode::Snapshot;
+        let options = ClaimOptions { claimant: None, may_repeat };
         let wait = match (&command, &backend) {
             (Command::Claim(_), _) => self.claim_wait(),
             // The cluster ends this wait as soon as the completion has to take another way.
@@ -56,7 +56,6 @@ impl Driver {
             (Command::Renew { .. }, _) => SUBMIT_WAIT,
             _ => self.usual_wait(),
         };
-        let name = command.name().clone();
         let span = trace::command(&command);
         let submission = async move {
             if let Command::Claim(claim) = &command
@@ -68,31 +67,25 @@ impl Driver {
             }
             let until = started + wait;
             let reply = match command {
-                Command::Claim(claim) if may_repeat => {
-                    in_time(wait, Box::pin(backend.submit_or_repeat(claim, until))).await
+                Command::Claim(claim) => {
+                    let reply = in_time(wait, backend.claim(claim, options, until)).await;
+                    metrics::claimed(started.elapsed(), reply.is_ok());
+                    match reply {
+                        Ok(decided) => Ok(decided),
+                        Err(ClaimError::Other(error)) if !error.is_lasting() => Err(error),
+                        // A backlog outlasts the claim too, so its client gets a quick refusal.
+                        Err(refusal) => {
+                            let reply = Err(Failure::Lasting);
+                            return (Event::Reply { number, reply }, Some(refusal));
+                        }
+                    }
                 }
                 renewal @ Command::Renew { .. } => {
                     in_time(wait, Box::pin(backend.renew(renewal, until))).await
                 }
                 command => in_time(wait, Box::pin(backend.submit(command, until))).await,
             };
-            if claims {
-                metrics::claimed(started.elapsed(), reply.is_ok());
-            }
-
-            // A backlog outlasts the claim, and its client is better off with a quick refusal.
-            let is_lasting = |error: &SubmitError| {
-                error.is_lasting()
-                    || (*error == SubmitError::Overloaded && backend.bottleneck(&name).is_some())
-            };
-            match reply {
-                Err(error) if claims && is_lasting(&error) => {
-                    (Event::Reply { number, reply: Err(Failure::Lasting) }, Some(error))
-                }
-                reply => {
-                    (Event::Reply { number, reply: reply.map_err(|error| failure(&error)) }, None)
-                }
-            }
+            (Event::Reply { number, reply: reply.map_err(|error| failure(&error)) }, None)
         };
         self.replies.push(Box::pin(submission.instrument(span)));
     }
@@ -127,11 +120,12 @@ impl Driver {
 }
 
 /// Applies the submission timeout to a backend call.
-async fn in_time<T>(
+async fn in_time<T, E: From<SubmitError>>(
     wait: Duration,
-    reply: impl Future<Output = Result<T, SubmitError>>,
-) -> Result<T, SubmitError> {
-    timeout(wait.max(SUBMIT_WAIT) + SUBMIT_GRACE, reply).await.unwrap_or(Err(SubmitError::TimedOut))
+    reply: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let reply = timeout(wait.max(SUBMIT_WAIT) + SUBMIT_GRACE, reply).await;
+    reply.unwrap_or_else(|_| Err(SubmitError::TimedOut.into()))
 }
 
 /// Classifies an error for the state machine.

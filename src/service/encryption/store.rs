@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use cluster::internal::{RecordClient, RecordLookup, is_compared, submit_unless_repeated};
+use cluster::internal::{
+    ClaimError, ClaimOptions, RecordClient, RecordLookup, is_compared, submit_unless_repeated,
+};
 use cluster::{Client, SubmitError};
 use futures_util::FutureExt;
 use protocol::internal::{Claim, Command, CommandOutput};
@@ -68,6 +70,17 @@ impl Encryption {
     ) -> Result<CommandOutput, SubmitError> {
         let name = self.encrypt_claim(&mut claim)?;
         self.decrypt(&name, RecordClient(client).submit_or_repeat(claim, deadline).await?)
+    }
+
+    pub(in crate::service) async fn claim(
+        &self,
+        client: &Client,
+        mut claim: Claim,
+        options: ClaimOptions,
+        deadline: Instant,
+    ) -> Result<CommandOutput, ClaimError> {
+        let name = self.encrypt_claim(&mut claim)?;
+        Ok(self.decrypt(&name, RecordClient(client).claim(claim, options, deadline).await?)?)
     }
 
     /// A failure is `None`: the caller then submits the claim and gets the error.

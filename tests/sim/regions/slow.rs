@@ -1,7 +1,7 @@
 //! Links and disks that are slow instead of dead.
 
-use cluster::internal::{COMPLETION_TIMEOUT, RecordClient};
-use cluster::{Bottleneck, Client, SubmitError};
+use cluster::internal::{COMPLETION_TIMEOUT, ClaimError, ClaimOptions, RecordClient};
+use cluster::{Bottleneck, Client};
 use protocol::Millis;
 use protocol::internal::{Command, Outcome};
 
@@ -14,6 +14,7 @@ const LINK_RATE: u64 = 200_000;
 /// The payments of each region.
 #[derive(Clone, Copy, Debug)]
 struct Demand {
+    tenant: &'static str,
     per_second: u32,
     response_bytes: usize,
     api_takes: Duration,
@@ -22,6 +23,7 @@ struct Demand {
 }
 
 const USUAL: Demand = Demand {
+    tenant: "acme",
     per_second: 7,
     response_bytes: 20_000,
     api_takes: Duration::from_millis(50),
@@ -33,25 +35,27 @@ struct Payment {
     node: usize,
     second: u64,
     /// How long its completion took, or why its claim failed.
-    result: Result<Duration, SubmitError>,
+    result: Result<Duration, ClaimError>,
 }
 
 async fn submit_claim(
     node: &Client,
+    tenant: &'static str,
     key: u64,
     attempt: u64,
-) -> Result<(protocol::RecordName, Outcome), SubmitError> {
-    let name = Name { tenant: "acme", key: format!("usual-{key}") };
+) -> Result<(protocol::RecordName, Outcome), ClaimError> {
+    let name = Name { tenant, key: format!("usual-{key}") };
     let mut claim = claim(node, &name, 0, attempt.into()).unwrap();
     claim.lease = Millis::from_secs(30);
 
     let name = claim.name.clone();
     let deadline = now() + Duration::from_millis(3500);
-    Ok((name, RecordClient(node).submit(Command::Claim(claim), deadline).await?.outcome))
+    let options = ClaimOptions { claimant: None, may_repeat: false };
+    Ok((name, RecordClient(node).claim(claim, options, deadline).await?.outcome))
 }
 
-async fn pay(node: Client, key: u64, demand: Demand) -> Result<Duration, SubmitError> {
-    let (name, outcome) = submit_claim(&node, key, key).await?;
+async fn pay(node: Client, key: u64, demand: Demand) -> Result<Duration, ClaimError> {
+    let (name, outcome) = submit_claim(&node, demand.tenant, key, key).await?;
     let Outcome::Granted { grant, .. } = outcome else { panic!("{outcome:?}") };
     sleep(demand.api_takes).await;
 
@@ -125,7 +129,7 @@ fn full_links_stay_full_and_the_excess_is_refused_before_it_runs() {
                 match payment.result {
                     _ if payment.second < 15 => {}
                     Ok(took) if took < seconds(4) => served[payment.node] += 1,
-                    Err(SubmitError::Overloaded) => {}
+                    Err(ClaimError::Backlog(Bottleneck::Link(_))) => {}
                     _ => panic!("{demand:?}: {payment:?}"),
                 }
             }
@@ -139,6 +143,24 @@ fn full_links_stay_full_and_the_excess_is_refused_before_it_runs() {
             assert_paid_from(8, &regions.pay(&REGIONS, demand, 10).await);
         });
     }
+}
+
+#[test]
+fn light_tenant_is_served_while_another_fills_the_links() {
+    on_simulated_time(async {
+        let regions = Regions::start(5).await;
+        regions.limit_links(Some(LINK_RATE));
+
+        let heavy = Demand { per_second: 20, ..USUAL };
+        let light = Demand { tenant: "globex", per_second: 3, response_bytes: 8000, ..USUAL };
+        let (heavy, light) =
+            tokio::join!(regions.pay(&[1], heavy, 20), regions.pay(&[1], light, 20));
+
+        let refused =
+            |payments: &[Payment]| payments.iter().filter(|it| it.result.is_err()).count();
+        assert!(refused(&heavy) > heavy.len() / 3);
+        assert!(refused(&light) <= light.len() / 10, "{light:?}");
+    });
 }
 
 #[test]
@@ -156,7 +178,7 @@ fn retry_gets_its_outcome_and_the_status_names_the_link_while_new_keys_are_refus
         let retries = async {
             sleep(seconds(12)).await;
             for node in REGIONS.repeat(3) {
-                let retry = submit_claim(&regions.client(node), key, u64::MAX).await;
+                let retry = submit_claim(&regions.client(node), USUAL.tenant, key, u64::MAX).await;
                 assert!(matches!(retry, Ok((_, Outcome::Replay(_)))), "{retry:?}");
             }
             regions.client(1).network().refusals
@@ -174,6 +196,7 @@ fn large_response_crosses_each_link_once_although_its_caller_times_out() {
             let regions = Regions::start(6).await;
             regions.limit_links(Some(500_000));
             let demand = Demand {
+                tenant: USUAL.tenant,
                 per_second: 3,
                 response_bytes: 1_000_000,
                 api_takes: seconds(1),

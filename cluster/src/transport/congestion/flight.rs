@@ -4,9 +4,11 @@
 //! control connection shares that buffer, so its heartbeats would be late or lost. With this bound,
 //! the queue stands in this process instead.
 //!
-//! A longer round trip may also be a new route, or the traffic of others. The bound therefore
-//! begins as a trial, and stays only if it shortens the round trip. A buffer of a few packets
-//! shows little delay, so heavy loss behind some queue starts the bound too.
+//! A longer round trip may also be a new route, jitter or the traffic of others. The bound therefore
+//! begins with a trial, and repeats it for as long as it lasts. A trial withholds the bytes that
+//! seem to be queued. If the round trip does not fall, the bound ends. Otherwise the delay that
+//! remains is the new baseline. A buffer of a few packets shows little delay, so heavy loss behind
+//! some queue starts a trial too.
 
 use std::time::Duration;
 
@@ -25,15 +27,29 @@ const FULL_FOR: Duration = Duration::from_millis(900);
 const OVERFLOW_SHARE: f64 = 0.08;
 const OVERFLOW_PACKETS: u32 = 3;
 
-/// The length of a trial, in round trips. The kernel's average needs time to follow.
+/// The length of a trial, in round trips and at least. The kernel's average needs time to follow.
 const TRIAL_ROUND_TRIPS: u32 = 4;
+const TRIAL_MIN: Duration = Duration::from_millis(700);
+
+/// A smaller fall of the round trip is chance.
+const FALL_MIN: Duration = Duration::from_millis(10);
+
+/// The time until a bound's second trial, and between its later ones.
+const RETRIAL_FIRST: Duration = Duration::from_secs(1);
+const RETRIAL: Duration = Duration::from_secs(5);
+
+/// A bound is tried at once if its rate falls to this share of the rate at its last trial.
+const RETRIAL_RATE_SHARE: f64 = 0.6;
 
 /// The pause after a failed trial, which doubles each time. The kernel takes five minutes to accept
 /// a longer route's round trip as the shortest.
 const PAUSE_MIN: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The bound ends if it has been of no use for this long.
+/// The same pause for a link that loses many packets, which costs it heartbeats.
+const OVERFLOW_PAUSE: Duration = Duration::from_secs(2);
+
+/// The bound ends if it has held nothing back for this long.
 const USELESS_FOR: Duration = Duration::from_secs(3);
 
 /// The smallest bound, and what each step adds so that two directions share the delay fairly.
@@ -41,7 +57,8 @@ const BYTES_MIN: f64 = 4096.0;
 const BYTES_STEP: f64 = 512.0;
 
 pub(super) struct Flight {
-    pause: Duration,
+    /// When a first trial last failed, and the pause after it.
+    failure: Option<(Instant, Duration)>,
     state: State,
     /// The start of the period in which losses are being counted.
     period: (Instant, TcpInfo),
@@ -49,83 +66,146 @@ pub(super) struct Flight {
 
 #[derive(Clone, Copy)]
 enum State {
-    Free {
-        not_before: Instant,
-    },
+    Free,
     /// The link looks full. `acknowledged` is the peer's byte count at `since`.
     Full {
         since: Instant,
         acknowledged: u64,
     },
-    Trial {
-        bytes: f64,
-        until: Instant,
-        queueing: Duration,
-    },
-    Bounded {
-        bytes: f64,
-        useful_at: Instant,
-    },
+    Trial(Trial),
+    Bounded(Bound),
+}
+
+#[derive(Clone, Copy)]
+struct Trial {
+    bytes: f64,
+    /// The bytes per second before it.
+    rate: f64,
+    /// The round trip that would prove a queue, and the lowest so far.
+    goal: Duration,
+    lowest: Duration,
+    until: Instant,
+    /// That of the bound under trial; `None` in a first trial.
+    baseline: Option<Duration>,
+}
+
+#[derive(Clone, Copy)]
+struct Bound {
+    bytes: f64,
+    /// The round trip without this connection's queue.
+    baseline: Duration,
+    proven_rate: f64,
+    useful_at: Instant,
+    retrial_at: Instant,
 }
 
 impl Flight {
     pub(super) fn new(now: Instant) -> Self {
-        let state = State::Free { not_before: now };
-        Self { pause: Duration::ZERO, state, period: (now, TcpInfo::default()) }
+        Self { failure: None, state: State::Free, period: (now, TcpInfo::default()) }
     }
 
     pub(super) fn bound(&self) -> Option<usize> {
         match self.state {
-            State::Free { .. } | State::Full { .. } => None,
-            State::Trial { bytes, .. } | State::Bounded { bytes, .. } => Some(bytes as usize),
+            State::Free | State::Full { .. } => None,
+            State::Trial(Trial { bytes, .. }) | State::Bounded(Bound { bytes, .. }) => {
+                Some(bytes as usize)
+            }
         }
     }
 
     /// `bounded` is the round trip since the last call, if the bound has held data back.
     pub(super) fn adapt(&mut self, info: &TcpInfo, bounded: Option<Duration>, now: Instant) {
-        let queueing = info.queueing();
-        let looks_full = queueing > QUEUEING_MAX && f64::from(info.held) > 2.0 * BYTES_MIN;
-        let ideal = info.shortest_round_trip + QUEUEING_TARGET;
-
-        if let Some(rate) = self.overflowing_rate(info, now) {
-            let bytes = (rate * ideal.as_secs_f64()).max(BYTES_MIN);
-            self.state = State::Bounded { bytes, useful_at: now };
-            return;
-        }
+        let looks_full = info.queueing() > QUEUEING_MAX && f64::from(info.held) > 2.0 * BYTES_MIN;
+        let has_paused =
+            |longest| self.failure.is_none_or(|(at, pause)| now >= at + pause.min(longest));
+        let may_try = has_paused(PAUSE_MAX);
+        let may_try_for_loss = has_paused(OVERFLOW_PAUSE);
+        let overflow = self.overflowing_rate(info, now).filter(|_| may_try_for_loss);
 
         self.state = match self.state {
-            State::Free { not_before } if looks_full && now >= not_before => {
+            State::Trial(trial) => self.judge(trial, info, bounded, now),
+            _ if let Some(rate) = overflow => self.begin_trial(rate, info, info.round_trip, now),
+            State::Free if looks_full && may_try => {
                 State::Full { since: now, acknowledged: info.acknowledged }
             }
-            State::Full { .. } if !looks_full => State::Free { not_before: now },
+            State::Full { .. } if !looks_full => State::Free,
             State::Full { since, acknowledged } if now >= since + FULL_FOR && info.unsent > 0 => {
                 let delivered = info.acknowledged.saturating_sub(acknowledged) as f64;
                 let rate = delivered / (now - since).as_secs_f64();
-
-                // A trial that is wrong costs half of the throughput at most.
-                let bytes = (rate * ideal.max(info.round_trip / 2).as_secs_f64()).max(BYTES_MIN);
-                State::Trial { bytes, until: now + TRIAL_ROUND_TRIPS * info.round_trip, queueing }
+                self.begin_trial(rate, info, info.round_trip, now)
             }
-            State::Trial { bytes, queueing: before, .. } if 4 * queueing <= 3 * before => {
-                self.pause = Duration::ZERO;
-                State::Bounded { bytes, useful_at: now }
-            }
-            State::Trial { until, .. } if now >= until => {
-                self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                State::Free { not_before: now + self.pause }
-            }
-            State::Bounded { useful_at, .. } if now >= useful_at + USELESS_FOR => {
-                State::Free { not_before: now }
-            }
-            State::Bounded { bytes, useful_at } if let Some(round_trip) = bounded => {
-                // Half a step, because the round trip shows its effect only later.
-                let factor = ideal.div_duration_f64(round_trip).sqrt().clamp(0.8, 1.5);
-                let bytes = (bytes * factor + BYTES_STEP).max(BYTES_MIN);
-                let keeps_queue_short = round_trip <= ideal + QUEUEING_MAX;
-                State::Bounded { bytes, useful_at: if keeps_queue_short { now } else { useful_at } }
-            }
+            State::Bounded(bound) => match bounded {
+                Some(round_trip) if bound.needs_trial(round_trip, now) => {
+                    self.begin_trial(bound.bytes / round_trip.as_secs_f64(), info, round_trip, now)
+                }
+                Some(round_trip) => State::Bounded(bound.steered(round_trip, now)),
+                None if now >= bound.useful_at + USELESS_FOR => State::Free,
+                None => self.state,
+            },
             unchanged => unchanged,
         };
+    }
+
+    fn begin_trial(&self, rate: f64, info: &TcpInfo, round_trip: Duration, now: Instant) -> State {
+        let baseline = match self.state {
+            State::Bounded(bound) => Some(bound.baseline),
+            _ => None,
+        };
+
+        // A trial that is wrong costs half of the throughput at most.
+        let drained = info.shortest_round_trip.max(round_trip / 2);
+        let queue = round_trip.saturating_sub(drained.max(baseline.unwrap_or_default()));
+
+        State::Trial(Trial {
+            bytes: (rate * drained.as_secs_f64()).max(BYTES_MIN / 2.0),
+            rate,
+            goal: round_trip.saturating_sub((queue / 2).clamp(FALL_MIN, QUEUEING_MAX)),
+            lowest: Duration::MAX,
+            until: now + (TRIAL_ROUND_TRIPS * round_trip).max(TRIAL_MIN),
+            baseline,
+        })
+    }
+
+    fn judge(
+        &mut self,
+        trial: Trial,
+        info: &TcpInfo,
+        bounded: Option<Duration>,
+        now: Instant,
+    ) -> State {
+        let lowest = trial.lowest.min(bounded.unwrap_or(info.round_trip));
+        let is_empty = lowest <= info.shortest_round_trip + QUEUEING_TARGET / 2;
+        let is_first = trial.baseline.is_none();
+
+        // A trial costs throughput, so it ends as soon as the baseline is known.
+        let known = match is_empty {
+            true => Some(info.shortest_round_trip),
+            false => {
+                trial.baseline.filter(|it| lowest <= trial.goal.min(*it + QUEUEING_TARGET / 2))
+            }
+        };
+        if known.is_none() && now < trial.until {
+            return State::Trial(Trial { lowest, ..trial });
+        }
+
+        if known.is_none() && lowest > trial.goal {
+            let pause = self.failure.map_or(PAUSE_MIN, |(_, last)| (2 * last).min(PAUSE_MAX));
+            self.failure = is_first.then_some((now, pause));
+            return State::Free;
+        }
+
+        // The losses so far belong to the queue that has just gone.
+        self.period = (now, *info);
+        self.failure = None;
+
+        let baseline = known.unwrap_or(lowest).min(lowest);
+        State::Bounded(Bound {
+            bytes: (trial.rate * (baseline + QUEUEING_TARGET).as_secs_f64()).max(BYTES_MIN),
+            baseline,
+            proven_rate: trial.rate,
+            useful_at: now,
+            retrial_at: now + if is_first { RETRIAL_FIRST } else { RETRIAL },
+        })
     }
 
     /// The bytes per second of a period that has just ended, if the link's buffer overflowed in it.
@@ -145,66 +225,22 @@ impl Flight {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transport::PROBE_INTERVAL;
-
-    /// Sends for 15 seconds with a congestion window of 100 kB, over a link whose round trip was
-    /// 80 ms. Returns the final round trip and rate.
-    fn send(distance_ms: f64, capacity: f64) -> (Duration, f64) {
-        let shortest_round_trip = Duration::from_millis(80);
-        let mut info = TcpInfo { shortest_round_trip, unsent: 1, ..TcpInfo::default() };
-        let mut now = Instant::now();
-        let mut flight = Flight::new(now);
-
-        let mut rate = 0.0;
-        for _ in 0..60 {
-            let bytes = flight.bound().unwrap_or(100_000) as f64;
-            let round_trip = (distance_ms / 1000.0).max(bytes / capacity);
-            rate = bytes / round_trip;
-
-            now += PROBE_INTERVAL;
-            info.round_trip = Duration::from_secs_f64(round_trip);
-            info.held = bytes as u32;
-            info.acknowledged += (rate * PROBE_INTERVAL.as_secs_f64()) as u64;
-            flight.adapt(&info, Some(info.round_trip), now);
-        }
-        (info.round_trip, rate)
+impl Bound {
+    fn needs_trial(&self, round_trip: Duration, now: Instant) -> bool {
+        let rate = self.bytes / round_trip.as_secs_f64();
+        now >= self.retrial_at || rate < RETRIAL_RATE_SHARE * self.proven_rate
     }
 
-    #[test]
-    fn full_link_keeps_its_rate_and_loses_its_queue() {
-        let (round_trip, rate) = send(80.0, 200_000.0);
-        assert!(round_trip < Duration::from_millis(130), "{round_trip:?}");
-        assert!(rate > 199_000.0, "{rate}");
-    }
+    /// Moves towards [`QUEUEING_TARGET`].
+    fn steered(self, round_trip: Duration, now: Instant) -> Self {
+        let baseline = self.baseline.min(round_trip);
 
-    #[test]
-    fn heavy_loss_starts_the_bound_only_behind_a_queue() {
-        let bound_after = |resent, round_trip_ms| {
-            let info = TcpInfo {
-                shortest_round_trip: Duration::from_millis(80),
-                round_trip: Duration::from_millis(round_trip_ms),
-                sent: 100,
-                resent,
-                acknowledged: 100_000,
-                ..TcpInfo::default()
-            };
-            let start = Instant::now();
-            let mut flight = Flight::new(start);
-            flight.adapt(&info, None, start + Duration::from_secs(1));
-            flight.bound()
-        };
-
-        assert!(bound_after(15, 110).is_some_and(|bytes| bytes.abs_diff(11_500) < 10));
-        assert_eq!(bound_after(15, 82), None);
-        assert_eq!(bound_after(3, 110), None);
-    }
-
-    #[test]
-    fn longer_route_is_not_throttled() {
-        let (_, rate) = send(500.0, 1e9);
-        assert!(rate > 199_000.0, "{rate}");
+        // Half a step, because the round trip shows its effect only later.
+        let factor = (baseline + QUEUEING_TARGET).div_duration_f64(round_trip).sqrt();
+        let bytes = (self.bytes * factor.clamp(0.8, 1.5) + BYTES_STEP).max(BYTES_MIN);
+        Self { bytes, baseline, useful_at: now, ..self }
     }
 }
+
+#[cfg(test)]
+mod tests;

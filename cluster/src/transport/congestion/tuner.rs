@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::flight::Flight;
 use super::tcp_info::TcpInfo;
+use crate::timings::{PROBE_INTERVAL, TICK, is_distant, without_load};
+use crate::transport::Delivery;
 use crate::transport::connection::Connection;
-use crate::transport::keepalive::TICK;
-use crate::transport::{Delivery, LOAD_MAX, NEARBY, PROBE_INTERVAL};
 
 /// The most that the kernel holds beyond what is in flight. The rest waits in our own queue, from
 /// which a cancelled frame can still be taken.
@@ -27,12 +27,12 @@ const LOSSES_WITHIN: Duration = Duration::from_secs(10);
 const BBR_FOR: Duration = Duration::from_secs(6);
 
 /// Returns if the connection cannot be tuned any further.
-pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<Delivery>) {
+pub(super) async fn run(stream: &Connection, is_known_distant: bool, delivery: &Mutex<Delivery>) {
     let Ok(usual) = stream.with_socket(|socket| SockRef::from(socket).tcp_congestion()) else {
         return;
     };
     let Ok(mut previous) = stream.with_socket(TcpInfo::of) else {
-        if is_distant {
+        if is_known_distant {
             stream.with_socket(shorten_waits);
             stream.with_socket(|socket| select(socket, b"bbr"));
         }
@@ -45,7 +45,7 @@ pub(super) async fn run(stream: &Connection, is_distant: bool, delivery: &Mutex<
     let mut has_bbr = false;
     loop {
         let is_wide_area =
-            previous.shortest_round_trip >= NEARBY || previous.round_trip >= LOAD_MAX;
+            is_distant(without_load(previous.round_trip, previous.shortest_round_trip));
         if is_wide_area && !std::mem::replace(&mut has_short_waits, true) {
             stream.with_socket(shorten_waits);
         }

@@ -11,13 +11,13 @@ use tokio::time::{Instant, interval, sleep, timeout_at};
 
 use super::super::frame::{BODY_BYTES_MAX, frame_bytes};
 use super::super::inflight::InflightRequests;
-use super::super::keepalive::TICK;
 use super::super::outgoing::WAITING_BYTES_MAX;
 use super::super::pending::{Pending, Waiting};
 use super::super::{CallError, Caller, Lane, Reply, Request, Response, Route, share_of};
 use super::{Member, MemoryNetwork};
 use crate::clock::PingRound;
 use crate::features::RELEASE_0_8;
+use crate::timings::TICK;
 use crate::types::NodeId;
 
 /// How long a call outlives the loss of its request or response. TCP loses no single frame, so

@@ -1,7 +1,7 @@
 //! Tests with a link that is slower than its traffic.
 
 use super::*;
-use crate::transport::PROBE_INTERVAL;
+use crate::timings::PROBE_INTERVAL;
 use crate::transport::frame::{self, FrameReader};
 use crate::transport::rpc::Opcode;
 
