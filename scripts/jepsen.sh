@@ -139,7 +139,7 @@ if [[ $amount == --ci ]]; then
     ci_matrix
     wait "$scenarios"
 
-    [[ ${EXHAUSTIVE-} == 1 ]] || held=(broken-link)
+    [[ ${EXHAUSTIVE-} == 1 ]] || held=(broken-link full-links)
     harness scenario --seed "${first:-1}" --dir "$dir" "${held[@]}"
     exit
 fi

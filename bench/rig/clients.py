@@ -13,7 +13,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from .network import REGIONS
+from .files import API_KEY
+from .network import LATE_SHARE_MAX, REGIONS
 from .store import Order, Store
 from .wire import Response
 
@@ -33,6 +34,7 @@ class Load:
     handler_seconds: tuple[float, ...] = (0.05,)  # Each region's payments take these in turn.
     padding_bytes: int = 0  # Enlarges each request.
     path: str = "/payments"
+    api_key: str = API_KEY
 
 
 class Target(Protocol):
@@ -64,6 +66,7 @@ class Payment:
     started: float = field(default_factory=time.monotonic)
     ended: float = math.inf
     failures: list[Failure] = field(default_factory=list)
+    first_failed: float = math.inf
     receipt: int | None = None  # The checksum of the successful response.
 
     @property
@@ -100,6 +103,7 @@ async def pay(store: Target, payment: Payment) -> None:
             break
 
         payment.failures.append(Failure.of(response))
+        payment.first_failed = min(payment.first_failed, time.monotonic())
         if not invites_retry(response):
             break
     payment.ended = time.monotonic()
@@ -120,6 +124,7 @@ class Clients:
             self.load.response_bytes,
             padding_bytes=self.load.padding_bytes,
             path=self.load.path,
+            api_key=self.load.api_key,
         )
         self.payments.append(Payment(region, order))
         await pay(self.store, self.payments[-1])
@@ -129,15 +134,18 @@ class Clients:
             await asyncio.sleep(seconds)
 
     @asynccontextmanager
-    async def arriving(self) -> AsyncIterator[None]:
-        """Start payments in every region, and finally wait for all of them."""
+    async def arriving(self, regions: str | None = None) -> AsyncIterator[None]:
+        """Start payments in these regions or in all, and finally wait for all of them."""
+        origins = regions or self.store.regions
 
         async def arrive() -> None:
             due = time.monotonic()
-            turns = itertools.product(self.load.handler_seconds, self.store.regions)
-            for handler_seconds, region in itertools.cycle(turns):
+            for turn, region in enumerate(itertools.cycle(origins)):
+                # A case may replace the load meanwhile.
+                durations = self.load.handler_seconds
+                handler_seconds = durations[turn // len(origins) % len(durations)]
                 running.create_task(self.pay_once(region, handler_seconds))
-                due += random.uniform(0.5, 1.5) / self.load.rate / len(self.store.regions)
+                due += random.uniform(0.5, 1.5) / self.load.rate / len(origins)
                 if due > time.monotonic():
                     await asyncio.sleep(due - time.monotonic())
                 self._longest_stall = max(self._longest_stall, time.monotonic() - due)
@@ -167,11 +175,11 @@ class Clients:
         """What a latency target may leave out, if these clients ran without distances."""
         return min(percentile(self.payments, 50), PROCESSING_SECONDS_MAX)
 
-    def why_invalid(self) -> str | None:
+    def why_invalid(self, late_share_max: float = LATE_SHARE_MAX) -> str | None:
         """The reason to discard this run, if the machine did not keep up with it."""
         if self._longest_stall > STALL_SECONDS_MAX:
             return f"the clients stalled for {self._longest_stall:.1f} s"
-        return self.store.network.why_invalid()
+        return self.store.network.why_invalid(late_share_max)
 
     def _write_history(self) -> None:
         """Keep every payment's attempts beside the processes' logs, with Unix times."""

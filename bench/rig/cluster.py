@@ -39,6 +39,7 @@ class Setup:
     limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
 
     is_plain: bool = False  # Without TLS, encryption and the library that slows disks.
+    skips_syncs: bool = False  # Lets many clusters share a disk, and loads that library.
     init_flags: tuple[str, ...] = ()  # Of `cluster init`.
     flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
     settings: Mapping[str, object] = field(default_factory=dict)  # Such as "memory.bodies".
@@ -49,6 +50,10 @@ class Setup:
     lease_seconds: int = 10
     max_snapshot: str = "64KiB"
     home: str | None = None  # The region that the tenant's home prefers.
+
+    @property
+    def has_disk_library(self) -> bool:
+        return self.skips_syncs or not self.is_plain
 
 
 # Three nodes on one host, with the default settings. Vary it with `dataclasses.replace`.
@@ -82,6 +87,7 @@ class Cluster(Store):
         for process, limits in self.setup.limits.items():
             self.limit(process, limits)
 
+        self.slow_disks(0)
         await self._init()
         for process in self.processes:
             await self.start(process)
@@ -93,7 +99,7 @@ class Cluster(Store):
     def command(self, process: int) -> list[str]:
         role = ["serve", "--policy=policy.toml"] if process in self.nodes else ["gateway"]
         command = [str(self.binary), *role, f"--config={self._file(process)}", *self.setup.flags]
-        if self.setup.is_plain:
+        if not self.setup.has_disk_library:
             return command
 
         preload = compiled("jepsen/preload/fsync.c", "-shared", "-fPIC", "-ldl")
@@ -142,16 +148,17 @@ class Cluster(Store):
 
     def slow_disks(self, seconds: float) -> None:
         """Add this time to every sync of every node."""
-        if seconds and self.setup.is_plain:
+        if seconds and not self.setup.has_disk_library:
             raise RuntimeError("a plain cluster cannot slow its disks")
-        (self.folder / "fsync").write_text(f"slow {seconds * 1000:.0f}" if seconds else "")
+        usual = "lie" if self.setup.skips_syncs else ""
+        (self.folder / "fsync").write_text(f"slow {seconds * 1000:.0f}" if seconds else usual)
 
     def heal(self) -> None:
         self.network.links.heal()
         self.slow_disks(0)
 
     async def attempt(self, region: str, order: Order) -> Response:
-        headers = client_headers(order.key)
+        headers = client_headers(order.key, order.api_key)
         usable = [gateway for gateway in self.gateways if gateway not in self.withdrawn]
         random.shuffle(usable)
 

@@ -8,6 +8,8 @@
  * devices. Each line of input concerns one direction of a link, and gets one line of output:
  *
  *   set FROM TO DELAY_SECONDS LOSS BYTES_PER_SECOND MTU    prints "ok"; a rate of 0 has no limit
+ *   shake FROM TO JITTER_SECONDS OVERTAKING_SHARE          prints "ok"
+ *   silence FROM TO PORT                                   prints "ok"; drops that TCP port, or none for 0
  *   count FROM TO                                          prints BYTES PACKETS DROPPED LATE
  *
  * The forwarder ends with its input, and its devices and their routes disappear with it.
@@ -19,6 +21,7 @@
 #include <linux/if_tun.h>
 #include <net/if.h>
 #include <netinet/ip.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <sched.h>
 #include <stdbool.h>
@@ -47,7 +50,8 @@ struct packet {
 
 struct direction {
     double delay, loss, rate;
-    int mtu;
+    double jitter, overtaking;
+    int mtu, silent_port;
 
     struct packet *first, *last;
     int in_flight;
@@ -98,13 +102,41 @@ static void add_site(const char *namespace, const char *network)
         site->to[to].mtu = PACKET_BYTES_MAX;
 }
 
+static bool is_silenced(const struct direction *link, const struct iphdr *header)
+{
+    const struct tcphdr *tcp = (const void *)((const char *)header + 4 * header->ihl);
+
+    return link->silent_port != 0 && header->protocol == IPPROTO_TCP &&
+           (ntohs(tcp->source) == link->silent_port || ntohs(tcp->dest) == link->silent_port);
+}
+
+/* Keeps the packets in the order in which they are due. */
+static void insert(struct direction *link, struct packet *packet)
+{
+    struct packet **place = &link->first;
+
+    if (link->first != NULL && drand48() >= link->overtaking) {
+        /* Packets keep their order when the delay shrinks. */
+        packet->due = MAX(packet->due, link->last->due);
+        place = &link->last->next;
+    }
+    while (*place != NULL && (*place)->due <= packet->due)
+        place = &(*place)->next;
+
+    packet->next = *place;
+    *place = packet;
+    if (packet->next == NULL)
+        link->last = packet;
+    link->in_flight++;
+}
+
 static void enqueue(struct direction *link, const void *bytes, int length)
 {
     double sent = now();
     bool is_full = link->busy_until - sent > BUFFER_SECONDS || link->in_flight == IN_FLIGHT_MAX;
 
     /* No ICMP message reports an oversized packet, which is what makes the MTU a hole. */
-    if (is_full || length > link->mtu || drand48() < link->loss) {
+    if (is_full || length > link->mtu || drand48() < link->loss || is_silenced(link, bytes)) {
         link->dropped++;
         return;
     }
@@ -114,18 +146,10 @@ static void enqueue(struct direction *link, const void *bytes, int length)
     struct packet *packet = malloc(sizeof *packet + length);
     if (packet == NULL)
         err(1, "cannot hold a packet");
-    *packet = (struct packet){ .due = sent + link->delay, .length = length };
+    double delay = link->delay + drand48() * link->jitter;
+    *packet = (struct packet){ .due = sent + delay, .length = length };
     memcpy(packet->bytes, bytes, length);
-
-    if (link->first == NULL) {
-        link->first = packet;
-    } else {
-        /* Packets keep their order when the delay shrinks. */
-        packet->due = MAX(packet->due, link->last->due);
-        link->last->next = packet;
-    }
-    link->last = packet;
-    link->in_flight++;
+    insert(link, packet);
 }
 
 static void receive(struct site *from)
@@ -200,6 +224,11 @@ static void run_command(const char *line)
         printf("%lld %lld %lld %lld\n", link->bytes, link->packets, link->dropped, link->late);
     else if (strcmp(verb, "set") == 0 && sscanf(line + used, "%lf %lf %lf %d", &link->delay,
                                                 &link->loss, &link->rate, &link->mtu) == 4)
+        puts("ok");
+    else if (strcmp(verb, "shake") == 0 &&
+             sscanf(line + used, "%lf %lf", &link->jitter, &link->overtaking) == 2)
+        puts("ok");
+    else if (strcmp(verb, "silence") == 0 && sscanf(line + used, "%d", &link->silent_port) == 1)
         puts("ok");
     else
         errx(2, "invalid command: %s", line);

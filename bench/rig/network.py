@@ -40,6 +40,9 @@ class Quality:
     loss: float = 0
     bytes_per_second: float = 0  # Zero means no limit.
     mtu: int = MTU
+    jitter: float = 0  # Each packet takes up to this much longer.
+    overtaking: float = 0  # The share of the packets that may pass slower ones.
+    silent_port: int = 0
 
 
 class Counters(NamedTuple):
@@ -92,6 +95,8 @@ class Direction:
         self.quality = quality
         values = quality.delay, quality.loss, quality.bytes_per_second, quality.mtu
         self._forwarder.call("set", *self._sites, *values)
+        self._forwarder.call("shake", *self._sites, quality.jitter, quality.overtaking)
+        self._forwarder.call("silence", *self._sites, quality.silent_port)
 
     def counters(self) -> Counters:
         return Counters(*map(int, self._forwarder.call("count", *self._sites).split()))
@@ -116,6 +121,15 @@ class Links(list[Direction]):
         """Set each direction's one-way delay."""
         for direction in self:
             direction.set(replace(direction.quality, delay=seconds))
+
+    def shake(self, jitter: float, overtaking: float = 0) -> None:
+        for direction in self:
+            direction.set(replace(direction.quality, jitter=jitter, overtaking=overtaking))
+
+    def silence(self, port: int) -> None:
+        """Drop one TCP flow, as a firewall does that has forgotten it."""
+        for direction in self:
+            direction.set(replace(direction.quality, silent_port=port))
 
     def drop_over(self, packet_bytes: int) -> None:
         for direction in self:
@@ -166,8 +180,8 @@ class Network:
         counters = [direction.counters() for direction in self.links]
         return sum(each.late for each in counters) / max(1, sum(each.packets for each in counters))
 
-    def why_invalid(self) -> str | None:
-        if (late := self.late_share()) > LATE_SHARE_MAX:
+    def why_invalid(self, late_share_max: float = LATE_SHARE_MAX) -> str | None:
+        if (late := self.late_share()) > late_share_max:
             return f"the forwarder delivered {late:.1%} of the packets late"
         return None
 

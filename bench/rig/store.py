@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .cgroup import Cgroup, Limits
+from .files import API_KEY
 from .network import REGIONS, subnet
 from .process import Process
 from .testbed import Site, Testbed
@@ -28,6 +29,7 @@ class Order(NamedTuple):
     is_dropped: bool = False  # The API charges, and then closes the connection.
     padding_bytes: int = 0  # Enlarges the request.
     path: str = "/payments"
+    api_key: str = API_KEY
 
     def body(self) -> dict[str, object]:
         # The padding hardly compresses, and is the same in every retry.

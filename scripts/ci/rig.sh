@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Checks the rig. With EXHAUSTIVE=1, it also runs every case in its shortest form, whose figures mean
-# nothing. That needs root and the programs of .ci/install, and leaves out etcd and Restate.
+# Checks the rig, and looks briefly for false refusals. With EXHAUSTIVE=1, it also runs every case in
+# its shortest form, whose figures mean nothing.
+# That needs root and the programs of .ci/install, and leaves out etcd and Restate.
 #
 # usage: scripts/ci/rig.sh BINARY
 set -euo pipefail
@@ -23,6 +24,7 @@ declare -A shortest=(
     [namings]="--runs 1 --seconds 2"
     [overhead]="--runs 1 --seconds 2"
     [payments]="--systems oncegate --runs 1 --seconds 1 --warm-up 1 --clients 2"
+    [refusals]="--jobs 2 longer-route jitter"
     [regions]="--stores oncegate --events link --regions AB"
     [scale]="--runs 1 --seconds 2 --connections 4 --no-targets"
     [search]="--records 2000 --tests $work/cluster-tests"
@@ -37,7 +39,7 @@ fi
 
 for path in bench/cases/[a-z]*; do
     name=$(basename "$path" .py)
-    if [[ ${EXHAUSTIVE-} == 1 || $name == smoke ]]; then
+    if [[ ${EXHAUSTIVE-} == 1 || $name == smoke || $name == refusals ]]; then
         # A case that is not listed runs with its defaults, so none can be forgotten.
         read -ra options <<<"${shortest[$name]-}"
         printf '\n-- %s, at %d s\n' "$name" "$SECONDS"

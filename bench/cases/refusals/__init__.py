@@ -1,0 +1,1 @@
+"""Looks for requests that are refused although the cluster could serve them."""
