@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use cluster::internal::ClaimError;
+use cluster::internal::{ClaimError, Claimant};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
@@ -64,6 +64,8 @@ pub(crate) struct Job {
     pub(crate) upstream: Upstream,
     /// The claim, with `seen` set to the backend's current position.
     pub(crate) claim: Claim,
+    /// Whose share of a full link the claim uses, if its name does not say.
+    pub(crate) claimant: Option<Claimant>,
     /// The content from which the claim's fingerprint was computed.
     pub(crate) input: Arc<ClaimInput>,
     /// How long the client waits.

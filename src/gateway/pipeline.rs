@@ -358,6 +358,7 @@ impl Gateway {
             terms: response_options(operation, &self.shared.traffic),
             waiting: ClientPresence::default(),
             reservation: None,
+            claimant: None,
         }
     }
 

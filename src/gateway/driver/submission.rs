@@ -47,7 +47,7 @@ impl Driver {
         let started = Instant::now();
         // Other replay modes need the latest revision, which a lagging replica may lack.
         let may_repeat = self.job.terms.replay == ReplayMode::Snapshot;
-        let options = ClaimOptions { claimant: None, may_repeat };
+        let options = ClaimOptions { claimant: self.job.claimant, may_repeat };
         let wait = match (&command, &backend) {
             (Command::Claim(_), _) => self.claim_wait(),
             // The cluster ends this wait as soon as the completion has to take another way.

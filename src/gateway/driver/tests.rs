@@ -127,6 +127,7 @@ impl Bench {
             ),
             waiting: self.waiting.clone(),
             reservation: None,
+            claimant: None,
         }
     }
 
