@@ -14,8 +14,12 @@ LINK_FLOOD_SECONDS = 20
 # A window holds only a few requests, so chance takes a light holder beyond its share at times.
 FAILED_SHARE_MAX = 0.1
 
-# This many slow requests exceed what a process under a memory limit may hold.
-HELD_REQUESTS = 2400
+# Gateways do not know each other's holders, and divide a link only roughly.
+FAILED_SHARE_APART_MAX = 0.33
+
+# This many slow requests exceed the body memory.
+BODY_MEMORY = "32MiB"
+HELD_REQUESTS = 600
 HELD_SECONDS = 9
 RAMP_SECONDS = 6
 
@@ -34,8 +38,8 @@ def require_shortage(trial: Trial, heavy: Clients) -> None:
     trial.require(any(each.succeeded for each in heavy.payments), "the offender got no share")
 
 
-async def fill_links(trial: Trial, who: str, regions: str, size: int) -> None:
-    """Offer twice what the links carry."""
+async def fill_links(trial: Trial, who: str, regions: str, size: int, allowed: float) -> None:
+    """Offer twice what the links carry. The others may lose the `allowed` share."""
     heavy = offender(trial, who, Load(2 * NARROW_BYTES_PER_SECOND / size / len(regions), size))
     trial.cluster.network.links.narrow(NARROW_BYTES_PER_SECOND)
 
@@ -53,12 +57,12 @@ async def fill_links(trial: Trial, who: str, regions: str, size: int) -> None:
     # The queue that reveals a full link delays everyone.
     later = [payment for payment in light if payment.started >= since + GRACE_SECONDS]
     failed = sum(not payment.succeeded for payment in later)
-    trial.require(failed <= FAILED_SHARE_MAX * len(later), "the light holder lost over a tenth")
+    trial.require(failed <= allowed * len(later), f"the light holder lost over {allowed:.0%}")
     require_shortage(trial, heavy)
 
 
 async def fill_gateway(trial: Trial, who: str) -> None:
-    """Hold the slots or the body memory of one gateway, whichever ends first."""
+    """Hold the body memory of one gateway."""
     load = Load(HELD_REQUESTS / RAMP_SECONDS, handler_seconds=(HELD_SECONDS,))
     heavy = offender(trial, who, load)
 

@@ -41,6 +41,7 @@ class Plan:
     is_one_region: bool = False
     has_tenants: bool = True  # Otherwise the policy is the README's.
     mebibytes: int = 0  # The memory limit of the node in region A.
+    bodies: str | None = None  # Sets `memory.bodies`.
     idle_seconds: int = 0  # Passes without any request after the first step.
 
     def setup(self) -> Setup:
@@ -52,6 +53,7 @@ class Plan:
             policy=policy,
             is_one_region=self.is_one_region,
             limits={1: Limits(memory_bytes=self.mebibytes * MIB)} if self.mebibytes else {},
+            settings={"memory.bodies": self.bodies},
             is_plain=True,
             skips_syncs=True,
         )
@@ -96,7 +98,8 @@ def _draw_step(random: Random) -> list[Event]:
 
 
 def _full_links(who: str, heavy: str, light: str, size: int) -> Plan:
-    flood = partial(floods.fill_links, who=who, regions=heavy, size=size)
+    allowed = floods.FAILED_SHARE_MAX if heavy == light else floods.FAILED_SHARE_APART_MAX
+    flood = partial(floods.fill_links, who=who, regions=heavy, size=size, allowed=allowed)
     load = Load(4 / len(light), 8000)
     return Plan([[flood]], load, light, has_tenants=who == "tenant")
 
@@ -104,7 +107,12 @@ def _full_links(who: str, heavy: str, light: str, size: int) -> Plan:
 def _full_gateway(who: str) -> Plan:
     flood = partial(floods.fill_gateway, who=who)
     return Plan(
-        [[flood]], Load(5), "A", is_one_region=True, has_tenants=who == "tenant", mebibytes=256
+        [[flood]],
+        Load(5),
+        "A",
+        is_one_region=True,
+        has_tenants=who == "tenant",
+        bodies=floods.BODY_MEMORY,
     )
 
 
@@ -114,7 +122,8 @@ def draw(seed: int) -> Plan:
         who = random.choice(["caller", "route", "tenant"])
         if random.random() < 0.25:
             return _full_gateway(who)
-        heavy, light = random.choices(["ABC", "A", "B"], k=2)
+        heavy = random.choice(["ABC", "A", "B"])
+        light = random.choice([heavy, heavy, "ABC", "B"])
         return _full_links(who, heavy, light, random.choice([8000, 20_000, 50_000]))
 
     steps = [_draw_step(random), _draw_step(random)]
