@@ -4,7 +4,7 @@
 //! control connection shares that buffer, so its heartbeats would be late or lost. With this bound,
 //! the queue stands in this process instead.
 //!
-//! A longer round trip may also be a new route, jitter or the traffic of others. The bound therefore
+//! A longer round trip may also be a new route, jitter or foreign traffic. The bound therefore
 //! begins with a trial, and repeats it for as long as it lasts. A trial withholds the bytes that
 //! seem to be queued. If the round trip does not fall, the bound ends. Otherwise the delay that
 //! remains is the new baseline. A buffer of a few packets shows little delay, so heavy loss behind
