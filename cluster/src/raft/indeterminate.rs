@@ -17,6 +17,8 @@ pub(crate) struct Transitions {
 #[derive(Debug)]
 pub(crate) struct Transition {
     pub(crate) name: RecordName,
+    /// The operation, if it is not part of the name.
+    pub(crate) operation: Option<String>,
     pub(crate) fence: Fence,
     pub(crate) cause: Cause,
 }
@@ -36,7 +38,8 @@ impl Transitions {
             self.count += 1;
             if self.samples.len() < SAMPLES_MAX {
                 let (fence, cause) = (generation.fence, generation.cause());
-                self.samples.push(Transition { name: name.clone(), fence, cause });
+                let operation = generation.operation.clone();
+                self.samples.push(Transition { name: name.clone(), operation, fence, cause });
             }
         }
     }

@@ -32,7 +32,7 @@ impl IndeterminateLog {
                 log_id = record.name.log_id(),
                 cause = record.cause.name(),
                 tenant = record.name.tenant(),
-                operation = record.name.parts().and_then(|(scope, _)| scope.operation),
+                operation = record.operation.clone().or_else(|| record.name.parts()?.0.operation),
                 fence = record.fence.as_number(),
                 shard = shard.0,
                 "record became indeterminate; see `oncegate records list`"

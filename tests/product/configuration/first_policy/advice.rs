@@ -193,6 +193,7 @@ fn instance_leads_to_its_record_before_and_after_it_is_resolved() {
             let first = post(&cluster, &target, path, &[LIVE]).await.json();
             let instance = first["instance"].as_str().unwrap();
             cluster.logged(0, instance).await;
+            cluster.logged(0, &format!(r#""tenant":"app","operation":"POST {path}""#)).await;
 
             let search = async || admin.get(&format!("records?q={instance}")).await;
             until("it is blocked", async || {
