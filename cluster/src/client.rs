@@ -14,6 +14,7 @@ mod naming;
 mod network;
 mod queue;
 pub(crate) mod remote;
+pub(crate) mod reports;
 pub(crate) mod scan;
 mod search;
 pub(crate) mod shard_sets;

@@ -68,6 +68,7 @@ pub mod internal {
     pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
     pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
+    pub use crate::client::reports::received_reports;
     pub use crate::client::scan::ScanPage;
     pub use crate::client::{ClaimOptions, RecordClient};
     pub use crate::flow::Claimant;
@@ -76,7 +77,7 @@ pub mod internal {
     pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};
-    pub use crate::runtime::memory::set_memory_limit;
+    pub use crate::runtime::memory::{set_memory_limit, total as total_memory};
 }
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.

@@ -10,6 +10,7 @@ mod formation;
 mod joining;
 mod known_peers;
 mod liveness;
+mod log_memory;
 mod membership;
 mod rebuild;
 mod relocation;

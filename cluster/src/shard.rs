@@ -36,6 +36,7 @@ use crate::error::SubmitError;
 use crate::features::ActiveVersion;
 use crate::meta::SharedMetaState;
 use crate::raft::Replica;
+use crate::runtime::memory::MemoryShare;
 use crate::runtime::metric_names::OVERLOAD;
 use crate::runtime::task;
 use crate::storage::space::DiskWatch;
@@ -49,11 +50,11 @@ const NEW_WORK_MAX: usize = 4096;
 /// could crowd out a renewal or a completion, overload would make its key indeterminate.
 const MAILBOX_MAX: usize = 4 * NEW_WORK_MAX;
 
-/// The memory limit, in KiB, for the names and responses of a node's in-flight commands.
-const WEIGHT_MAX_KIB: usize = 128 << 10;
+/// The memory limit for the names and responses of a node's in-flight commands.
+const WEIGHT_MAX: u64 = 128 << 20;
 
-/// The part of that memory which new work cannot take.
-const RESERVED_KIB: usize = WEIGHT_MAX_KIB / 4;
+/// The smallest such limit. It fits a restored record with all of its revisions.
+const WEIGHT_MIN: u64 = 20 << 20;
 
 /// The result of submitting a command.
 pub(crate) type SubmitResult = Result<CommandOutput, SubmitError>;
@@ -74,7 +75,7 @@ pub(crate) struct Admission(Arc<Semaphore>);
 
 impl Admission {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(WEIGHT_MAX_KIB)))
+        Self(Arc::new(Semaphore::new(weight_max_kib())))
     }
 }
 
@@ -144,8 +145,9 @@ impl ShardHandle {
         if !self.replica.leads() {
             return respond.send(Err(SubmitError::NoLeader));
         }
+        // New work cannot take the last quarter of the memory.
         let is_crowded = MAILBOX_MAX - self.mailbox.capacity() >= NEW_WORK_MAX
-            || self.admission.0.available_permits() < RESERVED_KIB;
+            || self.admission.0.available_permits() < weight_max_kib() / 4;
         if is_crowded && matches!(command, Command::Claim(_) | Command::Import(_)) {
             return respond.send(Err(overloaded()));
         }
@@ -198,6 +200,10 @@ impl ShardHandle {
 fn overloaded() -> SubmitError {
     metrics::counter!(OVERLOAD, "resource" => "shard_queue").increment(1);
     SubmitError::Overloaded
+}
+
+fn weight_max_kib() -> usize {
+    (MemoryShare::COMMANDS.cap(WEIGHT_MAX).max(WEIGHT_MIN) >> 10) as usize
 }
 
 /// The memory used by a command, rounded up to KiB.

@@ -308,3 +308,6 @@ fn deadline(timeout: Duration) -> (Instant, Duration) {
 fn share_of(kind: u8, bound: usize) -> usize {
     if kind < BULK_KINDS { bound } else { bound / 4 * 3 }
 }
+
+/// Under a memory limit, a connection holds fewer requests of this size or more.
+const LARGE_BODY_BYTES: usize = 16 << 10;

@@ -133,8 +133,12 @@ impl Store {
     fn since(&self, start: Timestamp) -> History {
         History {
             samples: self.samples.range(start..).map(|(at, it)| (*at, it.clone())).collect(),
-            processes: self.latest.iter().map(|(id, (it, _))| (*id, it.clone())).collect(),
+            processes: self.processes(),
         }
+    }
+
+    fn processes(&self) -> BTreeMap<u64, Report> {
+        self.latest.iter().map(|(id, (report, _))| (*id, report.clone())).collect()
     }
 }
 
@@ -167,6 +171,11 @@ impl Stats {
             history.merge(copy);
         }
         history
+    }
+
+    /// The latest report that has arrived from each process.
+    pub(crate) fn received(&self) -> BTreeMap<u64, Report> {
+        self.store().processes()
     }
 
     /// Serves [`Opcode::PublishStats`].

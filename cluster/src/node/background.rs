@@ -11,16 +11,15 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{
     Inner, Node, balance, checkpoints, feature_activation, formation, joining, known_peers,
-    liveness, membership, relocation, rename_recovery, saved_time, shard_sets, storage_usage,
-    witness,
+    liveness, log_memory, membership, relocation, rename_recovery, saved_time, shard_sets,
+    storage_usage, witness,
 };
 use crate::client::gauges;
 use crate::clock;
 use crate::error::StartError;
-use crate::raft::{FollowerLog, tallies};
+use crate::raft::tallies;
 use crate::router::Eligibility;
 use crate::runtime::failpoint;
-use crate::runtime::memory::MemoryShare;
 use crate::runtime::metric_names;
 use crate::runtime::random;
 use crate::runtime::task::{self, spawn_into};
@@ -35,11 +34,6 @@ const ROUND: Duration = Duration::from_millis(500);
 
 /// How long a leader waits for a peer to connect to it. One that has just started needs a moment.
 const UNDIALABLE_MAX: Duration = Duration::from_secs(3);
-
-/// The log that a node retains in memory and on disk, over all shards it leads, for followers that
-/// are down or behind. A follower that misses more is sent snapshots.
-const FOLLOWER_MEMORY_BYTES: u64 = 256 << 20;
-const FOLLOWER_DISK_BYTES: u64 = 4 << 30;
 
 /// The pause between sweep steps, and the poll interval when idle.
 const SWEEP_GAP: Duration = Duration::from_millis(10);
@@ -68,6 +62,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(witness::run(inner())),
         Box::pin(rounds(inner())),
         Box::pin(checkpoints::run(inner())),
+        Box::pin(log_memory::run(inner())),
         Box::pin(saved_time::run(inner())),
         Box::pin(watch_log(inner())),
         Box::pin(watch_records(inner())),
@@ -177,12 +172,8 @@ async fn rounds(inner: Arc<Inner>) {
         check_refusals(&inner);
         show_records(&inner);
         check_actors(&inner);
-        let led = inner.router.shards().iter().filter(|(_, it)| it.replica().leads()).count();
-        let budget = FollowerLog {
-            replicas: inner.router.shards().len(),
-            memory_bytes: MemoryShare::FOLLOWER_LOG.cap(FOLLOWER_MEMORY_BYTES) / led.max(1) as u64,
-            disk_bytes: FOLLOWER_DISK_BYTES.min(spare_bytes / 2) / led.max(1) as u64,
-        };
+        inner.disk.set_spare_bytes(spare_bytes);
+        let budget = log_memory::follower_budget(&inner);
         // Look each replica up afresh, so that one dropped meanwhile is not mistaken for a failure.
         for id in inner.router.groups() {
             let Some(replica) = inner.router.replica(id) else { continue };

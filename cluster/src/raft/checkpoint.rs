@@ -95,8 +95,18 @@ impl Replica {
     pub(crate) fn checkpoints_due(&self, replicas: usize) -> u64 {
         let bytes = MemoryShare::RECENT_LOG.among(replicas).cap(self.checkpoints.bytes);
         let (durable, applied) = (self.position.durable(), self.position.shard_position().index);
-        let by_bytes = self.log.bytes_in(durable + 1..applied + 1) / bytes;
+        let by_bytes = self.unsaved_bytes() / bytes;
         by_bytes.max(applied.saturating_sub(durable) / self.checkpoints.entries)
+    }
+
+    /// The log that has been applied since the last checkpoint.
+    pub(crate) fn unsaved_bytes(&self) -> u64 {
+        self.log.bytes_in(self.position.durable() + 1..self.position.shard_position().index + 1)
+    }
+
+    /// The whole log in memory.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.log.bytes()
     }
 
     /// Starts a checkpoint, unless one is running.

@@ -24,6 +24,7 @@ use crate::codec::{self, CodecError};
 use crate::runtime::engine::Engine;
 #[cfg(feature = "testing")]
 use crate::runtime::failpoint::{Bug, is_planted};
+use crate::runtime::memory::{self, MemoryShare};
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::transport::rpc::Opcode;
@@ -281,11 +282,12 @@ impl Inbound {
 
     fn has_apply_backlog(&self) -> bool {
         let log = self.log.shard_log();
-        log.bytes() > APPLY_BACKLOG_MAX && {
+        let backlog_max = MemoryShare::APPLY_BACKLOG.cap(APPLY_BACKLOG_MAX);
+        log.bytes() > backlog_max && {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             let backlog = metrics.last_applied.next_index()..metrics.local_committed.next_index();
-            log.bytes_in(backlog) > APPLY_BACKLOG_MAX
+            log.bytes_in(backlog) > backlog_max
         }
     }
 
@@ -359,6 +361,14 @@ async fn run_lane(follower: Follower, mut appends: mpsc::Receiver<Append>) {
             Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
             append = appends.recv(), if in_flight.len() < LANE_MAX => {
                 let Some(append) = append else { return };
+                if memory::is_store_behind() {
+                    // The earlier appends must not wait for their replies meanwhile.
+                    while in_flight.next().await.is_some() {}
+                    let batches = append.request.entries.iter().map(wire::batch_of);
+                    let bytes = batches.map(|batch| batch.len()).sum();
+                    memory::wait_for_store(bytes).await;
+                }
+
                 let mut response = handle_append(&follower, append).boxed();
                 // The first poll puts the append into Raft's queue, behind those that came before.
                 if poll!(&mut response).is_pending() {

@@ -31,7 +31,7 @@ use crate::error::SubmitError;
 use crate::features::ActiveVersion;
 use crate::meta::SharedMetaState;
 use crate::raft::Replica;
-use crate::runtime::metric_names;
+use crate::runtime::{memory, metric_names};
 use crate::storage::space::DiskWatch;
 
 /// The maximum number of commands per entry.
@@ -142,6 +142,10 @@ impl Actor {
                 && let Ok(submit) = self.mailbox.try_recv()
             {
                 self.waiting.push_back(submit);
+            }
+            if memory::is_store_behind() {
+                let bytes = self.waiting.iter().map(|submit| submit.command.content_bytes()).sum();
+                memory::wait_for_store(bytes).await;
             }
             self.propose_waiting(permit).await;
             expiry_is_next = true;

@@ -146,6 +146,7 @@ impl Records {
         let mut tuning = Tuning { skips_damaged_shards: true, ..Tuning::default() };
         tuning.cache_bytes =
             cache_bytes.unwrap_or(MemoryShare::BLOCK_CACHE.cap(tuning.cache_bytes));
+        tuning.memtable_bytes = MemoryShare::MEMTABLE.cap(tuning.memtable_bytes);
         Self::open_with(dir, tuning)
     }
 

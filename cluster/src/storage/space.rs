@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::types::ShardId;
 
@@ -17,6 +17,7 @@ const HYSTERESIS: u64 = 64 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
     low: AtomicBool,
+    spare_bytes: AtomicU64,
     without_quorum: Mutex<BTreeSet<ShardId>>,
 }
 
@@ -31,6 +32,15 @@ impl DiskWatch {
                 false => tracing::info!(free, "disk space recovered; accepting new claims"),
             }
         }
+    }
+
+    /// The free space above the reserve.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.spare_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_spare_bytes(&self, bytes: u64) {
+        self.spare_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Whether new claims must be refused.

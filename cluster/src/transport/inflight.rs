@@ -5,7 +5,8 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::pending::PENDING_MAX;
-use super::share_of;
+use super::{LARGE_BODY_BYTES, share_of};
+use crate::runtime::memory::MemoryShare;
 
 /// The request limit. It equals the caller's own limit, so a well-behaved peer exceeds it only
 /// through abandoned calls that are still running here.
@@ -29,9 +30,14 @@ struct Load {
 }
 
 impl Load {
-    /// Whether there is capacity for another request of this kind, whatever its size.
-    fn fits(self, kind: u8) -> bool {
-        self.requests < share_of(kind, REQUESTS_MAX) && self.bytes < share_of(kind, BYTES_MAX)
+    /// Whether there is capacity for another request of this kind, which may exceed the limit.
+    fn fits(self, kind: u8, bytes: usize) -> bool {
+        // Claims and renewals must pass the responses that fill a small node.
+        let bytes_max = match bytes {
+            ..LARGE_BODY_BYTES => BYTES_MAX,
+            _ => MemoryShare::PEER_REQUESTS.cap(BYTES_MAX as u64) as usize,
+        };
+        self.requests < share_of(kind, REQUESTS_MAX) && self.bytes < share_of(kind, bytes_max)
     }
 }
 
@@ -44,12 +50,12 @@ impl InflightRequests {
         loop {
             {
                 let mut load = self.lock();
-                if load.fits(kind) {
+                if load.fits(kind, bytes) {
                     load.requests += 1;
                     load.bytes += bytes;
                     return true;
                 }
-                if load.fits(0) {
+                if load.fits(0, bytes) {
                     return false;
                 }
             }

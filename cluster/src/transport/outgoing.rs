@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 
 use super::frame::{self, BODY_BYTES_MAX, Head};
 use super::keepalive::PeerActivity;
-use super::{OWN_KINDS, share_of};
+use super::{LARGE_BODY_BYTES, OWN_KINDS, share_of};
+use crate::runtime::memory::MemoryShare;
 
 /// The send buffer limit. It holds two maximum-size frames and drains in about three seconds at 100
 /// Mbit/s. The writer holds one more batch.
@@ -127,7 +128,10 @@ impl Outgoing {
             _ if head.kind >= OWN_KINDS => WAITING_BYTES_MAX,
             _ => share_of(head.kind, WAITING_BYTES_MAX),
         };
-        if queue.bytes + frame::frame_bytes(body.len()) > capacity {
+        let is_unaffordable = head.kind < OWN_KINDS
+            && body.len() >= LARGE_BODY_BYTES
+            && queue.bytes as u64 > MemoryShare::PEER_REQUESTS.cap(capacity as u64);
+        if is_unaffordable || queue.bytes + frame::frame_bytes(body.len()) > capacity {
             return Err(EnqueueError::Full);
         }
         let idle = queue.bytes == 0;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::clock;
+use crate::runtime::memory::MemoryShare;
 
 /// Called on the writer thread with the result of the sync. Must be fast, since it blocks the
 /// writer.
@@ -22,6 +23,10 @@ const LAZY_BYTES_MAX: usize = 64 << 10;
 
 /// How long a write stands for the disk's speed. Only a single node is ever idle for longer.
 const RECENT: Duration = Duration::from_secs(20);
+
+fn queue_bytes_max() -> usize {
+    MemoryShare::LOG_QUEUE.cap(QUEUE_BYTES_MAX as u64) as usize
+}
 
 /// Frames in the order in which they will be written.
 pub(super) struct Queue {
@@ -95,7 +100,7 @@ impl Queue {
         loop {
             // Register before checking, so that a concurrent drain is not missed.
             let drained = self.drained.notified();
-            if self.lock().batch.frames.len() < QUEUE_BYTES_MAX {
+            if self.lock().batch.frames.len() < queue_bytes_max() {
                 return;
             }
             drained.await;
@@ -107,7 +112,7 @@ impl Queue {
     pub(super) fn drain(&self, batch: &mut Batch) -> bool {
         batch.frames.clear();
         // Release the memory of an oversized batch.
-        batch.frames.shrink_to(QUEUE_BYTES_MAX);
+        batch.frames.shrink_to(queue_bytes_max());
         let mut waiting = self.lock();
         while !waiting.hurried && !waiting.closed {
             waiting = self.hurried.wait(waiting).expect(UNPOISONED);
